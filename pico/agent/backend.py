@@ -20,7 +20,7 @@ from pico.net.deadlines import Deadline, Deadlines
 from pico.net.http.client import FRESH, Backend, FailureKind, HTTPClientProtocol, Pool, Requester
 from pico.net.http1.client import HTTP1ClientProtocol
 from pico.net.tls_endpoint import TLSFailed
-from pico.wire.http1.events import Limits
+from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http1.headers import HeaderCache
 
 #: Seconds after which a request on a new connection may be waiting for a worker of the service.
@@ -52,7 +52,7 @@ class ServiceBackend(Backend):
         max_idle: int,
         idle_timeout: float,
         cache: HeaderCache,
-        limits: Limits,
+        limits: HTTP1Limits,
         deadlines: Deadlines,
     ) -> None:
         """:param endpoint: must have a timeout."""

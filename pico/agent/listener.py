@@ -24,7 +24,7 @@ from pico.net.http.headers import header_value, received_id
 from pico.net.http.responses import Response, error_response, is_grpc
 from pico.net.http.server import HTTPServerProtocol, RequestHandler, ServerSettings, host_of
 from pico.net.http1.server import HTTP1ServerProtocol
-from pico.wire.http1.events import Framing, Limits, RequestHead, ResponseHead
+from pico.wire.http1.events import Framing, HTTP1Limits, RequestHead, ResponseHead
 from pico.wire.http1.headers import HeaderCache
 
 if TYPE_CHECKING:
@@ -98,7 +98,7 @@ HTTP2_ATTEMPTS: Final = 3
 _HOST_REJECTED: Final = re.compile(rb"\bhosts?\b|HTTP_HOST", re.IGNORECASE)
 
 #: The node enforces the limits that its operator has set, for responses too. These only bound the agent's memory.
-LIMITS: Final = Limits(start_line=1_048_576, header_bytes=67_108_864, headers=65_536)
+LIMITS: Final = HTTP1Limits(start_line=1_048_576, header_bytes=67_108_864, headers=65_536)
 
 #: The node opens and closes streams, and decides how long one may be idle. To cancel a request, Pico's nodes reset its
 #: stream, and Piko's close their side.

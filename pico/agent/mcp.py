@@ -42,7 +42,7 @@ from pico.net.http.responses import Response, error_response, preflight_response
 from pico.net.http.server import Application, HTTPServerProtocol, RequestHandler, ServerSettings
 from pico.net.http1.server import HTTP1ServerProtocol
 from pico.net.ports import adopt
-from pico.wire.http1.events import Limits, RequestHead
+from pico.wire.http1.events import HTTP1Limits, RequestHead
 from pico.wire.http1.headers import HeaderCache
 
 #: Processes at a time. For one more, the session that has been idle longest ends. As many may be about to end, which
@@ -62,7 +62,10 @@ _NAMES: Final[dict[object, Literal["name", "uri"]]] = {
 
 #: The node limits what clients send.
 _SETTINGS: Final = ServerSettings(
-    head_timeout=0, idle_timeout=0, allow_half_close=False, limits=Limits(start_line=65_536, header_bytes=16_777_216)
+    head_timeout=0,
+    idle_timeout=0,
+    allow_half_close=False,
+    limits=HTTP1Limits(start_line=65_536, header_bytes=16_777_216),
 )
 
 #: Characters of a line that are logged of what a server writes to its standard error.

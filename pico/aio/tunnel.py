@@ -164,7 +164,7 @@ class Tunnel(asyncio.Protocol, StreamHost):
                 self._on_stream(stream)
         elif isinstance(event, yamux.StreamFinished):
             _owner(event.stream).peer_finished()
-        elif isinstance(event, yamux.StreamReset):
+        elif isinstance(event, yamux.YamuxStreamReset):
             _owner(event.stream).connection_lost(ConnectionResetError("the client closed the connection"))
         elif isinstance(event, yamux.GoAwayReceived):
             self.leaving.set()

@@ -120,7 +120,7 @@ class Child:
             applied = False
         if not applied:
             _log.warn("this process cannot use the configuration; it ends within the grace period")
-            self._node.hurry()
+            self._node.shorten_shutdown()
 
     def _retire(self, follow: Callable[[], Outcome]) -> None:
         _log.info("another process serves new clients; this one finishes the requests of its own")
@@ -130,15 +130,15 @@ class Child:
             await self._ports.retire()
             self._node.retire()
             signal.raise_signal(signal.SIGTERM)
-            signal.signal(signal.SIGTERM, lambda number, frame: self._reactor.callFromThread(self._hurry))
+            signal.signal(signal.SIGTERM, lambda number, frame: self._reactor.callFromThread(self._terminated_again))
             self._follow(follow)
 
         background(Deferred.fromCoroutine(retire()), _log, "leaving the ports to another process")
 
-    def _hurry(self) -> None:
+    def _terminated_again(self) -> None:
         # The serving process probably ends, too, and passes nothing on any more.
         self._ports.read_datagrams()
-        self._node.hurry()
+        self._node.shorten_shutdown()
 
 
 def check(config: ServerConfig) -> None:

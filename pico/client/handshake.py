@@ -14,7 +14,7 @@ from pico.net.http.headers import header_value
 from pico.wire.backoff import retry_after
 from pico.wire.events import Failed
 from pico.wire.http1.client import ClientConnection
-from pico.wire.http1.events import Data, EndOfMessage, Event, Limits, ResponseHead
+from pico.wire.http1.events import Data, EndOfMessage, Event, HTTP1Limits, ResponseHead
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.websocket.handshake import PROTOCOL, check_response, request_lines
 
@@ -36,7 +36,7 @@ _HOST = re.compile(r"[a-z0-9.-]+")
 MAX_REFUSAL = 1024
 _MAX_SHOWN = 200
 
-_LIMITS = Limits(header_bytes=65_536, headers=100)
+_LIMITS = HTTP1Limits(header_bytes=65_536, headers=100)
 
 
 #: What is wrong with a text that :func:`fits_header` refuses.

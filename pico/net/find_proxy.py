@@ -13,11 +13,11 @@ from pico.config import addresses
 from pico.config.addresses import Address, NodeURL, ServiceAddress, is_ip, is_local
 from pico.errors import ConfigError, RemoteProtocolError
 from pico.log.text import cut, printable, text_of
-from pico.wire.http1.events import Limits
+from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.http1.parser import HeadBuffer, parse_response
 
-_LIMITS = Limits(header_bytes=65_536)
+_LIMITS = HTTP1Limits(header_bytes=65_536)
 
 #: Characters of a reason that are shown.
 _MAX_SHOWN = 200

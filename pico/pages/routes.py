@@ -30,7 +30,7 @@ from pico.net.deadlines import Deadlines
 from pico.net.http.responses import Response
 from pico.net.http.server import ServerSettings
 from pico.pages.site import Answer, EventStream, Site, SiteRequest
-from pico.wire.http1.events import Limits
+from pico.wire.http1.events import HTTP1Limits
 
 #: Bodies of at least this size are compressed if the client accepts gzip.
 GZIP_SIZE = 1024
@@ -213,7 +213,7 @@ def make_site(
         idle_timeout=timeout,
         write_timeout=timeout,
         allow_half_close=False,
-        limits=Limits(hostless=True),
+        limits=HTTP1Limits(hostless=True),
     )
     return Site(
         _Router(pages, actions or {}, forward, check),

@@ -16,7 +16,7 @@ from pico.tunnel.session import TunnelSettings
 from pico.upstream.admission import TunnelLimits
 from pico.upstream.port import UpstreamPort, UpstreamPortSettings
 from pico.upstream.rebalancer import Rebalancer
-from pico.wire.http1.events import Limits as HTTPLimits
+from pico.wire.http1.events import HTTP1Limits as HTTPLimits
 from pico.wire.yamux.stream import YamuxLimits
 
 

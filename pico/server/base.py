@@ -27,7 +27,7 @@ from pico.proxy.headers import TrustedProxies, header_rule
 from pico.server.tokens import PortVerifiers
 from pico.tunnel.stream_pool import StreamPoolSettings
 from pico.upstream.registry import Registry
-from pico.wire.http1.events import Limits as HTTPLimits
+from pico.wire.http1.events import HTTP1Limits as HTTPLimits
 from pico.wire.http1.headers import HeaderCache
 
 #: All statuses; each has a sample in the metrics, even if it is 0.

@@ -334,7 +334,7 @@ class NodeService(Service):
         """Another process has the ports: when the node is stopped, long requests may take hours."""
         self._is_retired = True
 
-    def hurry(self) -> None:
+    def shorten_shutdown(self) -> None:
         """After :meth:`retire`, end within the grace period. Clients that could not move have to connect again."""
         for part in self._parts:
             if part.holds_connections:

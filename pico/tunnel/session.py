@@ -365,7 +365,7 @@ class TunnelSession(StreamHost):
         elif isinstance(event, yamux.StreamOpened):
             TunnelStream(self, self._core, event.stream)
             self._call(event.stream, self._on_stream or TunnelStream.abortConnection)
-        elif isinstance(event, yamux.StreamReset):
+        elif isinstance(event, yamux.YamuxStreamReset):
             self._lose(event.stream, self._reset_reason(event))
         elif isinstance(event, yamux.GoAwayReceived):
             self._notify(self._on_going_away)
@@ -384,7 +384,7 @@ class TunnelSession(StreamHost):
         if core is not None and core.owner is not None:
             self._lose(core, Failure(ConnectionLost("the tunnel is gone")))
 
-    def _reset_reason(self, event: yamux.StreamReset) -> Failure:
+    def _reset_reason(self, event: yamux.YamuxStreamReset) -> Failure:
         if event.cause is yamux.ResetCause.OVERFLOW:
             _log.warn(
                 "too much unread data from {peer}: stream {stream} reset", peer=self.get_peer(), stream=event.stream.id

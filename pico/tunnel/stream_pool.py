@@ -25,7 +25,7 @@ from pico.net.http.client import FRESH, Backend, FailureKind, HTTPClientProtocol
 from pico.net.http1.client import HTTP1ClientProtocol
 from pico.tunnel.opening import FAILURES, StreamDeclined, StreamMessage
 from pico.tunnel.stream import TunnelStream
-from pico.wire.http1.events import DEFAULT_LIMITS, Limits
+from pico.wire.http1.events import DEFAULT_LIMITS, HTTP1Limits
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.link_streams import (
     MAX_CLIENT,
@@ -52,7 +52,7 @@ class StreamPoolSettings:
     idle_streams: int = 256
     idle_timeout: float = 60.0
     max_waiting: int = 1024
-    limits: Limits = DEFAULT_LIMITS
+    limits: HTTP1Limits = DEFAULT_LIMITS
 
 
 class StreamClient(Protocol):

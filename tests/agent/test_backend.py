@@ -18,7 +18,7 @@ from pico.net.deadlines import Deadlines
 from pico.net.http.client import FRESH, FailureKind, HTTPClientProtocol
 from pico.net.ports import make_client_endpoint
 from pico.testing import MemoryNetwork, MemoryPipe
-from pico.wire.http1.events import Limits, RequestHead
+from pico.wire.http1.events import HTTP1Limits, RequestHead
 from pico.wire.http1.headers import Header, HeaderCache
 from tests.agent.support import OK, SERVICE_PORT, Service
 from tests.heads import request_head
@@ -98,7 +98,7 @@ class BackendCase(SynchronousTestCase):
             max_idle=self.max_idle,
             idle_timeout=self.idle_timeout,
             cache=HeaderCache(header_rule),
-            limits=Limits(),
+            limits=HTTP1Limits(),
             deadlines=Deadlines(self.clock),
         )
 

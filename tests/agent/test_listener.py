@@ -18,7 +18,7 @@ from pico.net.http.client import FRESH
 from pico.net.ports import make_client_endpoint
 from pico.net.tls_endpoint import TLSEndpoint
 from pico.testing import HalfCloseRecordingProtocol, MemoryNetwork, MemoryPipe
-from pico.wire.http1.events import Limits
+from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http1.headers import HeaderCache
 from tests.agent.support import OK, SERVICE_PORT, AgentNetwork, Service, request
 from tests.net.http.support import Peer
@@ -527,7 +527,7 @@ class TLSTests(SynchronousTestCase):
             max_idle=3,
             idle_timeout=90,
             cache=cache,
-            limits=Limits(),
+            limits=HTTP1Limits(),
             deadlines=deadlines,
         )
         self.served: list[RequestServed] = []

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.mcp_rules import refuse_foreign_page
-from pico.wire.http1.events import Limits
+from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.http1.parser import parse_request
 
@@ -38,5 +38,5 @@ class OriginTests(SynchronousTestCase):
         ):
             lines = [f"Host: {host}", *([f"Origin: {origin}"] if origin else [])]
             text = "\r\n".join(["POST /mcp HTTP/1.1", *lines]).encode()
-            response = refuse_foreign_page(parse_request(text, HeaderCache(), Limits()))
+            response = refuse_foreign_page(parse_request(text, HeaderCache(), HTTP1Limits()))
             self.assertEqual(response is not None and response.status == 403, refused, (host, origin))

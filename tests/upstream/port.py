@@ -28,7 +28,7 @@ from pico.tunnel.stream_pool import StreamPoolSettings
 from pico.upstream.port import UpstreamPort, UpstreamPortSettings
 from pico.upstream.rebalancer import Rebalancer
 from pico.upstream.registry import Registry
-from pico.wire.http1.events import Limits
+from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http1.headers import HeaderCache
 from tests.client.support import RecordingUser, make_dialer
 from tests.scrape import value_of
@@ -49,7 +49,7 @@ PICO = b"x-pico-capabilities: go-away"
 RECONNECT = bytes.fromhex("820c 0003 0000 00000000 00000002") + b"\x88\x02\x03\xe9"
 
 DEFAULTS = UpstreamPortSettings(
-    server=ServerSettings(head_timeout=10, idle_timeout=10, linger_timeout=5, limits=Limits(header_bytes=4096)),
+    server=ServerSettings(head_timeout=10, idle_timeout=10, linger_timeout=5, limits=HTTP1Limits(header_bytes=4096)),
     tunnel=TunnelSettings(keepalive_interval=0),
     pool=StreamPoolSettings(),
     node_id="node-1",

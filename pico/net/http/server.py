@@ -22,7 +22,7 @@ from pico.net.http.client import HTTPClientProtocol
 from pico.net.http.responses import Response
 from pico.net.http.transport import IStreamTransport
 from pico.wire.events import Failed
-from pico.wire.http1.events import DEFAULT_LIMITS, Data, EndOfMessage, Event, Limits, RequestHead
+from pico.wire.http1.events import DEFAULT_LIMITS, Data, EndOfMessage, Event, HTTP1Limits, RequestHead
 from pico.wire.http1.headers import Header
 
 #: Seconds that a new connection has for its first request when connections are being closed.
@@ -54,7 +54,7 @@ class ServerSettings:
     allow_half_close: bool = True
     half_close_timeout: float = 1.0
     max_requests: int = 0
-    limits: Limits = DEFAULT_LIMITS
+    limits: HTTP1Limits = DEFAULT_LIMITS
     own_lines: Sequence[bytes] = ()
 
 

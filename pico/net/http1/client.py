@@ -13,7 +13,7 @@ from pico.net.http.client import Backend, FailureKind, HTTPClientProtocol, Reque
 from pico.net.http.transport import JOINED, IStreamTransport, hand_over, write_all
 from pico.wire.events import Failed
 from pico.wire.http1.client import ClientConnection, Reading
-from pico.wire.http1.events import Limits
+from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http1.headers import HeaderCache
 
 _IDLE: Final[Use] = Use.IDLE
@@ -26,7 +26,7 @@ class HTTP1ClientProtocol(HTTPClientProtocol):
 
     __slots__ = ("_core", "_out")
 
-    def __init__(self, backend: Backend, *, cache: HeaderCache, limits: Limits) -> None:
+    def __init__(self, backend: Backend, *, cache: HeaderCache, limits: HTTP1Limits) -> None:
         super().__init__(backend)
         self._core = ClientConnection(cache, limits)
         self._out: list[bytes] = []

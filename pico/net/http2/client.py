@@ -20,7 +20,7 @@ from pico.net.http2.connection import HTTP2Connection
 from pico.net.http2.stream import HTTP2Stream, ResetByPeer
 from pico.net.transport import limit_unacknowledged
 from pico.wire.events import Failed
-from pico.wire.http1.events import Event, Limits
+from pico.wire.http1.events import Event, HTTP1Limits
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.http2.events import ErrorCode, HTTP2Settings
 from pico.wire.http2.headers import Headers, HeaderSection
@@ -132,7 +132,7 @@ class HTTP2ClientConnection(HTTP2Connection):
         *,
         scheme: bytes,
         cache: HeaderCache,
-        limits: Limits,
+        limits: HTTP1Limits,
         settings: HTTP2Settings,
         timeout: float,
         idle_timeout: float,

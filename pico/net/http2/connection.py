@@ -37,8 +37,8 @@ from pico.wire.http2.events import (
     GoAwayReceived,
     HeadersReceived,
     HTTP2Settings,
+    HTTP2StreamReset,
     SettingsReceived,
-    StreamReset,
     WindowEnlarged,
 )
 from pico.wire.http2.frames import Budget
@@ -293,7 +293,7 @@ class HTTP2Connection(StreamHost):
                     self._sending[stream] = None
             else:
                 self._resume_all()
-        elif isinstance(event, StreamReset):
+        elif isinstance(event, HTTP2StreamReset):
             stream = self.streams.get(event.stream)
             if stream is not None:
                 self._remove(stream)

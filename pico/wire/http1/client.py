@@ -8,7 +8,7 @@ from typing import Final
 
 from pico.errors import LocalProtocolError, RemoteProtocolError
 from pico.wire.events import Failed
-from pico.wire.http1.events import CHUNKED, DEFAULT_LIMITS, END, UNTIL_EOF, Data, Event, Limits, ResponseHead
+from pico.wire.http1.events import CHUNKED, DEFAULT_LIMITS, END, UNTIL_EOF, Data, Event, HTTP1Limits, ResponseHead
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.http1.parser import (
     ChunkedReader,
@@ -81,7 +81,7 @@ class ClientConnection:
         "writing",
     )
 
-    def __init__(self, cache: HeaderCache, limits: Limits = DEFAULT_LIMITS) -> None:
+    def __init__(self, cache: HeaderCache, limits: HTTP1Limits = DEFAULT_LIMITS) -> None:
         self._cache = cache
         self._limits = limits
         self._head = HeadBuffer(limits, of_requests=False)

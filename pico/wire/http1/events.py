@@ -142,7 +142,7 @@ Event = RequestHead | ResponseHead | Data | EndOfMessage | Failed
 
 
 @dataclass(frozen=True)
-class Limits:
+class HTTP1Limits:
     """What is accepted at most, in bytes unless stated otherwise. The defaults are safe for a public port.
 
     :ivar start_line: the request line (else 414) or status line.
@@ -165,4 +165,4 @@ class Limits:
     hostless: bool = False
 
 
-DEFAULT_LIMITS: Final = Limits()
+DEFAULT_LIMITS: Final = HTTP1Limits()

@@ -25,7 +25,7 @@ from pico.wire.http1.events import (
     Data,
     EndOfMessage,
     Event,
-    Limits,
+    HTTP1Limits,
     RequestHead,
     ResponseHead,
 )
@@ -63,7 +63,7 @@ _COMMON_STATUS_LINES: Final = {
 }
 
 
-def parse_request(head: bytes, cache: HeaderCache, limits: Limits) -> RequestHead:
+def parse_request(head: bytes, cache: HeaderCache, limits: HTTP1Limits) -> RequestHead:
     """Parse a request line and header lines, separated by CRLF.
 
     :raises RemoteProtocolError: with the status to respond with.
@@ -76,7 +76,7 @@ def parse_request(head: bytes, cache: HeaderCache, limits: Limits) -> RequestHea
 
 
 def make_request(
-    method: bytes, target: bytes, version: int, section: bytes, cache: HeaderCache, limits: Limits
+    method: bytes, target: bytes, version: int, section: bytes, cache: HeaderCache, limits: HTTP1Limits
 ) -> RequestHead:
     """Check a request of any version of HTTP, and make its head.
 
@@ -145,7 +145,9 @@ def encode_target(path: bytes) -> bytes:
     return _NOT_ASCII.sub(lambda match: b"%%%02X" % match[0][0], path)
 
 
-def parse_response(head: bytes, cache: HeaderCache, limits: Limits, method: bytes, upgrading: bool) -> ResponseHead:
+def parse_response(
+    head: bytes, cache: HeaderCache, limits: HTTP1Limits, method: bytes, upgrading: bool
+) -> ResponseHead:
     """Parse a status line and header lines, separated by CRLF. :func:`repair_response` makes more responses valid.
 
     :param method: of the request, which determines whether there is a body.
@@ -158,7 +160,12 @@ def parse_response(head: bytes, cache: HeaderCache, limits: Limits, method: byte
 
 
 def make_response(
-    start: tuple[int, int, bytes], section: bytes, cache: HeaderCache, limits: Limits, method: bytes, upgrading: bool
+    start: tuple[int, int, bytes],
+    section: bytes,
+    cache: HeaderCache,
+    limits: HTTP1Limits,
+    method: bytes,
+    upgrading: bool,
 ) -> ResponseHead:
     """Check a response of any version of HTTP, and make its head; see :func:`parse_response`.
 
@@ -191,7 +198,7 @@ def make_response(
     return ResponseHead(status, reason, version, framing, content_length, keep_alive, upgrade, fields)
 
 
-def _parse_status_line(line: bytes, limits: Limits) -> tuple[int, int, bytes]:
+def _parse_status_line(line: bytes, limits: HTTP1Limits) -> tuple[int, int, bytes]:
     """Return version, status and reason (RFC 9112 section 4)."""
     match = _STATUS_LINE.fullmatch(line) if len(line) <= limits.start_line else None
     if match is None:
@@ -267,7 +274,7 @@ class HeadBuffer:
 
     __slots__ = ("_max_bytes", "_max_line", "_of_requests", "_scanned", "_skipped_line", "ended_by_crlf", "part")
 
-    def __init__(self, limits: Limits, of_requests: bool) -> None:
+    def __init__(self, limits: HTTP1Limits, of_requests: bool) -> None:
         """:param of_requests: whether these are heads of requests rather than responses."""
         self._max_bytes = limits.header_bytes
         self._max_line = limits.start_line
@@ -402,7 +409,7 @@ class ChunkedReader:
 
     __slots__ = ("_cache", "_expect", "_left", "_limits", "_of_request", "_scanned", "rest")
 
-    def __init__(self, cache: HeaderCache, limits: Limits, of_request: bool) -> None:
+    def __init__(self, cache: HeaderCache, limits: HTTP1Limits, of_request: bool) -> None:
         """:param of_request: whether this is the body of a request rather than a response."""
         self._cache = cache
         self._limits = limits
@@ -528,7 +535,7 @@ def _read_tiny(data: bytes, pieces: list[bytes]) -> int:
     return sum(map(len, lines)) + 2 * len(lines)
 
 
-def make_trailers(lines: Sequence[bytes], cache: HeaderCache, limits: Limits, of_request: bool) -> EndOfMessage:
+def make_trailers(lines: Sequence[bytes], cache: HeaderCache, limits: HTTP1Limits, of_request: bool) -> EndOfMessage:
     """Check the trailers of any version of HTTP. Those that a response may not have are dropped.
 
     :param of_request: whether the message is a request.

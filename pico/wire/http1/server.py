@@ -12,7 +12,7 @@ from typing import Final
 
 from pico.errors import LocalProtocolError, RemoteProtocolError
 from pico.wire.events import Failed
-from pico.wire.http1.events import DEFAULT_LIMITS, END, LENGTH, NO_BODY, Data, Event, Limits, RequestHead
+from pico.wire.http1.events import DEFAULT_LIMITS, END, LENGTH, NO_BODY, Data, Event, HTTP1Limits, RequestHead
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.http1.parser import (
     REASONS,
@@ -94,7 +94,7 @@ class ServerConnection:
         "writing",
     )
 
-    def __init__(self, cache: HeaderCache, limits: Limits = DEFAULT_LIMITS) -> None:
+    def __init__(self, cache: HeaderCache, limits: HTTP1Limits = DEFAULT_LIMITS) -> None:
         self._cache = cache.of_connection()
         self._limits = limits
         self._head = HeadBuffer(limits, of_requests=True)

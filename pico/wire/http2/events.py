@@ -78,7 +78,7 @@ class DataReceived(Value):
         self.ended = ended
 
 
-class StreamReset(Value):
+class HTTP2StreamReset(Value):
     """A stream was closed before its end.
 
     :ivar by_peer: whether the peer has reset it. Otherwise, we have because of an error.
@@ -119,4 +119,4 @@ class GoAwayReceived(Value):
         self.last = last
 
 
-Event = HeadersReceived | DataReceived | StreamReset | WindowEnlarged | SettingsReceived | GoAwayReceived | Failed
+Event = HeadersReceived | DataReceived | HTTP2StreamReset | WindowEnlarged | SettingsReceived | GoAwayReceived | Failed

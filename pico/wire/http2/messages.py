@@ -13,7 +13,7 @@ from typing import Final
 from pico.errors import RemoteProtocolError
 from pico.wire.events import Failed
 from pico.wire.http1.client import WITH_LENGTH
-from pico.wire.http1.events import LENGTH, NO_BODY, UNTIL_EOF, EndOfMessage, Limits, RequestHead, ResponseHead
+from pico.wire.http1.events import LENGTH, NO_BODY, UNTIL_EOF, EndOfMessage, HTTP1Limits, RequestHead, ResponseHead
 from pico.wire.http1.headers import CONNECTION_LOGINS, TOKEN, HeaderCache
 from pico.wire.http1.parser import REASONS, encode_target, make_request, make_response, make_trailers
 from pico.wire.http2.headers import Headers
@@ -30,7 +30,7 @@ _OF_RESPONSES: Final = frozenset({b":status"})
 _OF_TRAILERS: Final[frozenset[bytes]] = frozenset()
 
 
-def read_request(headers: Headers, ended: bool, cache: HeaderCache, limits: Limits) -> RequestHead | Failed:
+def read_request(headers: Headers, ended: bool, cache: HeaderCache, limits: HTTP1Limits) -> RequestHead | Failed:
     """Read the headers of a request.
 
     :param ended: whether that is the whole message.
@@ -69,7 +69,9 @@ def read_request(headers: Headers, ended: bool, cache: HeaderCache, limits: Limi
     return head
 
 
-def read_response(headers: Headers, ended: bool, method: bytes, cache: HeaderCache, limits: Limits) -> ResponseHead:
+def read_response(
+    headers: Headers, ended: bool, method: bytes, cache: HeaderCache, limits: HTTP1Limits
+) -> ResponseHead:
     """Read the headers of a response.
 
     :param method: of the request.
@@ -90,7 +92,7 @@ def read_response(headers: Headers, ended: bool, method: bytes, cache: HeaderCac
     return head
 
 
-def read_trailers(headers: Headers, cache: HeaderCache, limits: Limits, of_request: bool) -> EndOfMessage | Failed:
+def read_trailers(headers: Headers, cache: HeaderCache, limits: HTTP1Limits, of_request: bool) -> EndOfMessage | Failed:
     """Read the trailers of a message; see :func:`read_request`."""
     lines = _read(headers, _OF_TRAILERS)[1]
     try:

@@ -29,8 +29,8 @@ from pico.wire.http2.events import (
     GoAwayReceived,
     HeadersReceived,
     HTTP2Settings,
+    HTTP2StreamReset,
     SettingsReceived,
-    StreamReset,
     WindowEnlarged,
 )
 from pico.wire.http2.frames import (
@@ -302,7 +302,7 @@ class HTTP2Session:
             self._check_opened(number)
             if number in self._streams:
                 self._close(number, _RESET_BY_PEER)
-                events.append(StreamReset(number, int.from_bytes(payload, "big"), True))
+                events.append(HTTP2StreamReset(number, int.from_bytes(payload, "big"), True))
         elif kind == SETTINGS:
             self._receive_settings(flags, payload, events)
         elif kind == PING:
@@ -587,7 +587,7 @@ class HTTP2Session:
     def _stream_error(self, number: int, code: int, events: list[Event]) -> None:
         self.budget.earn(-Budget.CANCELLED)
         self.reset(number, code)
-        events.append(StreamReset(number, code, False))
+        events.append(HTTP2StreamReset(number, code, False))
 
     def _check_opened(self, number: int) -> None:
         if number > self.last or number % 2 == 0:

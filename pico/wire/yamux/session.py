@@ -57,8 +57,8 @@ from pico.wire.yamux.stream import (
     Stream,
     StreamFinished,
     StreamOpened,
-    StreamReset,
     YamuxLimits,
+    YamuxStreamReset,
 )
 
 
@@ -468,7 +468,7 @@ class YamuxSession:
             # A peer that accepts a stream sends an ACK first, but Piko does not once it has received our FIN.
             refused = stream.opening is _SYN_SENT and stream.state is not _HALF_CLOSED_LOCAL
             self._drop(stream)
-            events.append(StreamReset(stream, ResetCause.REFUSED if refused else ResetCause.PEER))
+            events.append(YamuxStreamReset(stream, ResetCause.REFUSED if refused else ResetCause.PEER))
             return None
         return stream
 
@@ -506,7 +506,7 @@ class YamuxSession:
         while self.buffered > self._limits.max_buffered:
             largest = max(chain(self.streams.values(), self._unread), key=_unconsumed)
             self.reset(largest)
-            events.append(StreamReset(largest, ResetCause.OVERFLOW))
+            events.append(YamuxStreamReset(largest, ResetCause.OVERFLOW))
 
     # Internal: sending
 

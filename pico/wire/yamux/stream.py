@@ -247,7 +247,7 @@ class StreamFinished(StreamEvent):
     __slots__ = ()
 
 
-class StreamReset(Value):
+class YamuxStreamReset(Value):
     """The stream is gone in both directions; further calls on it do nothing."""
 
     __match_args__ = ("stream", "cause")
@@ -290,7 +290,14 @@ class SessionClosed(Value):
 
 #: What ``receive_data`` and ``receive_eof`` return.
 Event = (
-    DataReceived | StreamOpened | StreamFinished | StreamReset | PongReceived | GoAwayReceived | SessionClosed | Failed
+    DataReceived
+    | StreamOpened
+    | StreamFinished
+    | YamuxStreamReset
+    | PongReceived
+    | GoAwayReceived
+    | SessionClosed
+    | Failed
 )
 
 

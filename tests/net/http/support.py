@@ -21,7 +21,7 @@ from pico.net.http1.client import HTTP1ClientProtocol
 from pico.net.http1.server import HTTP1ServerProtocol
 from pico.testing import MemoryPipe, MemoryTransport
 from pico.testing.pipe import pump
-from pico.wire.http1.events import Limits, RequestHead, ResponseHead
+from pico.wire.http1.events import HTTP1Limits, RequestHead, ResponseHead
 from pico.wire.http1.headers import HeaderCache
 
 
@@ -101,7 +101,7 @@ class Service(Backend):
         self._connect(self.waiting.pop(0))
 
     def _connect(self, exchange: Requester) -> None:
-        client = HTTP1ClientProtocol(self, cache=self.gateway.cache, limits=Limits())
+        client = HTTP1ClientProtocol(self, cache=self.gateway.cache, limits=HTTP1Limits())
         peer = Peer()
         self.peers.append(peer)
         self.gateway.connect(client, peer)

@@ -25,7 +25,7 @@ from pico.net.http.server import ServerSettings
 from pico.net.http2.client import HTTP2ClientConnection
 from pico.net.http2.server import HTTP2ServerConnection, UnreadBodies
 from pico.testing import MemoryTransport
-from pico.wire.http1.events import Limits
+from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http1.headers import Header, HeaderCache
 from pico.wire.http2.events import HTTP2Settings
 from tests.net.http.requester import QuietRequester
@@ -207,7 +207,7 @@ class HTTP2Gateway(MemoryGateway):
             _Owner(),
             scheme=b"http",
             cache=HeaderCache(),
-            limits=Limits(),
+            limits=HTTP1Limits(),
             settings=self.http2,
             timeout=10,
             idle_timeout=10,

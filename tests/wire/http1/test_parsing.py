@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.wire.events import Failed
 from pico.wire.http1.client import ClientConnection
-from pico.wire.http1.events import Data, EndOfMessage, Event, Framing, Limits, RequestHead, ResponseHead
+from pico.wire.http1.events import Data, EndOfMessage, Event, Framing, HTTP1Limits, RequestHead, ResponseHead
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.http1.server import ServerConnection
 from tests.wire.http1.oracles import fetch, serve
@@ -38,7 +38,7 @@ def plain(events: Iterable[Event]) -> list[Plain]:
     return out
 
 
-def server(limits: Limits) -> ServerConnection:
+def server(limits: HTTP1Limits) -> ServerConnection:
     return ServerConnection(HeaderCache(), limits)
 
 
@@ -143,7 +143,7 @@ class RequestTests(SynchronousTestCase):
             self.assertEqual([event[:2] for event in plain(events)], [("failed", 400)], line)
 
     def test_first_of_several_faults_is_reported(self) -> None:
-        limits = Limits(start_line=20, header_bytes=120)
+        limits = HTTP1Limits(start_line=20, header_bytes=120)
         long_line = b"GET /" + b"x" * 20 + b" HTTP/1.1\r\n"
         for data, code, reason in (
             (b"GET / HTTP/1.1\nA: b\r\n\r\n", 400, "line not ended by CRLF"),
@@ -160,12 +160,12 @@ class RequestTests(SynchronousTestCase):
         many = b"GET / HTTP/1.1\r\nHost: a\r\n%b\r\n"
         chunked = b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
         for limits, data, unit, fits, code, reason in (
-            (Limits(start_line=19), line, b"x", 5, 414, "request line too long"),
-            (Limits(header_bytes=len(line) + 3), line, b"x", 5, 431, "head too large"),
-            (Limits(headers=4), many, b"A: b\r\n", 3, 431, "too many headers"),
-            (Limits(chunk_line=9), chunked + b"1;%b\r\na\r\n0\r\n\r\n", b"x", 7, 400, "chunk extension too long"),
-            (Limits(trailers=3), chunked + b"0\r\n%b\r\n", b"A: b\r\n", 3, 431, "too many trailers"),
-            (Limits(trailer_bytes=9), chunked + b"0\r\nA: %b\r\n\r\n", b"x", 6, 431, "trailers too large"),
+            (HTTP1Limits(start_line=19), line, b"x", 5, 414, "request line too long"),
+            (HTTP1Limits(header_bytes=len(line) + 3), line, b"x", 5, 431, "head too large"),
+            (HTTP1Limits(headers=4), many, b"A: b\r\n", 3, 431, "too many headers"),
+            (HTTP1Limits(chunk_line=9), chunked + b"1;%b\r\na\r\n0\r\n\r\n", b"x", 7, 400, "chunk extension too long"),
+            (HTTP1Limits(trailers=3), chunked + b"0\r\n%b\r\n", b"A: b\r\n", 3, 431, "too many trailers"),
+            (HTTP1Limits(trailer_bytes=9), chunked + b"0\r\nA: %b\r\n\r\n", b"x", 6, 431, "trailers too large"),
         ):
             for pieces in every_split(data % (unit * fits)):
                 self.assertEqual(plain(serve(pieces, server(limits)))[-1][0], "end", (pieces, reason))
@@ -180,7 +180,7 @@ class ResponseTests(SynchronousTestCase):
                 self.assertEqual(plain(fetch(pieces, method, ended=ended)), events, pieces)
 
     def test_number_of_interim_responses_is_limited(self) -> None:
-        connection = ClientConnection(HeaderCache(), Limits(interim=2))
+        connection = ClientConnection(HeaderCache(), HTTP1Limits(interim=2))
         connection.send_request(b"GET", b"/", [])
         connection.send_end()
         events = connection.receive_data(b"HTTP/1.1 100 Continue\r\n\r\n" * 3)
@@ -238,7 +238,7 @@ class CostTests(SynchronousTestCase):
 
     @given(st.lists(st.text("\r\n1a", min_size=1, max_size=20), min_size=1, max_size=50), st.sampled_from([0, 0, 0, 1]))
     def test_small_chunks_are_read_whatever_they_contain(self, bodies: list[str], error: int) -> None:
-        connection = server(Limits())
+        connection = server(HTTP1Limits())
         connection.receive_data(b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n")
         *chunks, last = (body.encode() for body in bodies)
         data = b"".join(b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in chunks)

@@ -12,8 +12,8 @@ from pico.wire.http2.events import (
     GoAwayReceived,
     HeadersReceived,
     HTTP2Settings,
+    HTTP2StreamReset,
     SettingsReceived,
-    StreamReset,
     WindowEnlarged,
 )
 from pico.wire.http2.session import HTTP2Session
@@ -67,7 +67,7 @@ def show(event: Event) -> Seen:
         return ("headers", event.stream, [tuple(each) for each in event.section.headers], event.ended, event.trailers)
     if isinstance(event, DataReceived):
         return ("data", event.stream, event.data, event.size, event.ended)
-    if isinstance(event, StreamReset):
+    if isinstance(event, HTTP2StreamReset):
         return ("reset", event.stream, event.code, event.by_peer)
     if isinstance(event, WindowEnlarged):
         return ("window", event.stream)

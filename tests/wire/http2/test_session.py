@@ -12,8 +12,8 @@ from pico.wire.http2.events import (
     GoAwayReceived,
     HeadersReceived,
     HTTP2Settings,
+    HTTP2StreamReset,
     SettingsReceived,
-    StreamReset,
     WindowEnlarged,
 )
 from pico.wire.http2.frames import Budget
@@ -98,7 +98,7 @@ class ReceivingTests(SynchronousTestCase):
                 WindowEnlarged(1),
                 [(b"a", b"b")],
                 request,
-                StreamReset(3, ErrorCode.CANCEL, by_peer=True),
+                HTTP2StreamReset(3, ErrorCode.CANCEL, by_peer=True),
                 GoAwayReceived(0),
             ]
             self.assertEqual([show(event) for event in events], expected)
@@ -158,7 +158,7 @@ class ReceivingTests(SynchronousTestCase):
         ]
         for sent, code in table:
             session = server()
-            self.assertEqual(receive(session, sent)[-1], StreamReset(1, code, by_peer=False), sent)
+            self.assertEqual(receive(session, sent)[-1], HTTP2StreamReset(1, code, by_peer=False), sent)
             self.assertEqual(session.data_to_send(), frame(3, 0, 1, code.to_bytes(4, "big")), sent)
 
     def test_frames_in_transit_to_a_stream_that_was_reset_are_ignored(self) -> None:
@@ -177,7 +177,7 @@ class ReceivingTests(SynchronousTestCase):
         events = receive(client(), interim + interim + frame(1, 4, 1, b"\x88") + frame(1, 5, 1, b"\x40\x01a\x01b"))
         shown = [(event.trailers, event.ended) for event in events if isinstance(event, HeadersReceived)]
         self.assertEqual(shown, [(False, False), (False, False), (False, False), (True, True)])
-        reset = StreamReset(1, ErrorCode.PROTOCOL_ERROR, by_peer=False)
+        reset = HTTP2StreamReset(1, ErrorCode.PROTOCOL_ERROR, by_peer=False)
         self.assertEqual(receive(client(), frame(1, 5, 1, b"\x08\x03103")), [reset])
         self.assertEqual(receive(client(), interim + frame(0, 1, 1))[-1], reset)
 

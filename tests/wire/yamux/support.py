@@ -28,8 +28,8 @@ from pico.wire.yamux.stream import (
     Stream,
     StreamFinished,
     StreamOpened,
-    StreamReset,
     YamuxLimits,
+    YamuxStreamReset,
 )
 
 W = 262_144
@@ -104,7 +104,7 @@ def plain(events: Iterable[Event | SentEvent]) -> list[Plain]:
             out.append(("opened", event.stream.id, None))
         elif isinstance(event, StreamFinished):
             out.append(("finished", event.stream.id, None))
-        elif isinstance(event, StreamReset):
+        elif isinstance(event, YamuxStreamReset):
             out.append(("reset", event.stream.id, event.cause.name))
         elif isinstance(event, PongReceived):
             out.append(("pong", 0, event.rtt))
@@ -180,7 +180,7 @@ class End:
                 if event.stream.id in self.finished:
                     raise AssertionError("a stream ended twice")
                 self.finished.add(event.stream.id)
-            elif isinstance(event, StreamReset):
+            elif isinstance(event, YamuxStreamReset):
                 self.reset[event.stream.id] = event.cause.name
             elif isinstance(event, Failed):
                 self.failed = event.error.reason
