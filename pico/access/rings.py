@@ -60,7 +60,9 @@ Replies = Mapping[str, tuple[str, float]]
 
 @attrs.frozen
 class Ring:
-    """:ivar browser: which it is, and on what device.
+    """A visitor's request to be let in.
+
+    :ivar browser: which it is, and on what device.
     :ivar client: address of the visitor; empty if unknown.
     :ivar began: in seconds since the epoch.
     """

@@ -33,7 +33,10 @@ class LoginWay:
 
 @attrs.frozen
 class PasswordWay:
-    """:ivar password: plain, or hashed with Argon2id in PHC's format."""
+    """Visitors get in with a password.
+
+    :ivar password: plain, or hashed with Argon2id in PHC's format.
+    """
 
     needed: ClassVar = "a password"
 

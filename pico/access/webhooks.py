@@ -69,7 +69,10 @@ def _plain(secret: str) -> bytes:
 
 
 def _decoded(secret: str) -> bytes:
-    """:raises ValueError: the secret is not in base64."""
+    """Return the key in a secret.
+
+    :raises ValueError: the secret is not in base64.
+    """
     return b64decode(secret.removeprefix(_PREFIX), validate=True)
 
 

@@ -163,7 +163,10 @@ class Traffic:
         return key in self._endpoints
 
     def endpoints(self, tenant: str = "") -> Mapping[str, EndpointTraffic]:
-        """:param tenant: only its endpoints; empty for all."""
+        """Return the recent traffic of each endpoint, by its name.
+
+        :param tenant: only its endpoints; empty for all.
+        """
         return {
             key.name: history.report() for key, history in self._endpoints.items() if not tenant or key.tenant == tenant
         }

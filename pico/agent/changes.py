@@ -53,7 +53,10 @@ class HeaderEditor:
 
 @attrs.frozen
 class _Move:
-    """:ivar rest: whether what follows the old path also follows the new one."""
+    """A redirect from some paths to another one.
+
+    :ivar rest: whether what follows the old path also follows the new one.
+    """
 
     old: PathPattern
     new: bytes

@@ -98,7 +98,10 @@ def check_address(url: str, reactor: IReactorTCP, clock: IReactorTime) -> Deferr
 
 
 def _judge_address(answer: str) -> str:
-    """:param answer: the status, or why there is none."""
+    """Return what is wrong with a public address; empty if a node answers there.
+
+    :param answer: the status, or why there is none.
+    """
     if answer in _FROM_NODES:
         return ""
     return "another server answers there" if not answer or answer.startswith("status") else answer

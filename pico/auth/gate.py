@@ -65,7 +65,9 @@ _HYPHEN: Final = re.compile(rb"[^0-9a-z-]")
 
 @attrs.frozen
 class GateSettings:
-    """:ivar endpoint: that has the rules; empty if several do, and each request names its own.
+    """The rules of a gate, and where they apply.
+
+    :ivar endpoint: that has the rules; empty if several do, and each request names its own.
     :ivar dry_run: whether to let everything pass, and only log what would have happened.
     :ivar links: whether links exist that open what the rules protect.
     :ivar origins: whose pages may use what lets a visitor in.

@@ -116,7 +116,10 @@ def _offer(
     status: int = 401,
     lines: tuple[bytes, ...] = (),
 ) -> Offer:
-    """:param problem: for people: what happened to the last password."""
+    """Make the form for browsers and the challenge for programs.
+
+    :param problem: for people: what happened to the last password.
+    """
     host = visit.place.host
     return Offer(
         error,

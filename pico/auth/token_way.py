@@ -48,7 +48,10 @@ class TokenHolders(Authenticator[TokenWay]):
         return Offer("request not verified", "try again", status=503)
 
     def _identify(self, visit: Visit) -> Identity:
-        """:raises RemoteProtocolError: there is no valid token of the endpoint's tenant."""
+        """Verify the token of a request.
+
+        :raises RemoteProtocolError: there is no valid token of the endpoint's tenant.
+        """
         head, tenant = visit.exchange.head, visit.place.tenant
         if not authorization_of(head.fields.value):
             raise RemoteProtocolError(401, "token required", "send one of Pico, as in Authorization: Bearer TOKEN")

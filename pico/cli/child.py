@@ -99,7 +99,10 @@ class Child:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, LATE_SIGNALS)
 
     def _reload(self, reload: Callable[[], Outcome], follow: Callable[[], Outcome]) -> None:
-        """:param follow: applies what it can after another process has taken over."""
+        """Reload the configuration, and tell the parent the result.
+
+        :param follow: applies what it can after another process has taken over.
+        """
         if self._is_retired:
             self._follow(follow)
             return
@@ -142,7 +145,10 @@ class Child:
 
 
 def check(config: ServerConfig) -> None:
-    """:raises ConfigError: the node must run without a parent."""
+    """Check that a node with this configuration can run below a parent.
+
+    :raises ConfigError: the node must run without a parent.
+    """
     reason = why_alone(config) if config.workers else "cannot be turned off while the node runs"
     if reason:
         raise ConfigError(f"workers: {reason}; restart the node to apply the configuration")

@@ -74,7 +74,10 @@ def _ask_for_token() -> str:
 
 
 def _check(connect: Connect) -> None:
-    """:raises PicoError: the node cannot be reached, or does not accept the token."""
+    """Try the token at each node.
+
+    :raises PicoError: the node cannot be reached, or does not accept the token.
+    """
     from pico.doctor.finding import Level
     from pico.doctor.remote import check_endpoint, nodes_of
 

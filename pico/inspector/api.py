@@ -66,7 +66,9 @@ class EndpointState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AgentState(msgspec.Struct, frozen=True, kw_only=True):
-    """:ivar link: of the page; empty if there is none.
+    """What the page shows of the agent itself.
+
+    :ivar link: of the page; empty if there is none.
     :ivar secret_names: finds the names in JSON whose values are hidden.
     """
 
@@ -108,7 +110,10 @@ class Api:
         self._deadline: Deadline = deadlines.watch(self.wake)
 
     def answer(self, request: SiteRequest, path: str) -> Answer:
-        """:param path: after the part that leads here, without a slash at its beginning."""
+        """Respond to a request of the page or of a command.
+
+        :param path: after the part that leads here, without a slash at its beginning.
+        """
         name, _, rest = path.partition("/")
         if request.method == "POST":
             return self._act(request, name, rest)

@@ -50,7 +50,10 @@ def is_noise(name: str, value: str) -> bool:
 
 
 class Difference(msgspec.Struct, frozen=True):
-    """:ivar where: such as ``status``, ``header x``, ``lines[1].price`` or ``line 3``."""
+    """One place in which two responses differ.
+
+    :ivar where: such as ``status``, ``header x``, ``lines[1].price`` or ``line 3``.
+    """
 
     where: str
     was: str
@@ -72,7 +75,9 @@ class Row(msgspec.Struct, frozen=True):
 
 
 class Comparison(msgspec.Struct, frozen=True):
-    """:ivar differences: that matter, the status first.
+    """How two responses differ.
+
+    :ivar differences: that matter, the status first.
     :ivar noise: lines and headers that differ only in times and ids.
     :ivar rows: of the bodies; empty if they are no text.
     """
@@ -83,7 +88,10 @@ class Comparison(msgspec.Struct, frozen=True):
 
 
 def compare(was: Entry, now: Entry, noisy: Collection[str] = (), *, secrets: bool = False) -> Comparison:
-    """:param noisy: places that are known to change, as :class:`Difference` names them."""
+    """Compare the responses to two requests.
+
+    :param noisy: places that are known to change, as :class:`Difference` names them.
+    """
     found = _Comparing(noisy)
     if was.status != now.status:
         found.add("status", str(was.status), str(now.status))

@@ -54,7 +54,10 @@ class Exported(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def export_request(entry: Entry, service: str, *, secrets: bool) -> Exported:
-    """:param service: its URL without a path."""
+    """Return a request as other programs can send it.
+
+    :param service: its URL without a path.
+    """
     target = entry.target.decode("latin-1") or target_of(entry)
     headers = [pair for pair in request_headers(entry) if pair[0] not in _OWN]
     body = entry.request.data
@@ -234,7 +237,10 @@ def make_har(entries: Sequence[object]) -> dict[str, object]:
 
 
 def make_har_entry(entry: Entry, service: str, *, secrets: bool = False) -> dict[str, object]:
-    """:param service: its URL without a path."""
+    """Return a request and its response as an entry of an HTTP archive.
+
+    :param service: its URL without a path.
+    """
     request = export_request(entry, service, secrets=secrets)
     answered = describe(entry, secrets=secrets)
     took = max(round(entry.took * 1000, 3), 0)

@@ -22,7 +22,9 @@ class Number(str):
 
 @attrs.frozen
 class Line:
-    """:ivar path: of the value in it, such as ``lines[1].price``; empty if it has several or none.
+    """A line of formatted JSON.
+
+    :ivar path: of the value in it, such as ``lines[1].price``; empty if it has several or none.
     :ivar value: as JSON.
     """
 
@@ -32,7 +34,10 @@ class Line:
 
 
 def parse_json(text: str) -> object:
-    """:raises ValueError: the text is not JSON, or too deep."""
+    """Parse JSON, and keep its numbers as text.
+
+    :raises ValueError: the text is not JSON, or too deep.
+    """
     try:
         return json.loads(text, parse_float=Number, parse_int=Number, parse_constant=Number)
     except RecursionError:
@@ -52,7 +57,10 @@ def format_value(value: object) -> str:
 
 
 def format_lines(value: object) -> list[Line]:
-    """:raises ValueError: the value is too deep."""
+    """Return a value as indented lines.
+
+    :raises ValueError: the value is too deep.
+    """
     return list(_lines(value, "", "", "", ""))
 
 

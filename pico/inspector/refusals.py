@@ -20,7 +20,9 @@ _PLAIN: Final = re.compile(r"(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)+/?|/")
 
 
 class RuleResult(msgspec.Struct, frozen=True, kw_only=True):
-    """:ivar result: ``differs``, ``decides`` or ``not reached``.
+    """What one rule says about a request.
+
+    :ivar result: ``differs``, ``decides`` or ``not reached``.
     :ivar verdict: of the rule that decides, such as ``deny``; empty for others.
     """
 

@@ -71,7 +71,9 @@ class CannotReplay(ValueError):
 
 @attrs.frozen
 class _Request:
-    """:ivar head: with the length of the body.
+    """A request that is ready to be sent again.
+
+    :ivar head: with the length of the body.
     :ivar lines: without it.
     """
 
@@ -81,7 +83,10 @@ class _Request:
 
 
 def _make_request(entry: Entry, target: Target, edit: Edit, now: float) -> _Request:
-    """:raises CannotReplay: it is incomplete, or the edit is not valid."""
+    """Apply an edit to a stored request.
+
+    :raises CannotReplay: it is incomplete, or the edit is not valid.
+    """
     if entry.upgrade is not None:
         raise CannotReplay("an upgraded connection cannot be repeated")
     body = entry.request.data

@@ -214,7 +214,9 @@ def _body_of(entry: Entry, from_client: bool) -> Body:
 
 
 class Store:
-    """:ivar entries: with numbers without gaps, the oldest first.
+    """The latest requests of an agent.
+
+    :ivar entries: with numbers without gaps, the oldest first.
     :ivar first: the number of the oldest entry, or of the next one if there is none.
     :ivar used: bytes that the entries are counted with.
     :ivar version: grows with each change.
@@ -257,7 +259,10 @@ class Store:
     # For what captures a request
 
     def begin(self, endpoint: str, head: RequestHead, now: float) -> Entry:
-        """:param now: in seconds since the epoch."""
+        """Add the entry of a new request.
+
+        :param now: in seconds since the epoch.
+        """
         entry = Entry(self.first + len(self.entries), endpoint, head, now)
         self.entries.append(entry)
         if len(self.entries) > MAX_ENTRIES:

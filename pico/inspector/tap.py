@@ -57,7 +57,10 @@ class Tap:
 
 
 class InspectedExchange(Exchange):
-    """:ivar entry: of this request in the store."""
+    """An exchange that records its request and response.
+
+    :ivar entry: of this request in the store.
+    """
 
     __slots__ = ("_events", "_tap", "entry")
 

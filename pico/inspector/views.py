@@ -184,7 +184,10 @@ def summarize(entry: Entry) -> Summary:
 
 
 def describe(entry: Entry, replays: Sequence[int] = (), *, access: str = "", secrets: bool = False) -> Detail:
-    """:param secrets: whether to show them."""
+    """Return everything that is shown of one request.
+
+    :param secrets: whether to show them.
+    """
     asked, switched = request_headers(entry), entry.status == 101
     summary = msgspec.structs.asdict(summarize(entry))
     if secrets:

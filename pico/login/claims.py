@@ -29,7 +29,10 @@ class _Times(msgspec.Struct, frozen=True):
 
 
 def parse_claims(payload: bytes) -> dict[str, object]:
-    """:raises LoginFailed: the payload is no JSON object."""
+    """Parse the payload of an ID token.
+
+    :raises LoginFailed: the payload is no JSON object.
+    """
     try:
         return msgspec.json.decode(payload, type=dict[str, object])
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:

@@ -283,7 +283,10 @@ def describe_refusal(document: Document) -> str:
 
 
 def decode(document: Document, content: type[T]) -> T:
-    """:raises PicoError: the answer has another form."""
+    """Parse a provider's answer.
+
+    :raises PicoError: the answer has another form.
+    """
     try:
         return msgspec.json.decode(document.body, type=content)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:

@@ -45,7 +45,10 @@ class LoginSessions:
         self.used: dict[Exchange, Session] = {}
 
     def configure(self, flow: Flow, revoked: Collection[str]) -> None:
-        """:param revoked: subjects and addresses of people whose sessions have ended."""
+        """Use new settings, and end the sessions that they do not permit.
+
+        :param revoked: subjects and addresses of people whose sessions have ended.
+        """
         self._flow = flow
         self._opened.clear()
         # Addresses may be written in any case.

@@ -162,7 +162,9 @@ def file_response(package: str, name: str) -> Response:
 
 
 def error_response(status: int, error: str, detail: str = "") -> Response:
-    """:param error: a fixed text that programs may compare.
+    """Make an error in JSON.
+
+    :param error: a fixed text that programs may compare.
     :param detail: what to do about it, for people.
     """
     return json_response({"error": error, "detail": detail} if detail else {"error": error}, status)

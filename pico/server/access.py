@@ -38,7 +38,10 @@ _KNOWN: Final = (CheckWay, LoginWay, PasswordWay, TokenWay, WebhookWay)
 
 
 def check_access(config: ServerConfig, tables: Tables[Rules]) -> None:
-    """:raises ConfigError: a rule asks for something that this node cannot check."""
+    """Check the access rules of a node against its other settings.
+
+    :raises ConfigError: a rule asks for something that this node cannot check.
+    """
     public = parse_public_url(config.proxy.public_url) if config.proxy.public_url else None
     readable = public is not None and public.scheme != "https" and not is_own_name(public.host)
     for rule in (rule for sections in tables.values() for _, rules in sections for rule in rules.rules):

@@ -98,7 +98,10 @@ class Logins(Part):
         self.prepare(node.config)()
 
     def _make(self, config: ServerConfig) -> tuple[Flow, IdentityProvider, str]:
-        """:raises ConfigError: a setting cannot be used."""
+        """Make what logins need from the configuration.
+
+        :raises ConfigError: a setting cannot be used.
+        """
         from pico.access.sealed import Sealer
         from pico.login.flow import Flow
         from pico.login.github import GITHUB, GitHub

@@ -49,7 +49,10 @@ class Reports:
         self._deadline.cancel()
 
     def report(self, tenant: str) -> Report:
-        """:param tenant: whose part to report; empty for everything."""
+        """Return this node's part of the dashboard.
+
+        :param tenant: whose part to report; empty for everything.
+        """
         node, now, traffic = self._node, self._node.time_of_day(), self._traffic
         endpoints, last_errors = traffic.endpoints(tenant), traffic.errors(tenant)
         down = self._down(tenant)

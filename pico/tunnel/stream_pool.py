@@ -44,7 +44,9 @@ AVOID: Final = 1.0
 
 @attrs.frozen
 class StreamPoolSettings:
-    """:ivar idle_streams: how many idle streams are kept.
+    """The limits of a pool of streams.
+
+    :ivar idle_streams: how many idle streams are kept.
     :ivar idle_timeout: seconds after which an idle stream is closed.
     :ivar max_waiting: how many requests and others may wait until a stream can be opened.
     """

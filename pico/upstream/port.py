@@ -80,7 +80,9 @@ def _client_of(address: IAddress) -> str:
 
 @attrs.frozen
 class UpstreamPortSettings:
-    """:ivar node_id: of this node, which agents are told.
+    """The settings of the port for agents.
+
+    :ivar node_id: of this node, which agents are told.
     :ivar max_tunnels: more are refused with 503.
     :ivar max_connections: TCP connections to the port, tunnels included; beyond that, one is closed that has no tunnel.
     :ivar end_with_token: whether to close tunnels when their token expires, except those of ``tenants``.
