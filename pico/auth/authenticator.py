@@ -53,6 +53,7 @@ class Admission:
     :ivar answered: header lines for the client, with the response of the service.
     :ivar is_valid: whether an upgraded connection may still go on. It is asked every few seconds.
     :ivar ends_responses: whether the same holds for a response, such as a stream of events.
+    :ivar lets_next_in: whether the next request with the same headers may go on, if that takes more than ``is_valid``.
     """
 
     removed: Collection[bytes] = ()
@@ -60,6 +61,7 @@ class Admission:
     answered: Sequence[bytes] = ()
     is_valid: Callable[[], bool] | None = None
     ends_responses: bool = True
+    lets_next_in: Callable[[], bool] | None = None
 
 
 @attrs.frozen

@@ -263,9 +263,10 @@ class Gate:
             return make_error(exchange, 403, "HTTPS required", detail)
         if visit.admission is not None:
             # From other sites, only some methods count.
-            if visit.admission.is_valid is not None and not is_from_elsewhere(head):
+            is_valid = visit.admission.lets_next_in or visit.admission.is_valid
+            if is_valid is not None and not is_from_elsewhere(head):
                 fields = head.fields.rest or head.fields
-                exchange.server.known = _Known(self, fields, exchange.endpoint, visit, rule, visit.admission.is_valid)
+                exchange.server.known = _Known(self, fields, exchange.endpoint, visit, rule, is_valid)
             return None
         size = max(self._authenticators[type(way)].body_size(visit, way) for way in visit.ways)
         if 0 < head.fields.content_length <= size or (size and head.framing is Framing.CHUNKED):

@@ -29,15 +29,17 @@ class TokenHolders(Authenticator[TokenWay]):
     check: Callable[[Exchange, Identity], str]
 
     def recognize(self, visit: Visit, way: TokenWay) -> Admission | None:
-        try:
-            name = self.check(visit.exchange, self._identify(visit))
-        except RemoteProtocolError:
+        name = self._permitted(visit)
+        if not name:
             return None
         value = visit.exchange.head.fields.value
         # Only one of the headers has the token of Pico. The other one may be for the service.
         removed = () if any(map(value, TOKEN_HEADERS)) else (b"authorization",)
         # As with the tokens of other endpoints, what has begun in time may end.
-        return Admission(removed, is_valid=partial(self._is_valid, visit, name), ends_responses=False)
+        is_valid = partial(self._is_valid, visit, name)
+        return Admission(
+            removed, is_valid=is_valid, ends_responses=False, lets_next_in=lambda: bool(self._permitted(visit))
+        )
 
     def offer(self, visit: Visit, way: TokenWay) -> Offer:
         try:
@@ -59,6 +61,13 @@ class TokenHolders(Authenticator[TokenWay]):
         if identity.tenant != tenant:
             raise RemoteProtocolError(401, "endpoint not permitted", "get a token for this endpoint")
         return identity
+
+    def _permitted(self, visit: Visit) -> str:
+        """Return the endpoint that a request asks for, if its token permits that now; otherwise, an empty string."""
+        try:
+            return self.check(visit.exchange, self._identify(visit))
+        except RemoteProtocolError:
+            return ""
 
     def _is_valid(self, visit: Visit, name: str) -> bool:
         """Whether a token still permits what it did. Meanwhile, another endpoint may have got the host."""

@@ -16,6 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.agent.endpoints import AgentEvent
 from pico.agent.service import AgentService, make_agent
 from pico.config.agent import AgentConfig, Connect, ListenerConfig
+from pico.config.load import load
 from pico.config.server import ServerConfig
 from pico.interfaces import IVerifier
 from pico.net.ports import make_client_endpoint
@@ -34,6 +35,13 @@ UPGRADE = (
 
 #: The response of a :class:`Service`.
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello"
+
+#: The beginning of a response that takes long.
+DOWNLOAD = b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nbegin"
+
+
+def load_node(text: str) -> ServerConfig:
+    return load(ServerConfig, yaml_text=text, yaml_source="pico.yaml").config
 
 
 def request_bytes(method: str, path: str, *lines: str, body: bytes = b"") -> bytes:

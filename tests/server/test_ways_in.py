@@ -1,340 +1,22 @@
-"""Access rules of agents and nodes, with complete nodes."""
+"""Access rules of nodes that ask for passwords, tokens and signatures."""
 
 from __future__ import annotations
 
 import hmac
-import random
 import re
 from base64 import b64encode
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.access.page import MARK
-from pico.access.rules import Verdict
-from pico.agent.service import AgentService, make_agent
 from pico.auth.gate import PATIENCE
 from pico.auth.keys import sign_token
-from pico.config.access import AccessRule
-from pico.config.agent import AgentConfig, Connect, ListenerConfig
-from pico.config.load import load
-from pico.config.server import Proxy, ServerConfig
-from pico.errors import ConfigError
-from pico.names import EndpointKey, TenantId
-from pico.proxy.access import find_rules, make_tables
-from pico.upstream.sharing import AWAY
 from tests.log_events import keep_log_events
-from tests.server.clusters import GossipCluster
-from tests.server.support import GET, OK, UPSTREAM, Client, Network, Service, request_bytes
-
-NO_UPSTREAM = (502, b"")
-
-#: The beginning of a response that takes long.
-DOWNLOAD = b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nbegin"
-
-
-class AccessRuleTests(SynchronousTestCase):
-    """Nodes a and b, each with an agent, and a service beside each."""
-
-    def setUp(self) -> None:
-        self.log = keep_log_events(self)
-        self.net = GossipCluster(gossip_interval=0.5)
-        self.net.start_all("a", "b")
-        self.services = {name: Service(name.encode()) for name in ("one", "two")}
-        for name, service in self.services.items():
-            self.net.host(name).listenTCP(4000, service)
-
-    def serve(self, machine: str, node: str, *rules: AccessRule) -> AgentService:
-        host = self.net.host(machine)
-        agent = make_agent(
-            AgentConfig(
-                connect=Connect(url=(f"http://{node}:{UPSTREAM}",)),
-                listeners=(ListenerConfig(endpoint_id="e", addr="4000", access=rules),),
-            ),
-            host,
-            clock=host,
-            on_event=self.net.events.append,
-            rng=random.Random(1),
-            machine=machine,
-        )
-        self.net.agents.append(agent)
-        agent.startService()
-        self.net.advance(3)
-        return agent
-
-    def answers(self) -> set[tuple[int, bytes]]:
-        """The responses to several requests at both nodes."""
-        clients = [self.net.request(GET, node=node) for node in "abab"]
-        return {(client.status, client.body if client.status == 200 else b"") for client in clients}
-
-    def said(self, namespace: str, text: str) -> list[str]:
-        return [line for line in self.log.messages(namespace) if text in line]
-
-    def allow(self, *, all_clients: bool) -> AccessRule:
-        address = self.net.host("client").address
-        return AccessRule(allow=(address,)) if all_clients else AccessRule(deny=(address,))
-
-    def test_only_agents_with_rules_get_requests(self) -> None:
-        for node in "ab":
-            with self.subTest(node=node):
-                open_agent = self.serve("one", "a")
-                self.assertEqual(self.answers(), {(200, b"one")})
-                closed_agent = self.serve("two", node, self.allow(all_clients=False))
-                self.assertEqual(self.answers(), {(403, b"")})
-                (said,) = self.said("client", "this agent gets no requests")
-                self.assertTrue(said.startswith("warn: "), said)
-                self.assertTrue(said.endswith("use them here, or --allow everyone"), said)
-                closed_agent.stopService()
-                open_agent.stopService()
-                self.net.advance(AWAY + 3)
-                self.log.events.clear()
-
-    def test_agents_without_rules_get_nothing_while_those_with_some_restart(self) -> None:
-        for node in "ab":
-            with self.subTest(node=node):
-                open_agent = self.serve("one", "a")
-                for _ in range(2):
-                    closed_agent = self.serve("two", node, self.allow(all_clients=False))
-                    self.assertEqual(self.answers(), {(403, b"")})
-                    closed_agent.stopService()
-                    self.net.advance(AWAY - 60)
-                    self.assertEqual(self.answers(), {NO_UPSTREAM})
-                # Neither does one that connects only now, wherever it does.
-                open_agent.stopService()
-                open_agent = self.serve("one", "b")
-                self.assertEqual(self.answers(), {NO_UPSTREAM})
-                self.assertEqual(self.said("upstream", "serve it now"), [])
-                self.net.advance(60)
-                self.assertEqual(self.answers(), {(200, b"one")})
-                self.assertEqual(len(self.said("upstream", "e: agents without access rules serve it now")), 1)
-                open_agent.stopService()
-                self.net.advance(3)
-                self.log.events.clear()
-
-    def test_agent_whose_rules_let_everyone_in_replaces_one_with_others_at_once(self) -> None:
-        self.serve("two", "b", self.allow(all_clients=False)).stopService()
-        self.serve("one", "a", AccessRule(allow=("everyone",)))
-        self.assertEqual(self.answers(), {(200, b"one")})
-
-    def test_agents_without_rules_get_nothing_when_the_node_of_the_others_stops(self) -> None:
-        self.serve("one", "a")
-        self.serve("two", "b", self.allow(all_clients=False))
-        self.net.kill("b")
-        for passed, expected in ((1, NO_UPSTREAM), (AWAY - 60, NO_UPSTREAM), (120, (200, b"one"))):
-            self.net.advance(passed)
-            client = self.net.request(GET, node="a")
-            self.net.advance(3)
-            self.assertEqual((client.status, client.body if client.status == 200 else b""), expected, passed)
-
-    def test_rules_get_the_clients_address_from_every_node(self) -> None:
-        self.serve("two", "b", self.allow(all_clients=True))
-        self.assertEqual(self.answers(), {(200, b"two")})
-
-    def test_clients_of_tcp_endpoints_have_their_own_address_behind_a_balancer(self) -> None:
-        balancer = self.net.host("client").address
-        self.net.start("c", "a", proxy=Proxy(trusted_proxies=(balancer,)))
-        self.net.advance(3)
-        listener = ListenerConfig(
-            endpoint_id="e",
-            addr="4000",
-            protocol="tcp",
-            access=(AccessRule(allow=("198.51.100.0/24",)),),
-        )
-        self.net.agent(self.services["one"], node="c", listener=listener)
-        self.net.advance(1)
-        upgrade = ("Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13")
-        key = "Sec-WebSocket-Key: MDEyMzQ1Njc4OWFiY2RlZg=="
-        for client, reached in (("198.51.100.7", 1), ("203.0.113.9", 0), (f"198.51.100.7, 203.0.113.9, {balancer}", 0)):
-            before = len(self.services["one"].connections)
-            self.net.request(
-                request_bytes("GET", "/_pico/v1/tcp/e", *upgrade, key, f"X-Forwarded-For: {client}"), node="c"
-            )
-            self.assertEqual(len(self.services["one"].connections) - before, reached, client)
-
-
-NODE = """
-access:
-  "*-internal":
-    - allow: [10.0.0.0/8]
-      path: /open
-  "*":
-    - deny: everyone
-      path: /admin/*
-    - allow: everyone
-"""
+from tests.server.support import DOWNLOAD, OK, Client, Network, Service, load_node, request_bytes
 
 
 def basic(password: str) -> str:
     return f"Authorization: Basic {b64encode(f'any:{password}'.encode()).decode()}"
-
-
-def load_node(text: str) -> ServerConfig:
-    return load(ServerConfig, yaml_text=text, yaml_source="pico.yaml").config
-
-
-class NodeRuleTests(SynchronousTestCase):
-    """The operator's rules."""
-
-    def setUp(self) -> None:
-        self.log = keep_log_events(self)
-        self.net = Network()
-
-    def begin(self, text: str = NODE) -> None:
-        self.node = self.net.start_node(load_node(text))
-        self.service = Service()
-        for endpoint in ("shop", "db-internal"):
-            self.net.agent(self.service, endpoint)
-
-    def ask(self, path: str, endpoint: str = "shop") -> int:
-        return self.net.get(path, endpoint=endpoint).status
-
-    def test_first_name_that_fits_has_the_rules(self) -> None:
-        self.begin()
-        cases = [
-            ("/", "shop", 200),
-            ("/admin/x", "shop", 403),
-            ("/x/..%2fadmin", "shop", 400),
-            ("/admin/x", "db-internal", 403),
-        ]
-        for path, endpoint, expected in cases:
-            self.assertEqual(self.ask(path, endpoint), expected, (path, endpoint))
-
-    def test_name_has_its_rules_whichever_agent_serves_it(self) -> None:
-        self.begin('proxy: {domains: ["*.example.com"]}\naccess: {b.previews: [{deny: everyone}]}')
-        self.net.agent(self.service, "*.previews")
-        for name, status in (("a", 200), ("b", 403)):
-            client = self.net.request(f"GET / HTTP/1.1\r\nHost: {name}.previews.example.com\r\n\r\n".encode())
-            self.assertEqual(client.status, status, name)
-
-    def test_host_of_an_endpoint_with_rules_leads_past_them_through_no_other_endpoint(self) -> None:
-        """A web server with several sites chooses one by the host."""
-        rules = "access: {b.previews: [{deny: everyone}], office: [{deny: everyone}]}"
-        self.begin(f'proxy: {{domains: ["*.example.com"]}}\n{rules}')
-        self.net.agent(self.service, "*.previews")
-        own = ListenerConfig(endpoint_id="own", addr="4000", access=(AccessRule(deny=("everyone",)),))
-        self.net.agent(self.service, listener=own)
-        for host, endpoint, status in (
-            ("b.previews", "*.previews", 403),
-            ("office", "shop", 403),
-            ("own", "shop", 421),
-            ("OWN", "shop", 421),
-            ("own", "own", 403),
-            ("a.previews", "shop", 200),
-            ("www", "shop", 200),
-        ):
-            lines = f"Host: {host}.example.com\r\nx-pico-endpoint: {endpoint}"
-            client = self.net.request(f"GET / HTTP/1.1\r\n{lines}\r\n\r\n".encode())
-            self.assertEqual(client.status, status, (host, endpoint))
-
-    def test_access_log_says_which_line_refused(self) -> None:
-        self.begin()
-        self.ask("/admin/x")
-        self.ask("/", "db-internal")
-        lines = [line for line in self.log.messages("proxy.access") if "rule=" in line]
-        self.assertEqual(["pico.yaml:7" in lines[0], 'rule="no rule fits"' in lines[1]], [True, True], lines)
-
-    def test_rules_of_agents_apply_too(self) -> None:
-        self.begin("access: {strict: [{allow: everyone}]}")
-        listener = ListenerConfig(endpoint_id="strict", addr="4000", access=(AccessRule(deny=("everyone",)),))
-        self.net.agent(self.service, listener=listener)
-        self.assertEqual((self.ask("/", "strict"), self.ask("/")), (403, 200))
-
-    def test_endpoint_whose_rules_need_http_accepts_nothing_else(self) -> None:
-        upgrade = ("Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13")
-        key = "Sec-WebSocket-Key: MDEyMzQ1Njc4OWFiY2RlZg=="
-        for rules, reached in (
-            ("{allow: everyone}", 1),
-            ("{allow: everyone, path: /x}", 0),
-            ("{deny: CLIENT}, {allow: everyone}", 0),
-            ("{allow: CLIENT}", 1),
-        ):
-            self.net = Network()
-            address = self.net.host("client").address
-            self.net.start_node(load_node(f"access: {{db: [{rules.replace('CLIENT', address)}]}}"))
-            service = Service()
-            self.net.agent(service, listener=ListenerConfig(endpoint_id="db", addr="4000", protocol="tcp"))
-            self.net.request(request_bytes("GET", "/_pico/v1/tcp/db", *upgrade, key))
-            self.assertEqual(len(service.connections), reached, rules)
-
-    def test_rules_of_a_tenant_apply_to_its_own_endpoints(self) -> None:
-        config = load_node("access: {a: [{allow: everyone}]}\ntenants: [{id: acme, access: {a: [{deny: everyone}]}}]")
-        tables = make_tables(config)
-        for tenant, endpoint, refused in (
-            ("", "a", []),
-            ("acme", "a", ["pico.yaml:2"]),
-            ("acme", "b", []),
-            ("x", "a", []),
-        ):
-            found = find_rules(tables, EndpointKey(TenantId(tenant), endpoint))
-            decisions = [rules.decide_stream("10.0.0.1") for rules in found]
-            self.assertEqual([str(each) for each in decisions if each.verdict is Verdict.DENY], refused)
-
-    def test_reload_changes_the_rules(self) -> None:
-        self.begin()
-        self.assertEqual(self.ask("/admin/x"), 403)
-        self.node.reloader.apply(load_node("access: {shop: [{allow: everyone}]}"))
-        self.assertEqual(self.ask("/admin/x"), 200)
-
-    def test_reload_closes_connections_that_are_refused_now(self) -> None:
-        self.begin("access: {shop: [{allow: everyone}]}")
-        self.net.agent(Service(b""), listener=ListenerConfig(endpoint_id="db", addr="4000", protocol="tcp"))
-        files = Service()
-        files.response = DOWNLOAD
-        self.net.agent(files, "files")
-        upgrade = ("Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13")
-        key = "Sec-WebSocket-Key: MDEyMzQ1Njc4OWFiY2RlZg=="
-        self.service.response = b"HTTP/1.1 101 Switching\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
-        clients = {
-            "shop": self.net.request(request_bytes("GET", "/", "x-pico-endpoint: shop", *upgrade)),
-            "db": self.net.request(request_bytes("GET", "/_pico/v1/tcp/db", *upgrade, key)),
-            "files": self.net.request(request_bytes("GET", "/", "x-pico-endpoint: files")),
-        }
-        for refused, left in (
-            ("", {"shop", "db", "files"}),
-            ("shop", {"db", "files"}),
-            ("files", {"db"}),
-            ("db", set()),
-        ):
-            rules = f"access: {{{refused}: [{{deny: everyone}}]}}" if refused else ""
-            self.node.reloader.apply(load_node(rules))
-            self.net.advance(1)
-            self.assertEqual({name for name, client in clients.items() if client.lost is None}, left)
-        closed = [line for line in self.log.messages("proxy") if "the access rules refuse it now" in line]
-        self.assertEqual([line.split(":")[1].strip() for line in closed], ["shop", "files"])
-
-    def test_response_that_begins_after_a_reload_is_refused_like_the_others(self) -> None:
-        self.begin("access: {shop: [{allow: everyone}]}")
-        self.service.response = b""
-        for verb, status in (("allow", 200), ("deny", 403)):
-            client = self.net.request(request_bytes("GET", "/", "x-pico-endpoint: shop"))
-            self.node.reloader.apply(load_node(f"access: {{shop: [{{{verb}: everyone}}]}}"))
-            self.service.connections[-1].transport.write(DOWNLOAD)
-            self.net.pump()
-            self.assertEqual(client.status, status)
-
-    def test_reload_keeps_downloads_from_a_name_with_rules_of_its_own(self) -> None:
-        rules = (
-            'proxy: {domains: ["*.example.com"]}\n'
-            "access: {app.previews: [{allow: everyone}], '*.previews': [{deny: everyone}]}"
-        )
-        self.begin(rules)
-        service = Service()
-        service.response = DOWNLOAD
-        self.net.agent(service, "*.previews")
-        client = self.net.request(b"GET / HTTP/1.1\r\nHost: app.previews.example.com\r\n\r\n")
-        self.assertEqual(client.status, 200, client.received)
-        for text, kept in ((rules, True), (rules.replace("allow", "deny"), False)):
-            self.node.reloader.apply(load_node(text))
-            self.net.advance(1)
-            self.assertEqual(client.lost is None, kept, text)
-
-    def test_what_nodes_cannot_ask_for_refuses_the_start(self) -> None:
-        for rule, problem in (
-            ("{token: true}", "this node has no key for them; set upstream.auth"),
-            ("{password: otter}", "clients use http:// (proxy.public_url), where anyone could read the password"),
-        ):
-            text = f"proxy: {{public_url: 'http://*.example.com'}}\naccess:\n  shop:\n    - {rule}"
-            error = self.assertRaises(ConfigError, self.begin, text)
-            self.assertIn(problem, str(error))
 
 
 PASSWORDS = """
@@ -509,6 +191,19 @@ class AskingTests(SynchronousTestCase):
                 bearer = f"Authorization: Bearer {token(*endpoints)}"
                 client = self.ask("/", bearer, "x-pico-endpoint: e", host=f"{host}.example.com")
                 self.assertEqual(client.status, status, (rules, host, endpoints))
+
+    def test_token_opens_no_site_that_appears_while_its_connection_is_open(self) -> None:
+        settings = f"upstream: {{auth: {{hmac_secret_key: {KEY}}}}}\nproxy: {{domains: ['*.example.com']}}"
+        self.net.start_node(load_node(f"{settings}\naccess: {{'*': [{{token: true}}]}}"))
+        self.net.agent(self.service, "e", token=token("*"))
+        lines = f"Host: hidden.example.com\r\nx-pico-endpoint: e\r\nAuthorization: Bearer {token('e')}"
+        request = f"GET / HTTP/1.1\r\n{lines}\r\n\r\n".encode()
+        client = self.net.request(request)
+        self.assertEqual(client.status, 200)
+        self.net.agent(self.service, "hidden", token=token("*"))
+        client.take()
+        self.net.send(client, request)
+        self.assertEqual(client.status, 421)
 
     def test_headers_that_could_deceive_the_service_do_not_pass(self) -> None:
         self.begin()
