@@ -1,0 +1,6 @@
+"""Pico's tests. ``make test`` runs those that need no other programs."""
+
+import gc
+
+# As in Pico's own processes. With the default, a fifth of the time goes to looking for garbage in imported modules.
+gc.set_threshold(50_000, 20, 50)

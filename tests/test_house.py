@@ -19,6 +19,7 @@ import pico
 from pico.config.agent import AgentConfig
 from pico.config.load import load
 from pico.config.server import ServerConfig
+from tests.source import syntax_nodes
 
 ROOT = Path(__file__).parent.parent
 
@@ -111,17 +112,17 @@ class CompiledModulesTests(SynchronousTestCase):
 
     def test_uncompiled_classes_inherit_from_compiled_ones_only_if_these_allow_it(self) -> None:
         compiled = set().union(*self.paths.values())
-        trees = {path: ast.parse(path.read_text(encoding="utf-8")) for path in (ROOT / "pico").rglob("*.py")}
+        modules = syntax_nodes()
         # Of decorated classes, those with mypyc_attr allow it, and the others are not native.
         final = {
             (".".join(path.relative_to(ROOT).with_suffix("").parts), node.name)
             for path in compiled
-            for node in ast.walk(trees[path])
+            for node in modules[path]
             if isinstance(node, ast.ClassDef) and not node.decorator_list
         }
         wrong = []
-        for path in trees.keys() - compiled:
-            nodes = list(ast.walk(trees[path]))
+        for path in modules.keys() - compiled:
+            nodes = modules[path]
             imported = {
                 alias.name: (node.module, alias.name)
                 for node in nodes
@@ -147,8 +148,8 @@ class CompiledModulesTests(SynchronousTestCase):
         optional = {name for section in config if section.startswith("mypy-") for name in section[5:].split(",")}
         missing = set()
         distributions = packages_distributions()
-        for path in (ROOT / "pico").rglob("*.py"):
-            for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
+        for nodes in syntax_nodes().values():
+            for node in nodes:
                 if isinstance(node, ast.ImportFrom):
                     name = (node.module or "").partition(".")[0]
                     owners = {canonicalize_name(owner) for owner in distributions.get(name, ())}

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Iterator, Sequence
-from functools import cache
 from graphlib import TopologicalSorter
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-ROOT = Path(__file__).parent.parent / "pico"
+from tests.source import SOURCE, syntax_nodes
 
 #: From the bottom up. A package or module may import those on lower levels, and itself.
 LEVELS: list[set[str]] = [
@@ -97,16 +96,12 @@ CONDITIONAL_IMPORTS = {
 FACADES = {"aio", "client", "testing"}
 
 
-@cache
-def _modules() -> Sequence[tuple[str, Path, ast.Module]]:
-    return [
-        (path.relative_to(ROOT).with_suffix("").parts[0], path, ast.parse(path.read_text(encoding="utf-8"), str(path)))
-        for path in sorted(ROOT.rglob("*.py"))
-    ]
+def _modules() -> Sequence[tuple[str, Path, Sequence[ast.AST]]]:
+    return [(path.relative_to(SOURCE).with_suffix("").parts[0], path, nodes) for path, nodes in syntax_nodes().items()]
 
 
-def _imports(tree: ast.AST) -> Iterator[tuple[str, ast.stmt]]:
-    for node in ast.walk(tree):
+def _imports(nodes: Sequence[ast.AST]) -> Iterator[tuple[str, ast.stmt]]:
+    for node in nodes:
         if isinstance(node, ast.Import):
             for alias in node.names:
                 yield alias.name, node
@@ -127,10 +122,10 @@ class ImportTests(SynchronousTestCase):
     def test_imports_point_down(self) -> None:
         height = {package: number for number, line in enumerate(LEVELS) for package in line}
         wrong = []
-        for package, path, tree in _modules():
+        for package, path, nodes in _modules():
             if package == "__init__" or (package in FACADES and path.name == "__init__.py"):
                 continue  # it only names what programs use most
-            for name, node in _imports(tree):
+            for name, node in _imports(nodes):
                 parts = name.split(".")
                 if parts[0] != "pico" or len(parts) < 2 or parts[1] == package or parts[1].startswith("__"):
                     continue
@@ -145,39 +140,39 @@ class ImportTests(SynchronousTestCase):
 
     def test_modules_do_not_import_each_other_in_a_cycle_not_even_for_types(self) -> None:
         graph = {}
-        for _, path, tree in _modules():
-            module = ".".join(("pico", *path.relative_to(ROOT).with_suffix("").parts)).removesuffix(".__init__")
-            graph[module] = {name for name, _ in _imports(tree) if name.startswith("pico.")} - {module}
+        for _, path, nodes in _modules():
+            module = ".".join(("pico", *path.relative_to(SOURCE).with_suffix("").parts)).removesuffix(".__init__")
+            graph[module] = {name for name, _ in _imports(nodes) if name.startswith("pico.")} - {module}
         TopologicalSorter(graph).prepare()  # raises CycleError, which names the modules
 
     def test_pure_modules_import_no_twisted_clock_or_environment(self) -> None:
         forbidden = {"twisted", "zope", "time", "os", "socket", "asyncio", "secrets", "threading"}
         wrong = [
             f"{path}:{node.lineno}: {name}"
-            for package, path, tree in _modules()
+            for package, path, nodes in _modules()
             if package in PURE or (package in SHELLS and path.stem not in SHELLS[package])
-            for name, node in _imports(tree)
+            for name, node in _imports(nodes)
             if name.split(".")[0] in forbidden
         ]
         self.assertEqual(wrong, [])
 
     def test_reactor_is_passed_in_and_not_imported(self) -> None:
         wrong = []
-        for package, path, tree in _modules():
+        for package, path, nodes in _modules():
             if package in LATE_IMPORTS or path.name == "functions.py":
                 continue
-            for node in ast.walk(tree):
+            for node in nodes:
                 if isinstance(node, ast.ImportFrom) and node.module == "twisted.internet":
                     wrong += [f"{path}:{node.lineno}" for alias in node.names if alias.name == "reactor"]
         self.assertEqual(wrong, [])
 
     def test_imports_are_absolute_and_at_the_top(self) -> None:
         wrong = []
-        for package, path, tree in _modules():
-            for node in ast.walk(tree):
+        for package, path, nodes in _modules():
+            for node in nodes:
                 if isinstance(node, ast.ImportFrom) and node.level:
                     wrong.append(f"{path}:{node.lineno}: relative")
-                late = package in LATE_IMPORTS or str(path.relative_to(ROOT.parent)) in CONDITIONAL_IMPORTS
+                late = package in LATE_IMPORTS or str(path.relative_to(SOURCE.parent)) in CONDITIONAL_IMPORTS
                 if not late and isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
                     wrong += [
                         f"{path}:{inner.lineno}: within a function"
@@ -188,12 +183,12 @@ class ImportTests(SynchronousTestCase):
 
     def test_packages_hold_only_a_docstring(self) -> None:
         wrong = []
-        for package, path, tree in _modules():
-            if path.name != "__init__.py" or package in FACADES or path.parent == ROOT:
+        for package, path, nodes in _modules():
+            if path.name != "__init__.py" or package in FACADES or path.parent == SOURCE:
                 continue
-            if len(tree.body) != 1 or ast.get_docstring(tree) is None:
+            if len(nodes[0].body) != 1 or ast.get_docstring(nodes[0]) is None:
                 wrong.append(str(path))
         self.assertEqual(wrong, [])
 
     def test_every_module_has_a_docstring(self) -> None:
-        self.assertEqual([str(path) for _, path, tree in _modules() if not ast.get_docstring(tree)], [])
+        self.assertEqual([str(path) for _, path, nodes in _modules() if not ast.get_docstring(nodes[0])], [])

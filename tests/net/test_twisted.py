@@ -5,7 +5,6 @@ from __future__ import annotations
 import ast
 import inspect
 import socket
-from pathlib import Path
 
 from twisted.conch.ssh.transport import SSHServerTransport
 from twisted.internet import tcp
@@ -19,6 +18,7 @@ from twisted.protocols.tls import TLSMemoryBIOFactory, TLSMemoryBIOProtocol
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.poll_reactor import PollReactor
+from tests.source import syntax_nodes
 
 #: Functions that Pico calls or overrides, with their parameters.
 FUNCTIONS = [
@@ -108,8 +108,8 @@ class TwistedTests(SynchronousTestCase):
             set[str](),
             {name for _, name, _ in FUNCTIONS} | {*CONNECTION, *REACTOR, *LINES, *SSH, *STDIO, *TLS, *TLS_FACTORY},
         )
-        for path in (Path(__file__).parents[2] / "pico").rglob("*.py"):
-            for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
+        for nodes in syntax_nodes().values():
+            for node in nodes:
                 if isinstance(node, ast.Attribute) and getattr(node.value, "id", "") != "sys":
                     (used if isinstance(node.ctx, ast.Load) else defined).add(node.attr)
                 elif isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
