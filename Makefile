@@ -3,10 +3,13 @@
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
-STAMP := $(VENV)/.installed
-DEMO_STAMP := $(VENV)/.demo-installed
-DOCS_STAMP := $(VENV)/.docs-installed
+# A target installs only the extra of setup.cfg that it needs. A stamp says that it is there.
+EXTRAS := test system lint types docs
+STAMPS := $(EXTRAS:%=$(VENV)/.%-installed)
+STAMP := $(VENV)/.test-installed
 SYSTEM_STAMP := $(VENV)/.system-installed
+TYPES_STAMP := $(VENV)/.types-installed
+DEMO_STAMP := $(VENV)/.demo-installed
 COMPILED := .venv-compiled
 COMPILED_STAMP := $(COMPILED)/.installed
 # System tests, one job per module. Those in SYSTEM_ALONE are sensitive to load and run after the others. Those in
@@ -33,9 +36,6 @@ SIMULATIONS ?= tests.simulation
 NO_SKIPS ?=
 TRIAL := -m tests.trial $(if $(NO_SKIPS),--no-skips)
 REPORTER := timing
-# Extras that are installed first; `make tools` installs all of them at once.
-EXTRAS := test,lint,types
-ALL_EXTRAS := test,system,lint,types,docs
 # The test authority for automatic certificates. Debian's is too old.
 PEBBLE := $(BIN)/pebble
 PEBBLE_VERSION := v2.10.3
@@ -89,17 +89,24 @@ $(BIN)/pip:
 	  echo "Choose another one: make $(MAKECMDGOALS) PYTHON=/path/to/python3.11"; exit 1; }
 	@echo "creating the virtual environment $(VENV) ..."
 	@$(PYTHON) -m venv $(VENV)
-
-$(STAMP): setup.cfg pyproject.toml | $(BIN)/pip
-	@echo "installing Pico and its tools ..."
 	@$(BIN)/pip install -q --disable-pip-version-check --upgrade pip  # that of Python 3.11 takes twice as long
-	@$(BIN)/pip install -q --disable-pip-version-check -e '.[$(EXTRAS)]' \
-	  --config-settings editable_mode=compat >$(VENV)/install.log 2>&1 || { cat $(VENV)/install.log; exit 1; }
-	@touch $@ $(if $(filter $(ALL_EXTRAS),$(EXTRAS)),$(DOCS_STAMP) $(SYSTEM_STAMP))
+
+INSTALL = $(BIN)/pip install -q --disable-pip-version-check --config-settings editable_mode=compat -e '.[$(1)]' \
+  >$(VENV)/install.log 2>&1 || { cat $(VENV)/install.log; exit 1; }
+
+$(STAMPS): $(VENV)/.%-installed: setup.cfg pyproject.toml | $(BIN)/pip
+	@echo "installing Pico and the packages for 'make $*' ..."
+	@$(call INSTALL,$*)
+	@touch $@
+
+# One run of pip is faster than one for each extra.
+$(VENV)/.all-installed: setup.cfg pyproject.toml | $(BIN)/pip
+	@echo "installing Pico and all packages for development ..."
+	@$(call INSTALL,$(shell echo $(EXTRAS) | tr ' ' ,))
+	@touch $@ $(STAMPS)
 
 tools:
-	@$(MAKE) --silent --jobs=3 EXTRAS=$(ALL_EXTRAS) $(STAMP) $(PEBBLE) $(H2SPEC) && \
-	  $(MAKE) --silent $(DOCS_STAMP) $(SYSTEM_STAMP)
+	@$(MAKE) --silent --jobs=3 $(VENV)/.all-installed $(PEBBLE) $(H2SPEC)
 
 # Without Go, the tests that need it are skipped.
 pebble $(PEBBLE_JOBS): $(PEBBLE)
@@ -116,7 +123,7 @@ $(H2SPEC): | $(BIN)/pip
 
 # Pico with compiled modules, installed as a user would install it. It uses the other packages of $(VENV).
 $(COMPILED_STAMP): export PACKAGES := import sysconfig; print(sysconfig.get_path("purelib"))
-$(COMPILED_STAMP): $(STAMP) $(SOURCES)
+$(COMPILED_STAMP): $(TYPES_STAMP) $(SOURCES)
 	@test -x $(COMPILED)/bin/python || { echo "creating the virtual environment $(COMPILED) ..."; \
 	  $(BIN)/python -m venv $(COMPILED) && $(BIN)/python -c "$$PACKAGES" >$$($(COMPILED)/bin/python -c "$$PACKAGES")/others.pth && \
 	  $(COMPILED)/bin/pip install -q --disable-pip-version-check -U setuptools wheel \
@@ -157,7 +164,7 @@ $(DEMO_STAMP): etc/docker/requirements.txt | $(BIN)/pip
 	@$(BIN)/python -c 'import pico.agent.service, pico.server.node'
 	@touch $@
 
-demo: $(if $(wildcard $(STAMP)),$(STAMP),$(DEMO_STAMP))
+demo: $(or $(firstword $(wildcard $(STAMPS))),$(DEMO_STAMP))
 	@exec $(BIN)/python -m pico demo
 
 test: $(STAMP)
@@ -166,13 +173,6 @@ test: $(STAMP)
 SECONDS ?= 20
 fuzz: $(STAMP)
 	@$(BIN)/python -m tests.fuzz $(SECONDS) "$(ONLY)"
-
-# Only system tests need applications, clients of other protocols, and Kubernetes schemas, which are large.
-$(SYSTEM_STAMP): $(STAMP)
-	@echo "installing the packages of system tests ..."
-	@$(BIN)/pip install -q --disable-pip-version-check -e '.[system]' \
-	  --config-settings editable_mode=compat >$(VENV)/install.log 2>&1 || { cat $(VENV)/install.log; exit 1; }
-	@touch $@
 
 system: $(SYSTEM_STAMP)
 	@rm -f $(RESULTS); export CI_RESULTS=$(RESULTS); status=0; \
@@ -183,18 +183,11 @@ $(SYSTEM_ALONE): REPORTER := text --jobs=4
 $(SYSTEM_JOBS) $(SYSTEM_ALONE): system-%: $(SYSTEM_STAMP)
 	@$(JOB) $(if $(filter $@,$(SYSTEM_OUTSIDE)),,$(NAMESPACE)) $(BIN)/python $(TRIAL) --reporter=$(REPORTER) tests.system.$*
 
-# Only the manual needs Sphinx.
-$(DOCS_STAMP): $(STAMP)
-	@echo "installing Sphinx ..."
-	@$(BIN)/pip install -q --disable-pip-version-check -e '.[docs]' \
-	  --config-settings editable_mode=compat >$(VENV)/install.log 2>&1 || { cat $(VENV)/install.log; exit 1; }
-	@touch $@
-
 generate: $(STAMP)
 	@$(BIN)/python -m tests.generate
 
 # Broken links, unknown anchors and pages missing from the navigation are errors.
-docs: $(DOCS_STAMP)
+docs: $(VENV)/.docs-installed
 	@$(BIN)/sphinx-build -q -E -W --keep-going -n -b html docs docs/_build/html
 	@echo "manual: docs/_build/html/index.html"
 
@@ -206,17 +199,17 @@ helm-rendered: $(STAMP)
 simulation: $(STAMP)
 	@$(BIN)/python $(TRIAL) --reporter=timing $(SIMULATIONS)
 
-lint: $(STAMP)
+lint: $(VENV)/.lint-installed
 	@$(BIN)/ruff check pico twisted tests setup.py && $(BIN)/ruff format --check pico twisted tests setup.py
 	@$(BIN)/check-jsonschema --quiet --builtin-schema vendor.compose-spec etc/demo/compose.yaml
 	@if test -x $(BIN)/hadolint; then $(BIN)/hadolint Dockerfile; \
 	  else echo "hadolint is not available for this platform; skipping the Dockerfile"; test -z "$(NO_SKIPS)"; fi
 
-format: $(STAMP)
+format: $(VENV)/.lint-installed
 	@$(BIN)/ruff check --fix -q pico twisted tests; $(BIN)/ruff format -q pico twisted tests
 
 # Agents run on other systems, too.
-types: $(STAMP)
+types: $(TYPES_STAMP)
 	@$(BIN)/mypy
 	@for system in win32 darwin; do \
 	  $(BIN)/mypy --platform=$$system --no-warn-unreachable --cache-dir=.mypy_cache/$$system pico || exit 1; \
