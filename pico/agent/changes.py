@@ -15,8 +15,7 @@ import attrs
 from pico.access.limits import RequestRate
 from pico.access.paths import PathPattern, readings
 from pico.auth.gate_responses import id_of
-from pico.config.agent import ListenerConfig
-from pico.config.changes import HeaderChanges, Redirect
+from pico.config.agent import HeaderChanges, ListenerConfig, Redirect
 from pico.config.kinds import parse_rate
 from pico.names import CLIENT_HEADER
 from pico.net.http.exchange import Exchange, Stage

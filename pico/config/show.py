@@ -10,8 +10,7 @@ import msgspec
 import yaml
 
 from pico.config.access import AccessRule
-from pico.config.agent import ForwardedPort, ListenerConfig
-from pico.config.changes import Redirect
+from pico.config.agent import ForwardedPort, ListenerConfig, Redirect
 from pico.config.fields import Leaf, Path, Tree, format_default, format_number, format_value, leaves, sections
 from pico.config.keys import AGENT, FILE_LEAVES, FORWARD, SERVER, keys_of
 from pico.config.kinds import Kind

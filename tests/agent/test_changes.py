@@ -3,8 +3,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.changes import Changes
-from pico.config.agent import ListenerConfig
-from pico.config.changes import HeaderChanges, Headers, Redirect
+from pico.config.agent import HeaderChanges, Headers, ListenerConfig, Redirect
 from tests.heads import request_head
 
 APP = b"https://app.example.com"

@@ -2,8 +2,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.config.agent import AgentConfig
-from pico.config.changes import HeaderChanges, Headers, Redirect, RequestLimit
+from pico.config.agent import AgentConfig, HeaderChanges, Headers, Redirect, RequestLimit
 from pico.config.faults import InvalidConfig
 from pico.config.load import load
 
