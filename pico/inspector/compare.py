@@ -1,15 +1,18 @@
-"""Compares two responses. What differs only in times and ids is noise."""
+"""Compares two responses. What differs only in times and ids is noise.
+
+JSON is compared as the lines that people read. Its numbers stay as they were written.
+"""
 
 from __future__ import annotations
 
+import json
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from difflib import SequenceMatcher
 
 import attrs
 import msgspec
 
-from pico.inspector.formatted import Line, format_lines, parse_json
 from pico.inspector.masking import mask_header, mask_text
 from pico.inspector.store import Body, Entry
 from pico.inspector.views import Headers, header, response_headers, text_of
@@ -42,6 +45,12 @@ _MATCHED = 500
 
 #: Rows of a comparison.
 _MAX_ROWS = 5000
+
+#: Objects and lists of JSON without further ones in them stay on one line up to this width.
+_WIDTH = 72
+
+#: Levels that are formatted. Deeper ones are a sign of something that is not meant for people.
+_DEPTH = 100
 
 
 def is_noise(name: str, value: str) -> bool:
@@ -197,3 +206,80 @@ def _split(one: str, two: str) -> tuple[tuple[str, str, str], tuple[str, str, st
         end -= 1
     last, last_two = len(one) - end, len(two) - end
     return (one[:start], one[start:last], one[last:]), (two[:start], two[start:last_two], two[last_two:])
+
+
+class Number(str):
+    """A number as it was written."""
+
+    __slots__ = ()
+
+
+@attrs.frozen
+class Line:
+    """A line of formatted JSON.
+
+    :ivar path: of the value in it, such as ``lines[1].price``; empty if it has several or none.
+    :ivar value: as JSON.
+    """
+
+    text: str
+    path: str = ""
+    value: str = ""
+
+
+def parse_json(text: str) -> object:
+    """Parse JSON, and keep its numbers as text.
+
+    :raises ValueError: the text is not JSON, or too deep.
+    """
+    try:
+        return json.loads(text, parse_float=Number, parse_int=Number, parse_constant=Number)
+    except RecursionError:
+        raise ValueError("too deep") from None
+
+
+def format_value(value: object) -> str:
+    """Return a value on one line."""
+    if isinstance(value, Number):
+        return str(value)
+    if isinstance(value, dict):
+        members = (f"{json.dumps(name, ensure_ascii=False)}: {format_value(each)}" for name, each in value.items())
+        return "{" + ", ".join(members) + "}"
+    if isinstance(value, list):
+        return "[" + ", ".join(map(format_value, value)) + "]"
+    return json.dumps(value, ensure_ascii=False)
+
+
+def format_lines(value: object) -> list[Line]:
+    """Return a value as indented lines.
+
+    :raises ValueError: the value is too deep.
+    """
+    return list(_lines(value, "", "", "", ""))
+
+
+def _lines(value: object, path: str, indent: str, name: str, end: str) -> Iterator[Line]:
+    if not isinstance(value, dict | list) or not value:
+        text = format_value(value)
+        yield Line(f"{indent}{name}{text}{end}", path, text)
+        return
+    members = value.values() if isinstance(value, dict) else value
+    if path.endswith("]") and not any(isinstance(each, dict | list) for each in members):
+        text = format_value(value)
+        if len(text) <= _WIDTH:
+            yield Line(f"{indent}{name}{text}{end}", path, text)
+            return
+    if len(indent) > 2 * _DEPTH:
+        raise ValueError("too deep")
+    opening, closing = "{}" if isinstance(value, dict) else "[]"
+    yield Line(f"{indent}{name}{opening}")
+    last = len(value) - 1
+    if isinstance(value, dict):
+        for number, (key, each) in enumerate(value.items()):
+            below = f"{path}.{key}" if path else key
+            named = f"{json.dumps(key, ensure_ascii=False)}: "
+            yield from _lines(each, below, indent + "  ", named, "," if number < last else "")
+    else:
+        for number, each in enumerate(value):
+            yield from _lines(each, f"{path}[{number}]", indent + "  ", "", "," if number < last else "")
+    yield Line(f"{indent}{closing}{end}")
