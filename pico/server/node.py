@@ -51,7 +51,6 @@ from pico.server.operators import Operators
 from pico.server.parts import Parts
 from pico.server.raw_clients import RawClients
 from pico.server.reload import Reloader
-from pico.server.reports import Reports
 from pico.server.service import DrainManager, NodeService
 from pico.server.tokens import SSH_HOST_KEY, check_tokens, make_port_verifiers, with_own_keys, write_agent_command
 from pico.state_files import FORMAT_FILE, record_format
@@ -163,8 +162,7 @@ def make_server(
     )
     drain_manager = DrainManager(node, [cluster, agents, clients, ssh or Part()])
     actions = drain_actions(node.view, drain_manager.drain, drain_manager.undrain)
-    reports = Reports(node, cluster, certificates, agents, clients)
-    operators = Operators(node, verifiers, cluster, certificates, agents, raw_clients, reports, actions)
+    operators = Operators(node, verifiers, cluster, certificates, agents, clients, raw_clients, actions)
     check_ports(config, node.inherited)
     parts = Parts(
         operators, cluster, agents, certificates, logins, clients, client_listeners, raw_clients, ssh or Part()
