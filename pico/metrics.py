@@ -137,11 +137,12 @@ class Metrics:
         children = Children(Number, self._max_series)
         for values in known:
             children[values] = Number()
-        self.group(
-            [Description(name + "_total", Kind.COUNTER, help_text, tuple(labels))],
-            lambda: [[(values, number.value) for values, number in children.items()]],
-        )
+        self.totals(name, help_text, labels, lambda: [(values, number.value) for values, number in children.items()])
         return children
+
+    def totals(self, name: str, help_text: str, labels: Sequence[str], read: Callable[[], Samples]) -> None:
+        """Make a counter with labels, whose samples are read when metrics are rendered; see :meth:`counter`."""
+        self.group([Description(name + "_total", Kind.COUNTER, help_text, tuple(labels))], lambda: [read()])
 
     def gauges(self, name: str, help_text: str, labels: Sequence[str], read: Callable[[], Samples]) -> None:
         """Make a gauge with labels, whose samples are read when metrics are rendered."""

@@ -12,7 +12,7 @@ from pico.cluster.member_table import MemberTable
 from pico.cluster.membership import Membership
 from pico.cluster.published import DownEndpoint, EndedSession, Fact, LocalState, UnknownKey, read_key
 from pico.cluster.remote import RemoteUpstreams
-from pico.exposition import Description, Kind, Samples
+from pico.exposition import Samples
 from pico.gossip.config import Counters
 from pico.gossip.messages import Record
 from pico.gossip.state import Peer, Status
@@ -137,63 +137,50 @@ def watch_links(metrics: Metrics, server: LinkServer, remotes: RemoteUpstreams) 
     def both(outgoing: float, incoming: float) -> Samples:
         return [(("out",), outgoing), (("in",), incoming)]
 
-    _register(
-        metrics,
+    metrics.gauges(
         "pico_cluster_links",
         "Links to other nodes (out) and from other nodes (in).",
+        ["direction"],
         lambda: both(sum(link.session is not None for link in remotes.links), server.links),
-        "direction",
     )
-    _register(
-        metrics,
+    metrics.gauges(
         "pico_cluster_link_streams",
         "Open streams over links, including idle ones.",
+        ["direction"],
         lambda: both(sum(link.streams for link in remotes.links), server.streams),
-        "direction",
     )
-    _register(
-        metrics,
+    metrics.gauge(
         "pico_cluster_links_backing_off",
         "Nodes that recently could not be reached, and are not dialled for now.",
-        lambda: [((), sum(link.backing_off for link in remotes.links))],
+        lambda: sum(link.backing_off for link in remotes.links),
     )
-    _register(
-        metrics,
-        "pico_cluster_link_answers_total",
+    metrics.totals(
+        "pico_cluster_link_answers",
         "New streams over links, by the answer of the node that has the tunnels.",
+        ["direction", "verdict"],
         lambda: [
             ((direction, verdict.name.lower()), count)
             for direction, answers in (("out", remotes.answers), ("in", server.counters.answers))
             for verdict, count in answers.items()
         ],
-        "direction",
-        "verdict",
     )
-    _register(
-        metrics,
-        "pico_cluster_link_refusals_total",
+    metrics.totals(
+        "pico_cluster_link_refusals",
         "Incoming connections whose handshake failed.",
+        ["reason"],
         lambda: [((refusal.name.lower(),), count) for refusal, count in server.counters.refused.items()],
-        "reason",
     )
-    _register(
-        metrics,
-        "pico_cluster_link_bytes_received_total",
-        "Bytes from other nodes for tunnels of this one.",
-        lambda: [((), server.passed[0])],
+    metrics.counter(
+        "pico_cluster_link_bytes_received", "Bytes from other nodes for tunnels of this one.", lambda: server.passed[0]
     )
-    _register(
-        metrics,
-        "pico_cluster_link_bytes_sent_total",
-        "Bytes from tunnels of this node to other nodes.",
-        lambda: [((), server.passed[1])],
+    metrics.counter(
+        "pico_cluster_link_bytes_sent", "Bytes from tunnels of this node to other nodes.", lambda: server.passed[1]
     )
-    _register(
-        metrics,
-        "pico_upstreams_remote_requests_total",
+    metrics.totals(
+        "pico_upstreams_remote_requests",
         "Requests forwarded to each other node, including retries.",
+        ["node_id"],
         lambda: [((node,), number.value) for node, number in remotes.requests.items()],
-        "node_id",
     )
 
 
@@ -216,12 +203,11 @@ def watch_gossip(
 
     for suffix, text, attribute in _COUNTED:
         metrics.counter(f"pico_gossip_{suffix}", text, count_of(attribute))
-    _register(
-        metrics,
-        "pico_gossip_packets_dropped_total",
+    metrics.totals(
+        "pico_gossip_packets_dropped",
         "Datagrams dropped; unverified ones come from nodes with other secrets, or from strangers.",
+        ["reason"],
         lambda: [((reason,), getattr(counters(), attribute)) for reason, attribute in _DROPPED.items()],
-        "reason",
     )
     metrics.counter("pico_gossip_packets_unsent", "Datagrams that could not be sent.", lambda: gossip.unsent)
     metrics.gauge(
@@ -239,34 +225,24 @@ def watch_gossip(
         "Keys and values of other nodes that this version does not understand.",
         lambda: table.skipped,
     )
-    _register(
-        metrics,
+    metrics.gauges(
         "pico_gossip_entries",
         "Known keys of each node.",
+        ["node_id", "deleted", "internal"],
         lambda: [sample for peer in peers() for sample in _entries(peer)],
-        "node_id",
-        "deleted",
-        "internal",
     )
-    _register(
-        metrics,
+    metrics.gauges(
         "pico_gossip_version",
         "Version of each node's newest known change. Nodes that show a lower one are behind.",
+        ["node_id"],
         lambda: [((peer.id,), peer.keys.version) for peer in peers()],
-        "node_id",
     )
-    _register(
-        metrics,
+    metrics.gauges(
         "pico_gossip_newest_change_age_seconds",
         "Time since each node's newest change arrived here.",
+        ["node_id"],
         lambda: [((peer.id,), max(0.0, clock.seconds() - peer.changed)) for peer in peers()],
-        "node_id",
     )
-
-
-def _register(metrics: Metrics, name: str, text: str, read: Callable[[], Samples], *labels: str) -> None:
-    kind = Kind.COUNTER if name.endswith("_total") else Kind.GAUGE
-    metrics.group([Description(name, kind, text, labels)], lambda: [read()])
 
 
 def _entries(peer: Peer) -> Samples:

@@ -44,7 +44,6 @@ from zope.interface import implementer
 
 from pico.config.sections import TLS
 from pico.errors import ConfigError, describe_error
-from pico.exposition import Description, Kind
 from pico.metrics import Metrics
 from pico.net.certificate_files import (
     KeyPair,
@@ -481,10 +480,9 @@ def watch_tls(metrics: Metrics, ports: Mapping[str, TLSPortFactory | None]) -> N
             ((name,), expires.timestamp()) for name, port in secured.items() if (expires := port.expires) is not None
         ],
     )
-    about = "TLS handshakes by key exchange. X25519MLKEM768 resists quantum computers."
-    metrics.group(
-        [Description("pico_tls_handshakes_total", Kind.COUNTER, about, ("port", "group"))],
-        lambda: [
-            [((name, group), count) for name, port in secured.items() for group, count in port.handshakes.items()]
-        ],
+    metrics.totals(
+        "pico_tls_handshakes",
+        "TLS handshakes by key exchange. X25519MLKEM768 resists quantum computers.",
+        ["port", "group"],
+        lambda: [((name, group), count) for name, port in secured.items() for group, count in port.handshakes.items()],
     )

@@ -21,7 +21,6 @@ from pico.cluster.member_table import Status
 from pico.config.addresses import parse_setting
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError
-from pico.exposition import Description, Kind
 from pico.metrics import Metrics
 from pico.names import TLS, EndpointKey, NodeId, is_public_host
 from pico.pages.routes import Page, PageRequest, json_page, timestamp
@@ -222,19 +221,12 @@ def watch_certificates(metrics: Metrics, certificates: AutomaticCertificates | N
         "Automatic certificates that could not be obtained or renewed when that was tried last.",
         lambda: len(certificates.problems()) if certificates is not None else 0,
     )
-    metrics.group(
-        [
-            Description(
-                "pico_certificate_orders_total",
-                Kind.COUNTER,
-                "Orders of automatic certificates, on the node that orders for all.",
-                ("result",),
-            )
-        ],
+    metrics.totals(
+        "pico_certificate_orders",
+        "Orders of automatic certificates, on the node that orders for all.",
+        ["result"],
         lambda: [
-            [
-                ((result,), certificates.orders[result] if certificates is not None else 0)
-                for result in ("issued", "failed")
-            ]
+            ((result,), certificates.orders[result] if certificates is not None else 0)
+            for result in ("issued", "failed")
         ],
     )
