@@ -14,7 +14,7 @@ from urllib.parse import SplitResult, quote, urlsplit
 import click
 from click.core import ParameterSource
 
-from pico.cli.command import Argument, Command, Decorated, Group, Option, read_duration
+from pico.cli.command import Command, Decorated, Group, argument, option, read_duration
 from pico.config.access import AccessRule, simple_rules
 from pico.errors import PicoError
 from pico.names import MAX_LABEL, PRIVATE_KEY_LENGTH, is_host, private_host
@@ -31,18 +31,18 @@ def access_flags(*, passwords: bool = False) -> Callable[[Decorated], Decorated]
     :param passwords: whether its clients can send one.
     """
 
-    def option(name: str, help_text: str, **attributes: object) -> Callable[[Decorated], Decorated]:
-        return click.option(name, cls=Option, section="Access", help=help_text, **attributes)
+    def flag(name: str, help_text: str, **attributes: object) -> Callable[[Decorated], Decorated]:
+        return option(name, section="Access", help=help_text, **attributes)
 
     def add(command: Decorated) -> Decorated:
         if passwords:
-            command = option("--password-file", "File with a password of your own.", metavar="FILE")(command)
-            command = option("--password", "Ask visitors for a password, which is printed.", is_flag=True)(command)
-            command = option("--ask", "Let visitors ring, and decide about each.", is_flag=True)(command)
+            command = flag("--password-file", "File with a password of your own.", metavar="FILE")(command)
+            command = flag("--password", "Ask visitors for a password, which is printed.", is_flag=True)(command)
+            command = flag("--ask", "Let visitors ring, and decide about each.", is_flag=True)(command)
             text = "Let people in who log in as one of these, such as ada@example.com,*@example.org."
-            command = option("--login", text, metavar="ACCOUNTS", multiple=True)(command)
+            command = flag("--login", text, metavar="ACCOUNTS", multiple=True)(command)
         text = "Let only these addresses and networks in" + ("; they need no password and login." if passwords else ".")
-        return option("--allow", text, metavar="NETWORKS", multiple=True)(command)
+        return flag("--allow", text, metavar="NETWORKS", multiple=True)(command)
 
     return add
 
@@ -82,30 +82,24 @@ def rules_in(values: Mapping[str, object], tenant: str, endpoint: str) -> tuple[
 
 
 @click.command("link", cls=Command)
-@click.argument(
+@argument(
     "words",
-    cls=Argument,
     metavar="[end|list] ENDPOINT",
     nargs=-1,
     explanation="The endpoint; with end, revoke all its links so far; with list, show its devices.",
 )
-@click.option(
-    "--device",
-    cls=Option,
-    metavar="NAME",
-    default="",
-    help="Print a private address for an app on this device, or end only that.",
+@option(
+    "--device", metavar="NAME", default="", help="Print a private address for an app on this device, or end only that."
 )
-@click.option(
+@option(
     "--expires",
-    cls=Option,
     metavar="DURATION",
     default="24h",
     show_default=True,
     callback=read_duration,
     help="How long it is valid.",
 )
-@click.option("--tenant", cls=Option, default="", help="Tenant that owns the endpoint.")
+@option("--tenant", default="", help="Tenant that owns the endpoint.")
 @click.pass_context
 def link(ctx: click.Context, words: Sequence[str], device: str, expires: float, tenant: str) -> None:
     """Print a link that opens an endpoint without its password.
@@ -237,16 +231,15 @@ def _read_address(ctx: click.Context, param: click.Parameter, text: str) -> str:
 
 
 @access.command("answer", cls=Command)
-@click.argument("endpoint", cls=Argument, metavar="ENDPOINT", explanation="The endpoint.")
-@click.argument("number", cls=Argument, metavar="NUMBER", type=int, explanation="Number of the visitor, in the log.")
-@click.argument(
+@argument("endpoint", metavar="ENDPOINT", explanation="The endpoint.")
+@argument("number", metavar="NUMBER", type=int, explanation="Number of the visitor, in the log.")
+@argument(
     "reply",
-    cls=Argument,
     metavar="yes|always|no",
     type=click.Choice(["yes", "always", "no"]),
     explanation="yes lets them in for 24 hours.",
 )
-@click.option("--tenant", cls=Option, default="", help="Tenant that owns the endpoint.")
+@option("--tenant", default="", help="Tenant that owns the endpoint.")
 def answer(endpoint: str, number: int, reply: str, tenant: str) -> None:
     """Let a visitor in who rings, or not.
 
@@ -268,18 +261,10 @@ def answer(endpoint: str, number: int, reply: str, tenant: str) -> None:
 
 
 @access.command("test", cls=Command)
-@click.argument("file", cls=Argument, metavar="FILE", explanation="Configuration of an agent or a node.")
-@click.argument("url", cls=Argument, metavar="URL", explanation="What the client requests.")
-@click.option(
-    "--from",
-    "client",
-    cls=Option,
-    metavar="ADDRESS",
-    default="",
-    callback=_read_address,
-    help="Address of the client.",
-)
-@click.option("--method", cls=Option, default="GET", show_default=True, help="Method of the request.")
+@argument("file", metavar="FILE", explanation="Configuration of an agent or a node.")
+@argument("url", metavar="URL", explanation="What the client requests.")
+@option("--from", "client", metavar="ADDRESS", default="", callback=_read_address, help="Address of the client.")
+@option("--method", default="GET", show_default=True, help="Method of the request.")
 def test(file: str, url: str, client: str, method: str) -> None:
     """Say which line decides about a request, and how.
 
