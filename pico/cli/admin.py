@@ -13,7 +13,7 @@ from urllib.parse import quote, urlencode, urlsplit
 import attrs
 import click
 
-from pico.cli.command import Command, Decorated, option, output_flag
+from pico.cli.command import Command, Decorated, option, output_flag, printable
 from pico.cli.options import SettingsCommand, TreeOption, options_of, settings_in, warn
 from pico.client.settings import read_profiles, read_secret
 from pico.config.addresses import complete_url
@@ -240,11 +240,6 @@ def _date(text: str) -> float | None:
         return parsedate_to_datetime(text).timestamp()
     except (ValueError, TypeError, OverflowError):
         return None
-
-
-def printable(text: str) -> str:
-    """Replace all characters that are unsafe on a terminal."""
-    return "".join(char if char.isprintable() else "\N{REPLACEMENT CHARACTER}" for char in text)
 
 
 @click.command("health", cls=AdminCommand)

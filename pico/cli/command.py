@@ -37,7 +37,7 @@ _NARROW_COLUMN, _WIDE_COLUMN = 30, 44
 _NO_BREAK = "\N{NO-BREAK SPACE}"
 
 #: Colours of HTTP statuses, by their first digit.
-_STATUS_COLORS = {2: 32, 3: 36, 4: 33, 5: 31}
+STATUS_COLORS = {2: 32, 3: 36, 4: 33, 5: 31}
 
 
 class Option(click.Option):
@@ -242,9 +242,14 @@ def is_terminal(stream: TextIO, environment: Mapping[str, str] = os.environ) -> 
     return stream.isatty() and environment.get("TERM", "") not in ("", "dumb")
 
 
+def printable(text: str) -> str:
+    """Replace all characters that are unsafe on a terminal."""
+    return "".join(char if char.isprintable() else "\N{REPLACEMENT CHARACTER}" for char in text)
+
+
 def request_line(status: int, method: str, target: str, *, color: bool) -> str:
     """Describe a request that a service has answered, for a terminal."""
-    code = f"\x1b[{_STATUS_COLORS.get(status // 100, 0)}m{status}\x1b[0m" if color else str(status)
+    code = f"\x1b[{STATUS_COLORS.get(status // 100, 0)}m{status}\x1b[0m" if color else str(status)
     return f"{time.strftime('%H:%M:%S')}  {code}  {method:7} {target}"
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from pico.cli.command import Command, argument, option, output_flag, use_color_on
+from pico.cli.command import STATUS_COLORS, Command, argument, option, output_flag, printable, use_color_on
 from pico.errors import PicoError
 
 if TYPE_CHECKING:
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
 #: An entry as the agent describes it; see :class:`pico.inspector.views.Summary`.
 Entry = Mapping[str, Any]
 
-_COLORS = {2: 32, 3: 36, 4: 33, 5: 31}
 
 _FORMS = ("curl", "httpx", "pytest", "har", "json")
 
@@ -68,13 +67,8 @@ def _duration(seconds: float | None) -> str:
 def _status(entry: Entry) -> str:
     """The status, or why there is none, in its colour."""
     text = str(entry["status"] or entry["failure"] or "…")
-    color = _COLORS.get(entry["status"] // 100)
+    color = STATUS_COLORS.get(entry["status"] // 100)
     return f"\x1b[{color}m{text}\x1b[0m" if color and use_color_on(sys.stdout) else text
-
-
-def _printable(text: str) -> str:
-    """Return a text without what a terminal would obey."""
-    return "".join(each if each.isprintable() else "\N{REPLACEMENT CHARACTER}" for each in text)
 
 
 def _print_list(entries: Sequence[Entry]) -> None:
@@ -85,23 +79,23 @@ def _print_list(entries: Sequence[Entry]) -> None:
             f"  replay of {entry['replay_of']}" if entry["replay_of"] else f"  {entry['rule']}" * bool(entry["rule"])
         )
         click.echo(
-            f"{entry['number']:5}  {at}  {entry['method']:6}  {_printable(entry['target']):{min(width, 60)}}  "
+            f"{entry['number']:5}  {at}  {entry['method']:6}  {printable(entry['target']):{min(width, 60)}}  "
             f"{_status(entry)}  {_duration(entry['took']):>7}{about}"
         )
 
 
 def _print_whole(entry: Entry) -> None:
     """Print both sides of a request with their bodies."""
-    click.echo(f"{entry['method']} {_printable(entry['target'])} → {_status(entry)} in {_duration(entry['took'])}")
+    click.echo(f"{entry['method']} {printable(entry['target'])} → {_status(entry)} in {_duration(entry['took'])}")
     for name in ("request", "response"):
         part = entry[name]
         if part is None:
             continue
         click.echo(f"\n{name}")
         for header, value, _ in part["headers"]:
-            click.echo(f"  {header}: {_printable(value)}")
+            click.echo(f"  {header}: {printable(value)}")
         if part["kept"] and part.get("encoding") != "base64":
-            click.echo("\n" + "\n".join(f"  {_printable(line)}" for line in part["text"].splitlines()))
+            click.echo("\n" + "\n".join(f"  {printable(line)}" for line in part["text"].splitlines()))
         if part["kept"] < part["size"] or part.get("encoding") == "base64":
             click.echo(f"\n  {part['size']} bytes, of which {part['kept']} were kept: --as json has them")
 
@@ -209,7 +203,7 @@ def replay(what: str, last: int, diff: bool, all_methods: bool, endpoint: str, o
         if output == "text":
             was = f" (was {former['status']})" if former["status"] != entry["status"] else ""
             click.echo(
-                f"{entry['method']} {_printable(entry['target'])} → {_status(entry)} in {_duration(entry['took'])}{was}"
+                f"{entry['method']} {printable(entry['target'])} → {_status(entry)} in {_duration(entry['took'])}{was}"
             )
     if output == "json":
         click.echo(json.dumps(made, indent=2, ensure_ascii=False))
@@ -239,7 +233,7 @@ def _replay_and_compare(agent: LocalAgent, numbers: Sequence[int], all_methods: 
         for each in different:
             for place in each["differences"]:
                 change = f"{place['where']}: {place['was'] or 'nothing'} → {place['now'] or 'nothing'}"
-                click.echo(f"{each['method']} {_printable(each['target'])}   {_printable(change)}")
+                click.echo(f"{each['method']} {printable(each['target'])}   {printable(change)}")
         if left_out:
             click.echo(f"{left_out} not sent, because they may change something; add --all-methods", err=True)
     sys.exit(1 if different else 0)

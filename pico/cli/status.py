@@ -22,10 +22,9 @@ from pico.cli.admin import (
     connection_options,
     fetch,
     find_admin_port,
-    printable,
     route,
 )
-from pico.cli.command import Group, argument, is_terminal, option, output_flag
+from pico.cli.command import Group, argument, is_terminal, option, output_flag, printable
 from pico.cli.options import SettingsCommand, settings_in
 from pico.cli.status_forms import (
     CERTIFICATES,

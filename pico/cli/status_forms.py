@@ -13,7 +13,8 @@ import attrs
 import yaml
 
 from pico.admin.problems import age
-from pico.cli.admin import Reply, printable
+from pico.cli.admin import Reply
+from pico.cli.command import printable
 from pico.errors import PicoError
 
 #: The format of times in a node's status.

@@ -14,8 +14,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from pico.cli.admin import printable
-from pico.cli.command import Command, Group, argument, option, read_duration
+from pico.cli.command import Command, Group, argument, option, printable, read_duration
 from pico.config.server import ServerConfig
 from pico.config.text import bare, decode_secret, encode_secret
 from pico.errors import PicoError, RemoteProtocolError

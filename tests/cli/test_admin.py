@@ -5,7 +5,8 @@ from threading import Thread
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.cli.admin import describe_result, fetch, parse_admin_url, printable, route
+from pico.cli.admin import describe_result, fetch, parse_admin_url, route
+from pico.cli.command import printable
 from pico.errors import PicoError
 
 
