@@ -143,7 +143,7 @@ class Node:
     :ivar registry: the tunnels of this node.
     :ivar table: the other nodes, as far as gossip knows them.
     :ivar members: the same, unless the other nodes are given.
-    :ivar endpoint_changed: called with an endpoint of this node, and the number of its tunnels.
+    :ivar endpoint_changed: called with an endpoint of this node whose tunnels have changed.
     :ivar others_changed: called with changes of other nodes.
     """
 
@@ -171,7 +171,7 @@ class Node:
         balancers = TrustedProxies(config.proxy_protocol_from, "proxy_protocol_from")
         self.balancers = LoadBalancers(balancers, self.deadlines)
         self.cache = HeaderCache(header_rule, skip_first=REQUEST_ID_LINE)
-        self.endpoint_changed = Signal[[EndpointKey, int]]()
+        self.endpoint_changed = Signal[[EndpointKey]]()
         self.others_changed = Signal[[EndpointChanges]]()
         self.registry = Registry(clock, self.endpoint_changed)
         self.table = MemberTable()

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
-from twisted.logger import Logger
 
 from pico.access.rules import Rules
 from pico.cluster.member_table import EndpointChanges
@@ -42,8 +41,6 @@ if TYPE_CHECKING:
     from pico.auth.accounts import Accounts
     from pico.auth.gate import Gate
     from pico.server.access import Gates
-
-_log = Logger(namespace="server")
 
 
 class Clients(Part):
@@ -199,7 +196,7 @@ class Clients(Part):
 
     # Changes of endpoints
 
-    def _endpoint_changed(self, key: EndpointKey, tunnels: int) -> None:
+    def _endpoint_changed(self, key: EndpointKey) -> None:
         served = self._node.registry.served(key)
         if served is None:
             self._others_changed(EndpointChanges(lost=[key]))

@@ -159,7 +159,7 @@ class RawClients(Part):
         ports = self._assigned.get(tunnel.protocol)
         return ports.port_for(tunnel) if ports is not None else 0
 
-    def _endpoint_changed(self, key: EndpointKey, tunnels: int) -> None:
+    def _endpoint_changed(self, key: EndpointKey) -> None:
         served = self._node.registry.served(key)
         if served is not None and served.protocol == TLS:
             self.passthrough.served([key])

@@ -122,8 +122,8 @@ class Registry:
     :ivar on_down: called when the first of them appears, and when the last one is gone.
     """
 
-    def __init__(self, clock: IReactorTime, on_change: Callable[[EndpointKey, int], object] | None = None) -> None:
-        """:param on_change: called with the number of an endpoint's tunnels when it changes."""
+    def __init__(self, clock: IReactorTime, on_change: Callable[[EndpointKey], object] = lambda key: None) -> None:
+        """:param on_change: called with an endpoint whose tunnels have changed."""
         self._clock = clock
         self._groups: dict[EndpointKey, _Group] = {}
         self._on_change = on_change
@@ -151,8 +151,7 @@ class Registry:
             self.protected.add(upstream.key)
             group.protect()
         self._count += 1
-        if self._on_change is not None:
-            self._on_change(upstream.key, len(group.upstreams))
+        self._on_change(upstream.key)
 
     def remove(self, upstream: TunnelUpstream) -> None:
         """Send no new requests to a tunnel."""
@@ -162,8 +161,7 @@ class Registry:
         if not group.upstreams and not group.without_rules:
             del self._groups[upstream.key]
         self._count -= 1
-        if self._on_change is not None:
-            self._on_change(upstream.key, len(group.upstreams))
+        self._on_change(upstream.key)
 
     def count_down(self, key: EndpointKey, change: int) -> None:
         """Count an agent that says that its service is down (1), or that does not say so any more (-1)."""
@@ -178,8 +176,8 @@ class Registry:
         """Send no requests to agents without access rules: others of the endpoint have some."""
         self.protected.add(key)
         group = self._groups.get(key)
-        if group is not None and group.protect() and self._on_change is not None:
-            self._on_change(key, 0)
+        if group is not None and group.protect():
+            self._on_change(key)
 
     def release(self, key: EndpointKey) -> None:
         """Let agents without access rules serve an endpoint again: no others are left."""
@@ -192,8 +190,7 @@ class Registry:
             "{endpoint}: agents without access rules serve it now, because those with rules have not come back",
             endpoint=key.name,
         )
-        if self._on_change is not None:
-            self._on_change(key, len(group.upstreams))
+        self._on_change(key)
 
     def move(self, upstream: TunnelUpstream) -> bool:
         """Ask a tunnel's agent to connect to another node.
