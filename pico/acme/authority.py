@@ -257,11 +257,10 @@ class Authority:
 class Authorities:
     """The configured authorities. If one fails, the next one is tried."""
 
-    def __init__(self, authorities: Sequence[Authority], client: WebClient, clock: IReactorTime) -> None:
+    def __init__(self, authorities: Sequence[Authority], client: WebClient) -> None:
         """:param client: the one that the authorities use."""
         self._authorities = authorities
         self._client = client
-        self._clock = clock
 
     def close(self) -> None:
         """Close idle connections."""
@@ -324,7 +323,7 @@ def make_authorities(reactor: IReactorTCP, clock: IReactorTime, config: ACME, fi
         max_redirects=MAX_REDIRECTS,
     )
     accounts = [Account(url, config, files, client, clock) for url in directories(config)]
-    return Authorities([Authority(account, clock, config.challenge) for account in accounts], client, clock)
+    return Authorities([Authority(account, clock, config.challenge) for account in accounts], client)
 
 
 def _timed_out(_: object, seconds: float) -> CertificateFiles:

@@ -89,7 +89,6 @@ class Bridge(Application):
         self._command = list(command)
         self.name = command[0]
         self._reactor = reactor
-        self._clock = deadlines.clock
         self._deadlines = deadlines
         self._cache = HeaderCache()
         #: By session, the one used last at the end. Clients without a session use the one of the empty id.

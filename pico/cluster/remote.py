@@ -262,7 +262,6 @@ class RemoteUpstreams:
         """
         self._cache = cache
         self._rng = rng
-        self._clock = deadlines.clock
         self._deadlines = deadlines
         self._dialer = dialer
         #: Each endpoint's upstreams, and the locations that they were made from, which are compared by identity;

@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
-from functools import reduce
 from pathlib import Path
 from typing import TypeVar
 
@@ -202,7 +201,7 @@ def files_of(loaded: Loaded[Config]) -> Iterator[tuple[str, str]]:
     yield from loaded.files.items()
     for leaf in keys_of(type(loaded.config)).leaves:
         if leaf.setting.kind in (Kind.PATH, Kind.PATHS) and not leaf.secret and leaf.path != ("log", "path"):
-            value = reduce(getattr, leaf.path, loaded.config)
+            value = leaf.value_in(loaded.config)
             yield from ((leaf.dotted, str(path)) for path in (value if isinstance(value, tuple) else [value]) if path)
 
 

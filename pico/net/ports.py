@@ -94,6 +94,9 @@ class _Lookup:
             self.done.errback(DNSLookupError(f"no address for the name {self._name}"))
 
 
+#: Connections that may wait to be accepted.
+_BACKLOG = 1024
+
 #: The largest value of a socket option.
 _MAX_INT = 2**31 - 1
 
@@ -105,14 +108,7 @@ ATTEMPT_DELAY = 0.25
 
 
 def listen_tcp(
-    reactor: IReactorTCP,
-    host: str,
-    port: int,
-    factory: IProtocolFactory,
-    *,
-    setting: str,
-    backlog: int = 1024,
-    max_unsent: int = 0,
+    reactor: IReactorTCP, host: str, port: int, factory: IProtocolFactory, *, setting: str, max_unsent: int = 0
 ) -> IListeningPort:
     """Listen on a TCP port.
 
@@ -126,8 +122,8 @@ def listen_tcp(
     """
     try:
         if not isinstance(reactor, PosixReactorBase):
-            return reactor.listenTCP(port, cast(ServerFactory, factory), backlog, host)
-        listening = DirectPort(port, factory, backlog, _address_to_bind(host), reactor)
+            return reactor.listenTCP(port, cast(ServerFactory, factory), _BACKLOG, host)
+        listening = DirectPort(port, factory, _BACKLOG, _address_to_bind(host), reactor)
         listening.max_unsent = max_unsent
         listening.accepts_backlog = True
         return _start(listening, reactor)

@@ -267,8 +267,6 @@ class HTTP2Clients:
         """:param application: handles the requests; the port counts the connections."""
         self._port = port
         self._application = application
-        self._clock = deadlines.clock
-        self._turn = deadlines.turn
         self._deadlines = deadlines
         self._unread: UnreadBodies | None = None
 

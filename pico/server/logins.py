@@ -83,7 +83,6 @@ class Logins(Part):
 
     def __init__(self, node: Node, cluster: Cluster, clients: Clients) -> None:
         self._clients = clients
-        self._cluster = cluster
         self._ended = EndedSessions(cluster.publish_ended)
         self._ended_file = Path(node.config.state_dir) / _ENDED if node.config.state_dir else None
         #: What is in the file, and the time of the file.
