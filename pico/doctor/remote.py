@@ -133,6 +133,9 @@ def check_service(listener: ListenerConfig, limit: float) -> Iterator[Finding]:
     """Connect to the service of an endpoint."""
     service = parse_service_of(listener.protocol, listener.addr)
     subject = f"service of {listener.endpoint_id}"
+    if service.protocol == "udp":
+        yield ok(subject, f"{service} was not tried, because UDP has no connections")
+        return
     effect = "get 502" if service.protocol == "http" else "cannot connect"
     tls = None
     if service.scheme == "https":

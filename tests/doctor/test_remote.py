@@ -110,3 +110,11 @@ class ServiceTests(SynchronousTestCase):
                 listener = ListenerConfig(endpoint_id="e", addr=addr, protocol=protocol)
                 (finding,) = check_service(listener, 1.0)
                 self.assertEqual((finding.level, finding.advice[-len(effect) :]), (FAIL, effect))
+
+    def test_service_that_uses_udp_is_not_tried_by_tcp(self) -> None:
+        with socket.socket(type=socket.SOCK_DGRAM) as service:
+            service.bind(("127.0.0.1", 0))
+            listener = ListenerConfig(endpoint_id="e", addr=f"127.0.0.1:{service.getsockname()[1]}", protocol="udp")
+            (finding,) = check_service(listener, 1.0)
+        self.assertEqual(finding.level, OK)
+        self.assertIn("was not tried", finding.text)
