@@ -309,7 +309,7 @@ def _command(process: Path) -> str:
         words = (process / "cmdline").read_bytes().decode("utf-8", "replace").split("\0")
     except OSError:
         words = []
-    names = [os.path.basename(word) for word in words if word and not word.startswith("-")] or ["?"]
+    names = [Path(word).name for word in words if Path(word).name.strip() and not word.startswith("-")] or ["?"]
     name = names[1] if names[0].startswith("python") and len(names) > 1 else names[0]
     return "".join(char if char.isprintable() else "?" for char in name.split()[0].rstrip(":"))[:40]
 

@@ -134,6 +134,13 @@ class FindListenerTests(SynchronousTestCase):
         self.assertEqual(str(find_listener(8000, self.proc)), "nginx (pid 12)")
         self.assertEqual(find_listener(8002, self.proc), Process(13, "pico"))
 
+    def test_script_may_be_a_directory(self) -> None:
+        self.process(12, ["python3", "app/"], "socket:[4711]")
+        self.process(13, ["python3", ".", " "], "socket:[4714]")
+        self.assertEqual(
+            [find_listener(port, self.proc) for port in (8000, 8002)], [Process(12, "app"), Process(13, "python3")]
+        )
+
     def test_unknown_process(self) -> None:
         self.process(7, ["/usr/bin/other"])
         self.assertIsNone(find_listener(8001, self.proc))
