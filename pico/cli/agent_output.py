@@ -168,6 +168,7 @@ class JSONOutput:
                 "node": event.node,
                 "node_url": event.url,
                 "tunnels": event.tunnels,
+                **({"password": self._password} if self._password else {}),
             }
         names = {
             AgentLost: "disconnected",

@@ -171,6 +171,12 @@ class JSONOutputTests(SynchronousTestCase):
         )
         self.assertEqual((found[1]["target"], found[2]["reason"], found[3]["endpoint"]), ("/x", "gone", "e"))
 
+    def test_password_that_was_made_comes_with_the_link(self) -> None:
+        stream = io.StringIO()
+        config = AgentConfig(listeners=(ListenerConfig(endpoint_id="e", addr="4000"),))
+        JSONOutput(config, stream, password="otter").event(AgentConnected("e", "http://localhost:8001", "n1"))
+        self.assertEqual(json.loads(stream.getvalue())["password"], "otter")
+
 
 class AgentLogTests(SynchronousTestCase):
     def test_likely_reason_is_logged_if_no_node_answers(self) -> None:
