@@ -1,7 +1,7 @@
 """The listening ports of a process that another one will replace: their sockets outlive it, in its parent.
 
 A process that takes over uses the same sockets. It accepts nothing from them before it is ready, and the previous one
-accepts until then. The others of this module's callers need not care: :mod:`pico.net.ports` uses it for every port.
+accepts until then. :mod:`pico.net.ports` uses this module for every port, so other modules need not know about it.
 """
 
 from __future__ import annotations
