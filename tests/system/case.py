@@ -25,6 +25,7 @@ from tests.system.processes import (
     PICO,
     ROOT,
     Program,
+    can_fork,
     clean_environment,
     eventually,
     forkserver,
@@ -175,7 +176,7 @@ class Testbed:
         cwd: Path = ROOT,
         stdout: int | None = None,
         pass_fds: Sequence[int] = (),
-        forked: bool = False,
+        forked: bool = True,
         namespace: str = "",
     ) -> Program:
         """Start a program; see :class:`Program`."""
@@ -220,7 +221,7 @@ class Testbed:
         where = f"127.0.0.1:{node}" if isinstance(node, int) else f"{node.host}:{node.upstream}"
         all_settings = {"connect.url": f"http://{where}", **(settings or {})}
         command = [*PICO, "agent", "http", endpoint, str(address), *flags(all_settings)]
-        program = self.start("agent", command, forked=True)
+        program = self.start("agent", command)
         if connected is not None and not isinstance(node, int):
             node.wait_for_tunnels(endpoint, connected)
         return program
@@ -268,7 +269,7 @@ def pico(
     *arguments: str, timeout: float = DEADLINE, environment: Mapping[str, str] | None = None
 ) -> subprocess.CompletedProcess[str]:
     """Run a ``pico`` command until it exits."""
-    if os.environ.get("SYSTEM_TEST_PICO"):
+    if not can_fork(PICO, environment):
         return run([*PICO, *arguments], timeout=timeout, environment=environment)
     with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as errors:
         process = forkserver().start(arguments, output, errors, clean_environment(environment))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import atexit
 import ctypes
+import gc
 import json
 import os
 import socket
@@ -155,21 +156,25 @@ def run(arguments: Sequence[str], environment: Mapping[str, str], files: Sequenc
     os.environ.clear()
     os.environ.update(environment)
     sys.argv = ["pico", *arguments]
+    sys.orig_argv = [sys.executable, "-m", *sys.argv]  # which a node executes to replace itself
     main()
 
 
 if __name__ == "__main__":
-    # Everything that nodes and agents import, except for the reactor.
+    # What nodes, agents and the usual commands import, except for the reactor.
     import pico.agent.service
+    import pico.cli.admin
     import pico.cli.agent
     import pico.cli.agent_output
     import pico.cli.main
     import pico.cli.run
     import pico.cli.server
-    import pico.doctor.machine
+    import pico.cli.status
+    import pico.doctor.checks
     import pico.net.reactor
     import pico.server.node  # noqa: F401
 
     if "twisted.internet.reactor" in sys.modules:
         sys.exit("a module imports the reactor")
+    gc.freeze()  # otherwise each program copies and searches these modules
     serve(socket.socket(fileno=int(sys.argv[1])))

@@ -27,18 +27,20 @@ def _settings_of(path: str) -> Mapping[str, object]:
 
 def _addresses(arguments: Sequence[str]) -> list[str]:
     """Return flags for the addresses that a node would listen on."""
-    # Only these need most of Pico, whose import takes a second of CPU time.
+    # Other commands do not need the time for these imports.
+    import click
+
+    from pico.cli.options import settings_in
+    from pico.cli.server import server
     from pico.cli.sources import gather
-    from pico.cli.twistd import Options
     from pico.config.exposure import open_ports
     from pico.config.server import ServerConfig
     from pico.errors import ConfigError
 
-    options = Options()
-    options.parseOptions(arguments)
     try:
-        ports = open_ports(gather(options.settings()).load(ServerConfig).config)
-    except ConfigError:
+        flags = settings_in(dict(server.make_context("pico server", list(arguments)).params))
+        ports = open_ports(gather(flags).load(ServerConfig).config)
+    except (ConfigError, click.ClickException):
         return []  # the program itself reports it
     names = {port.section: port.section for port in ports} | {"gossip": "cluster.gossip"}
     return [f"--{names[port.section]}.bind-addr={port.address}" for port in ports]

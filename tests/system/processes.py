@@ -98,6 +98,12 @@ def clean_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
     return environment
 
 
+def can_fork(command: Sequence[str], environment: Mapping[str, str] | None) -> bool:
+    """Whether a command is ``pico`` as the forkserver runs it."""
+    own_interpreter = os.environ.get("SYSTEM_TEST_PICO") or any(name.startswith("PYTHON") for name in environment or ())
+    return not own_interpreter and list(command[: len(PICO)]) == list(PICO)
+
+
 @functools.cache
 def forkserver() -> Forkserver:
     return Forkserver(clean_environment(), str(ROOT))
@@ -119,13 +125,14 @@ class Program:
         cwd: Path = ROOT,
         stdout: int | None = None,
         pass_fds: Sequence[int] = (),
-        forked: bool = False,
+        forked: bool = True,
         namespace: str = "",
     ) -> None:
         """:param directory: the directory of the log.
         :param stdout: a file descriptor to use for standard output instead of the log.
         :param pass_fds: file descriptors to inherit.
-        :param forked: fork ``pico`` from a process that has imported its modules. ``command`` starts with :data:`PICO`.
+        :param forked: whether ``pico`` may be forked from a process that has imported its modules. It is not if it
+            needs an interpreter, directory or descriptors of its own.
         :param namespace: the name of the network namespace to run in; empty for that of the test.
         """
         self.name = name
@@ -134,7 +141,7 @@ class Program:
         self._checked = 0
         self._process: subprocess.Popen[bytes] | ForkedProcess
         with self.log_path.open("wb") as log:
-            if forked and not os.environ.get("SYSTEM_TEST_PICO"):
+            if forked and can_fork(command, environment) and cwd == ROOT and stdout is None and not pass_fds:
                 self._process = forkserver().start(
                     command[len(PICO) :], log, log, clean_environment(environment), namespace
                 )

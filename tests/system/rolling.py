@@ -162,7 +162,7 @@ class RollingTestCase(SystemTestCase):
             "grace_period": f"{GRACE_PERIOD}s",
             **self.agent_settings,
         }
-        program = self.testbed.start("agent", [*PICO, "agent", *flags(settings)], forked=True)
+        program = self.testbed.start("agent", [*PICO, "agent", *flags(settings)])
         wanted = 2 * len(endpoints) * connections
         eventually(lambda: program.log.count(": connected to") >= wanted, f"{wanted} tunnels of {endpoints}")
         return program

@@ -118,7 +118,7 @@ class RollingPortsTestCase(SystemTestCase):
             "connect.url": ",".join(f"http://127.0.0.1:{node.upstream}" for node in self._nodes),
             "connections": 2,
         }
-        self.testbed.start("agent", [*PICO, "agent", *flags(settings)], forked=True)
+        self.testbed.start("agent", [*PICO, "agent", *flags(settings)])
         self._next = 0
         for name, client in clients.items():
             eventually(lambda: not Session(client, self._port(name)).finish(), f"{name} to be served")  # noqa: B023

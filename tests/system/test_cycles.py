@@ -123,7 +123,7 @@ class CycleTests(SystemTestCase):
             ("tcp", "sort", self.testbed.run(SortingService("127.0.0.1"))),
             ("udp", "echo", self.testbed.run(EchoService())),
         ):
-            self.testbed.start("agent", [*PICO, "agent", protocol, endpoint, str(service.port), *url], forked=True)
+            self.testbed.start("agent", [*PICO, "agent", protocol, endpoint, str(service.port), *url])
             self.node.wait_for_tunnels(endpoint)
         self.check("TCP", tcp, b"echo\n")
         before = self.objects()

@@ -20,7 +20,7 @@ from typing import ClassVar
 import attrs
 
 from tests.cli.invoking import Outcome, commands, invoke
-from tests.system.case import Node, SharedTestbedTestCase, SystemTestCase, Testbed, run
+from tests.system.case import Node, SharedTestbedTestCase, SystemTestCase, Testbed, pico, run
 from tests.system.processes import DEADLINE, PICO, ROOT, clean_environment, eventually, free_port
 from tests.system.services import HTTPService
 
@@ -398,13 +398,16 @@ class EveryCommandTests(SharedTestbedTestCase):
 
     def test_commands_print_results_and_exit_with_the_right_status(self) -> None:
         for path, uses in CASES.items():
+            imported = False
             for use in uses:
                 if use.until:
                     continue
                 command = self.command(path, use)
                 arguments = command[len(PICO) :]
                 if use.begins:
-                    done = run(command)
+                    # A new interpreter imports everything. Once for each command is enough.
+                    done = pico(*arguments) if imported else run(command)
+                    imported = True
                     result = Outcome(done.returncode, done.stdout, done.stderr)
                 else:
                     result = invoke(*arguments)

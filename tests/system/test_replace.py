@@ -145,7 +145,7 @@ class ReplacedNode:
             "connect.tls.root_cas": self.ca,
             "connect.token_file": folder / "agent.token",
         }
-        testbed.start("agent", [*PICO, "agent", *flags({"endpoints": endpoints, **connection})], forked=True)
+        testbed.start("agent", [*PICO, "agent", *flags({"endpoints": endpoints, **connection})])
         grpc_service = testbed.run(GRPCService())
         testbed.agent(self.node, "grpc", f"http://127.0.0.1:{grpc_service.port}", {"http2": None, **connection})
         eventually(lambda: len(self.endpoints()) == 5, "all endpoints")

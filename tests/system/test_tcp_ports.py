@@ -124,9 +124,7 @@ class TCPPortTests(SystemTestCase):
         """Start an agent that knows all nodes, and return it with the port that it prints."""
         urls = ",".join(f"http://{host.address}:8001" for host in self.hosts)
         settings = {"connect.url": urls, "connections": connections, "grace_period": "10s"}
-        agent = self.testbed.start(
-            "agent", [*PICO, "agent", "tcp", endpoint, self.address, *flags(settings)], forked=True
-        )
+        agent = self.testbed.start("agent", [*PICO, "agent", "tcp", endpoint, self.address, *flags(settings)])
         found = agent.wait_for_log(r"tcp://[\d.]+:(\d+) ")
         for node in self.nodes:
             eventually(partial(self.reaches, node.host, int(found[1])), f"{endpoint} at {node.host}")
