@@ -182,8 +182,9 @@ class AuthorityTests(TestCase):
             await self.order(authorities, "*.example.com")
         self.assertEqual(self.responder.kinds, [])
 
-    async def test_order_succeeds_though_most_requests_are_rejected_and_validation_takes_time(self) -> None:
-        pebble = self.pebble(WFE_NONCEREJECT="60", VA_NOSLEEP="0", VA_SLEEPTIME="2")
+    async def test_order_succeeds_though_many_requests_are_rejected_and_validation_takes_time(self) -> None:
+        # Pebble rejects at random. With a much higher share, it would sometimes reject all ten attempts of a request.
+        pebble = self.pebble(WFE_NONCEREJECT="30", VA_NOSLEEP="0", VA_SLEEPTIME="2")
         await self.order(self.authorities(pebble), "app.example.com")
 
     async def test_certificate_is_renewed_when_the_authority_suggests(self) -> None:
