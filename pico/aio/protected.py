@@ -34,7 +34,8 @@ class AgentConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        self._transport.pause_reading()
+        # Early releases of Python 3.11, such as Debian 12's, begin to read after this method even if it has paused.
+        asyncio.get_running_loop().call_soon(self._transport.pause_reading)
 
     def accept(self, protocol: asyncio.Protocol) -> asyncio.Transport:
         """Connect a protocol, and return its transport."""
