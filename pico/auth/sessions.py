@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from math import ceil
 from typing import Final
 
@@ -46,11 +45,16 @@ class Sessions:
         text = self.text_of(visit)
         if not text:
             return None
-        place = visit.place
-        grant = self.sealer.open(SESSION, text, place, secret, self._time_of_day())
+        place, sealer = visit.place, self.sealer
+        grant = sealer.open(SESSION, text, place, secret, self._time_of_day())
         if grant is None or not self._is_valid(grant, place):
             return None
-        return Admission(is_valid=partial(self._is_valid, grant, place))
+
+        def is_valid() -> bool:
+            # A reload may have removed the key that it was sealed with.
+            return self._is_valid(grant, place) if self.sealer is sealer else self.find(visit, secret) is not None
+
+        return Admission(is_valid=is_valid)
 
     def text_of(self, visit: Visit) -> str:
         """Return what is in the cookie of a browser; empty without one that counts."""

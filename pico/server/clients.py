@@ -87,7 +87,6 @@ class Clients(Part):
         #: See :func:`pico.proxy.domains.access_lines`; set by what opens the port.
         self.has_certificate: Callable[[str], bool] = lambda host: True
         self._accounts: Accounts | None = None
-        self._rules = _rules_in(config)
         self._access.use_rules(load_rules(config))
         self.use_verifiers(verifiers)
         # Agents show how clients reach them.
@@ -225,10 +224,9 @@ class Clients(Part):
             self.port.streams.configure(config.proxy, settings.access_log)
             self.port.domains = domains
             self._limits.configure(request_limits(config))
-            if _rules_in(config) != self._rules:
-                # Other gates forget what has let in the last request of each connection.
-                self._rules = _rules_in(config)
-                self._access.use_rules(access)
+            # New gates do not know what has let in the last request of each connection. That also depends on secrets
+            # and trusted proxies, so they are made even for the same rules.
+            self._access.use_rules(access)
             if self._gates is not None:
                 # Also if these are the first rules.
                 self._gates.configure(config)
@@ -276,10 +274,6 @@ def proxy_settings(config: ServerConfig) -> ProxySettings:
     )
     access_log = AccessLogger(proxy.access_log, config.log, "proxy.access")
     return ProxySettings(proxy, server, TrustedProxies(proxy.trusted_proxies), access_log, load_pages(proxy.pages))
-
-
-def _rules_in(config: ServerConfig) -> object:
-    return config.access, [(tenant.id, tenant.access) for tenant in config.tenants]
 
 
 def load_rules(config: ServerConfig) -> Tables[Rules]:

@@ -9,7 +9,7 @@ from base64 import b64encode
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.access.page import MARK
-from pico.auth.gate import PATIENCE
+from pico.auth.gate import CHECK_INTERVAL, PATIENCE
 from pico.auth.keys import sign_token
 from tests.log_events import keep_log_events
 from tests.server.support import DOWNLOAD, OK, Client, Network, Service, load_node, request_bytes
@@ -298,6 +298,33 @@ class AskingTests(SynchronousTestCase):
         self.assertEqual(self.ask("/", cookie).status, 200)
         self.node.reloader.apply(load_node(PASSWORDS.replace("otter", "heron")))
         self.assertEqual([self.ask("/", each).status for each in (cookie, OPERATOR, basic("heron"))], [401, 401, 200])
+
+    def test_reload_of_other_settings_applies_to_connections_that_were_let_in(self) -> None:
+        rules = "access: {shop: [{deny: 203.0.113.0/24}, {password: otter}]}\n"
+        for before, after, status in (
+            (f"cluster: {{secret_keys: [{KEY}]}}", f"cluster: {{secret_keys: [{KEY[::-1]}]}}", 401),
+            (f"cluster: {{secret_keys: [{KEY}]}}", f"cluster: {{secret_keys: [{KEY[::-1]}, {KEY}]}}", 200),
+            ("", "proxy: {trusted_proxies: [0.0.0.0/0]}", 403),
+        ):
+            self.net = Network()
+            self.begin(rules + before)
+            lines = f"Host: shop.localhost\r\nX-Forwarded-For: 203.0.113.7\r\n{self.log_in()}"
+            request = f"GET / HTTP/1.1\r\n{lines}\r\n\r\n".encode()
+            client = self.net.request(request)
+            self.assertEqual(client.status, 200, after)
+            self.node.reloader.apply(load_node(rules + after))
+            client.take()
+            self.net.send(client, request)
+            self.assertEqual(client.status, status, after)
+
+    def test_download_ends_with_the_secret_of_its_session(self) -> None:
+        self.begin(f"{PASSWORDS}\ncluster: {{secret_keys: [{KEY}]}}")
+        self.service.response = DOWNLOAD
+        client = self.ask("/", self.log_in())
+        for keys, kept in ((f"{KEY[::-1]}, {KEY}", True), (KEY[::-1], False)):
+            self.node.reloader.apply(load_node(f"{PASSWORDS}\ncluster: {{secret_keys: [{keys}]}}"))
+            self.net.advance(CHECK_INTERVAL)
+            self.assertEqual(client.lost is None, kept, keys)
 
     def test_password_of_a_request_does_not_pass_if_the_rules_change_meanwhile(self) -> None:
         self.begin()
