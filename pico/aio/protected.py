@@ -26,23 +26,44 @@ BACKLOG = 128
 
 
 class AgentConnection(asyncio.Protocol):
-    """A connection that waits for its protocol. Listeners use it as a :class:`StreamTransport`."""
+    """A connection that waits for its protocol. Listeners use it as a :class:`StreamTransport`.
+
+    It keeps what comes first, because uvloop and Python 3.11.2 read even if ``connection_made`` has paused.
+    """
 
     def __init__(self, taken: Callable[[], object]) -> None:
         """:param taken: called when it waits no more, possibly several times."""
         self._taken = taken
+        self._received = b""
+        self._has_ended = False
+        self._lost: list[Exception | None] = []
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        # Early releases of Python 3.11, such as Debian 12's, begin to read after this method even if it has paused.
-        asyncio.get_running_loop().call_soon(self._transport.pause_reading)
+
+    def data_received(self, data: bytes) -> None:
+        self._received += data
+        self._transport.pause_reading()
+
+    def eof_received(self) -> bool:
+        self._has_ended = True
+        return True
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._lost.append(exc)
 
     def accept(self, protocol: asyncio.Protocol) -> asyncio.Transport:
         """Connect a protocol, and return its transport."""
         self._taken()
         self._transport.set_protocol(protocol)
         protocol.connection_made(self._transport)
-        self._transport.resume_reading()
+        if self._lost:
+            protocol.connection_lost(self._lost[0])
+        elif self._received:
+            self._transport.resume_reading()
+            protocol.data_received(self._received)
+        elif self._has_ended and not protocol.eof_received():
+            self._transport.close()
         return self._transport
 
     def abort(self) -> None:

@@ -7,25 +7,26 @@ import os
 import socket
 import threading
 from base64 import b64encode
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
 from typing import ClassVar
 
 from twisted.internet.protocol import ServerFactory
 from twisted.internet.threads import blockingCallFromThread
 from twisted.protocols.portforward import ProxyServer
+from twisted.trial.unittest import SynchronousTestCase
 from twisted.web.resource import Resource
 from twisted.web.server import Site
 
 import pico.aio
 import pico.client
-from pico.aio.protected import BACKLOG
+from pico.aio.protected import BACKLOG, AgentConnection
 from pico.embedded import reactor_in_thread
 from tests.mixin import Mixin
 from tests.system.case import Node, SystemTestCase, Testbed
 from tests.system.case import pico as command
 from tests.system.http_client import AsyncClient, request_bytes
-from tests.system.processes import eventually, free_port
+from tests.system.processes import DEADLINE, eventually, free_port
 from tests.system.services import HTTPService
 
 OFFICE = ("X-Forwarded-For", "10.1.2.3")
@@ -162,6 +163,34 @@ class RulesTests(Mixin):
             self.assertEqual(client.response().body, b"late")
             stopping.join()
         eventually(lambda: program.open == 0, "its connections to close")
+
+
+class AgentConnectionTests(SynchronousTestCase):
+    def read_late(self, sent: bytes, *, reset: bool = False) -> bytes:
+        """Return what a program reads from a connection that it accepts after the agent has closed it."""
+
+        async def run() -> bytes:
+            ours, agents = socket.socketpair()
+            with agents:
+                agents.sendall(sent)
+                if reset:
+                    ours.sendall(b"unread")
+            loop, reader = asyncio.get_running_loop(), asyncio.StreamReader()
+            transport, waiting = await loop.connect_accepted_socket(lambda: AgentConnection(lambda: None), ours)
+            for _ in range(5):
+                await asyncio.sleep(0)  # turns of the loop, in which it reads
+            waiting.accept(asyncio.StreamReaderProtocol(reader))
+            with closing(transport):
+                return await asyncio.wait_for(reader.read(), DEADLINE)
+
+        return asyncio.run(run())
+
+    def test_bytes_and_their_end_wait_for_the_program(self) -> None:
+        for sent in (b"GET /", b""):
+            self.assertEqual(self.read_late(sent), sent)
+
+    def test_reset_waits_for_the_program(self) -> None:
+        self.assertRaises(ConnectionResetError, self.read_late, b"", reset=True)
 
 
 class AsyncioTests(RulesTests, SystemTestCase):
