@@ -306,6 +306,7 @@ class WebSocket(asyncio.Transport, asyncio.Protocol):
             if isinstance(event, Bytes):
                 self._protocol.data_received(event.data)
             elif not isinstance(event, Notice):
+                self._closing = True
                 self._below.close()
             elif event.text == END and self._half_closes and not self._protocol.eof_received():
                 self.close()

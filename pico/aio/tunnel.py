@@ -83,7 +83,9 @@ class Tunnel(asyncio.Protocol, StreamHost):
     def close(self) -> None:
         """Send what is queued, then close. Open streams are lost."""
         self._end("it was closed")
-        self._transport.close()
+        # With TLS, Python 3.11.2 cannot abort what was closed twice.
+        if not self._transport.is_closing():
+            self._transport.close()
 
     def abort(self) -> None:
         """Drop the connection."""
