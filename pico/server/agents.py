@@ -16,7 +16,7 @@ from pico.tunnel.session import TunnelSettings
 from pico.upstream.admission import TunnelLimits
 from pico.upstream.port import UpstreamPort, UpstreamPortSettings
 from pico.upstream.rebalancer import Rebalancer
-from pico.wire.http1.events import HTTP1Limits as HTTPLimits
+from pico.wire.http1.events import HTTP1Limits
 from pico.wire.yamux.stream import YamuxLimits
 
 
@@ -100,7 +100,7 @@ def upstream_settings(config: ServerConfig, node_id: str = "") -> UpstreamPortSe
         server=ServerSettings(
             head_timeout=upstream.handshake_timeout,
             idle_timeout=upstream.handshake_timeout,
-            limits=HTTPLimits(header_bytes=65_536),
+            limits=HTTP1Limits(header_bytes=65_536),
         ),
         tunnel=TunnelSettings(
             keepalive_interval=upstream.keepalive_interval,

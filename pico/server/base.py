@@ -27,7 +27,7 @@ from pico.proxy.headers import TrustedProxies, header_rule
 from pico.server.tokens import PortVerifiers
 from pico.tunnel.stream_pool import StreamPoolSettings
 from pico.upstream.registry import Registry
-from pico.wire.http1.events import HTTP1Limits as HTTPLimits
+from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http1.headers import HeaderCache
 
 #: All statuses; each has a sample in the metrics, even if it is 0.
@@ -235,8 +235,8 @@ def stream_pool_settings(config: ServerConfig) -> StreamPoolSettings:
     )
 
 
-def http_limits(config: ServerConfig) -> HTTPLimits:
-    return HTTPLimits(header_bytes=config.proxy.http.max_header_bytes, headers=config.proxy.http.max_headers)
+def http_limits(config: ServerConfig) -> HTTP1Limits:
+    return HTTP1Limits(header_bytes=config.proxy.http.max_header_bytes, headers=config.proxy.http.max_headers)
 
 
 def make_domains(config: ServerConfig) -> Domains:
