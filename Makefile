@@ -91,8 +91,9 @@ $(BIN)/pip:
 	@$(PYTHON) -m venv $(VENV)
 	@$(BIN)/pip install -q --disable-pip-version-check --upgrade pip  # that of Python 3.11 takes twice as long
 
-INSTALL = $(BIN)/pip install -q --disable-pip-version-check --config-settings editable_mode=compat -e '.[$(1)]' \
-  >$(VENV)/install.log 2>&1 || { cat $(VENV)/install.log; exit 1; }
+# With make --jobs, one pip runs at a time.
+INSTALL = $(if $(shell command -v flock),flock $(VENV)) $(BIN)/pip install -q --disable-pip-version-check \
+  --config-settings editable_mode=compat -e '.[$(1)]' >$@.log 2>&1 || { cat $@.log; exit 1; }
 
 $(STAMPS): $(VENV)/.%-installed: setup.cfg pyproject.toml | $(BIN)/pip
 	@echo "installing Pico and the packages for 'make $*' ..."

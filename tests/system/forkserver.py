@@ -1,7 +1,7 @@
 """Starts nodes and agents without importing Pico again, which takes most of the CPU time of a start.
 
-A process that has imported all modules is forked for each program. Tests of the command line, of signals at the start,
-and of inherited descriptors start real commands instead.
+A process that has imported all modules is forked for each program. Tests of imports, terminals and inherited
+descriptors start real commands instead.
 """
 
 from __future__ import annotations
