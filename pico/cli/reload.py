@@ -120,6 +120,8 @@ def make_reload(
             _log.warn("{warning}", warning=warning)
         log_reload(applied.changed)
         text = f"changed: {', '.join(applied.changed)}" if applied.changed else "no setting has changed"
+        if reloader.waits:
+            text += "; it applies only once the keys of its issuers are fetched, so check the node's log"
         if applied.needs_restart and check is None:
             advice = f"restart the node to apply changes of {', '.join(applied.needs_restart)}"
             _log.warn("{advice}", advice=advice)
@@ -192,6 +194,8 @@ def reload(process: int | None) -> None:
     processes = _nodes() if process is None else [process]
     outcomes = name_processes({each: outcome for each in processes if (outcome := ask(each)) is not None})
     if not outcomes and process is not None:
+        if Path("/proc/self").exists() and not Path(f"/proc/{process}").exists():
+            raise PicoError(f"this user sees no process {process}; leave out the ID to reload all nodes, or use sudo")
         # Other programs, agents among them, end at SIGHUP.
         raise PicoError(
             f"process {process} is not a node, or an older one; if it is an agent, restart it to apply changes"

@@ -111,8 +111,13 @@ class Reloader:
         node.metrics.gauge(
             "pico_config_last_reload_successful",
             "0 if the node could not apply its changed configuration, else 1.",
-            lambda: float(self.successful),
+            lambda: float(self.successful and not self.waits),
         )
+
+    @property
+    def waits(self) -> bool:
+        """Whether the configuration waits for the keys of an issuer."""
+        return not self._loading.called
 
     def apply(self, config: ServerConfig) -> Reloaded:
         """Use another configuration, as soon as the keys of its issuers are known.

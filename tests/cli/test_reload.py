@@ -23,6 +23,22 @@ class OutcomeTests(SynchronousTestCase):
         self.assertEqual(name_processes({7: good, 8: bad}), named)
 
 
+class IssuerTests(SynchronousTestCase):
+    def test_answer_and_metric_say_that_a_configuration_waits_for_keys(self) -> None:
+        net = Network()
+        reload = make_reload({"upstream.auth.jwks.endpoint": "https://issuer/keys"}, net.start_node().reloader, None)
+        for _ in range(2):
+            self.assertIn("it applies only once the keys of its issuers are fetched", reload().text)
+            net.advance(30)
+            self.assertEqual(net.metric("pico_config_last_reload_successful"), 0)
+
+    def test_other_configurations_apply_at_once(self) -> None:
+        net = Network()
+        reload = make_reload({"proxy.attempts": "2"}, net.start_node().reloader, None)
+        self.assertNotIn("only once", reload().text)
+        self.assertEqual(net.metric("pico_config_last_reload_successful"), 1)
+
+
 class EmptyFileTests(SynchronousTestCase):
     def test_file_that_has_become_empty_removes_no_access_rules(self) -> None:
         file = Path(self.mktemp())

@@ -336,7 +336,7 @@ CASES: Mapping[str, Sequence[Use]] = {
         wrong("--upstreams=many", "Invalid value for '--upstreams'"),
     ),
     "reload": (
-        Use("99999999", 1, "", "^pico: process 99999999 is not a node, .*\n$"),
+        Use("99999999", 1, "", "^pico: this user sees no process 99999999; .*\n$"),
         wrong("soon", "Invalid value for"),
     ),
     "completion": (
