@@ -242,7 +242,7 @@ class Proxy(msgspec.Struct, frozen=True, kw_only=True):
     hsts_max_age: Annotated[
         Duration,
         "How long browsers use only https:// for a host that they have visited (0 = not at all). It cannot be taken "
-        "back.",
+        "back. Needs proxy.tls.",
     ] = 0.0
     domains: Annotated[
         tuple[str, ...],
