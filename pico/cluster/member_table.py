@@ -9,16 +9,16 @@ from typing import Protocol
 
 import attrs
 
+from pico.cluster.facts import FactKey, Period
 from pico.cluster.published import (
     LEAVING,
     DownEndpoint,
-    EndedSession,
     Fact,
     Served,
     UnknownKey,
-    read_end,
     read_fact,
     read_key,
+    read_period,
     read_served,
 )
 from pico.gossip.state import BecameReachable, BecameUnreachable, Changed, Event, Joined, Left, Peer, Removed
@@ -91,14 +91,14 @@ class EndpointChanges:
     :ivar lost: endpoints that a node stopped serving; others may still serve them.
     :ivar tls: those of ``served`` whose services speak TLS, if that was not known before.
     :ivar rules: those of ``served`` whose agents have access rules.
-    :ivar ended: logins that their owners have ended at a node, and when they would have ended.
+    :ivar facts: what nodes have published for all to remember.
     """
 
     served: list[EndpointKey] = attrs.field(factory=list)
     lost: list[EndpointKey] = attrs.field(factory=list)
     tls: list[EndpointKey] = attrs.field(factory=list)
     rules: list[EndpointKey] = attrs.field(factory=list)
-    ended: dict[str, int] = attrs.field(factory=dict)
+    facts: dict[FactKey, Period] = attrs.field(factory=dict)
 
 
 @attrs.define(eq=False)
@@ -107,7 +107,7 @@ class Entry:
 
     :ivar host: the node's address for gossip and links, with ``port``.
     :ivar served: its endpoints.
-    :ivar ended: see :attr:`EndpointChanges.ended`.
+    :ivar remembered: what it publishes for all nodes to remember.
     :ivar down: endpoints with an agent that says that its service is down.
     :ivar tunnels: tunnels of all its endpoints.
     :ivar reach: as gossip sees it: active, unreachable or left.
@@ -119,7 +119,7 @@ class Entry:
     port: int
     facts: dict[Fact, str] = attrs.field(factory=dict)
     served: dict[EndpointKey, Served] = attrs.field(factory=dict)
-    ended: dict[str, int] = attrs.field(factory=dict)
+    remembered: dict[FactKey, Period] = attrs.field(factory=dict)
     down: set[EndpointKey] = attrs.field(factory=set)
     tunnels: int = 0
     reach: Status = Status.ACTIVE
@@ -264,11 +264,13 @@ class MemberTable:
                     self._set_fact(entry, key, read_fact(value) if value is not None else None)
                 elif isinstance(key, DownEndpoint):
                     (entry.down.add if value is not None else entry.down.discard)(key.key)
-                elif isinstance(key, EndedSession):
-                    if value is None:
-                        entry.ended.pop(key.id, None)
+                elif isinstance(key, FactKey):
+                    period = read_period(key, value) if value is not None else None
+                    if period is None:
+                        entry.remembered.pop(key, None)
                     else:
-                        entry.ended[key.id] = changes.ended[key.id] = read_end(value)
+                        entry.remembered[key] = period
+                        changes.facts[key] = period.merge(changes.facts.get(key))
                 else:
                     self._set_served(entry, key, read_served(value) if value is not None else None, changes)
             except UnknownKey:

@@ -25,6 +25,7 @@ from twisted.internet.interfaces import (
 from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
+from pico.cluster.facts import FactKey, Period
 from pico.cluster.handshake import LinkError, NodeDialer
 from pico.cluster.member_table import LOCAL_HOST, EndpointChanges, MemberTable
 from pico.cluster.published import (
@@ -32,6 +33,7 @@ from pico.cluster.published import (
     LEAVING,
     LOAD_SAMPLE_INTERVAL,
     MAX_FACT,
+    MAX_KEYS,
     MAX_PUBLISHED,
     Fact,
     LocalState,
@@ -137,6 +139,7 @@ class Membership:
         self._limits = GossipLimits(
             max_packet_size=gossip.max_packet_size,
             max_members=gossip.max_members,
+            max_keys=MAX_KEYS,
             max_bytes=MAX_PUBLISHED,
             max_value=MAX_FACT,
         )
@@ -256,9 +259,9 @@ class Membership:
         self.local_state.set_down(key, down)
         self._flush_later()
 
-    def publish_ended(self, session: str, end: int | None) -> None:
-        """Publish a login that its owner has ended; ``None`` once it would have ended anyway."""
-        self.local_state.set_ended(session, end)
+    def publish_fact(self, key: FactKey, period: Period | None) -> None:
+        """Publish a fact that all nodes must remember, or withdraw it."""
+        self.local_state.set_remembered(key, period)
         self._flush_later()
 
     def publish_leaving(self, leaving: bool) -> None:

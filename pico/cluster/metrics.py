@@ -7,10 +7,11 @@ from collections.abc import Callable, Sequence
 from twisted.internet.interfaces import IReactorTime
 from zope.interface import implementer
 
+from pico.cluster.facts import FactKey
 from pico.cluster.link_server import LinkServer
 from pico.cluster.member_table import MemberTable
 from pico.cluster.membership import Membership
-from pico.cluster.published import DownEndpoint, EndedSession, Fact, LocalState, UnknownKey, read_key
+from pico.cluster.published import DownEndpoint, Fact, LocalState, UnknownKey, read_key
 from pico.cluster.remote import RemoteUpstreams
 from pico.exposition import Samples
 from pico.gossip.config import Counters
@@ -85,8 +86,9 @@ def _name_of(data: bytes) -> str:
         return _decode(data)
     if isinstance(key, Fact):
         return key.value.decode("ascii")
-    if isinstance(key, EndedSession):
-        return f"ended:{key.id}"
+    if isinstance(key, FactKey):
+        # Keys without a tenant are the ended sessions that earlier versions understand.
+        return f"ended:{key.name}" if key.tenant is None else f"{key.kind.value}:{key.tenant}/{key.name}"
     return f"down:{key.key.name}" if isinstance(key, DownEndpoint) else f"endpoint:{key.name}"
 
 

@@ -15,7 +15,10 @@ key                        value
                            service speaks, if that is not HTTP, the port that it got for clients, the owner of an
                            endpoint without a tenant, and ``rules`` if its agents have access rules
 ``!`` tenant NUL endpoint  ``down`` if an agent of the endpoint keeps a tunnel to say that its service is down
-``-`` session              when a login that its owner has ended would have ended, in seconds since the epoch
+``=`` tenant NUL session   when the session was ended and when it would have expired, in seconds since the epoch
+``#`` tenant NUL endpoint  when the endpoint last had access rules and until when it stays protected
+``-`` session              when an ended session would have expired, for earlier versions, which know no ``=``. A
+                           leading zero marks the copy of a ``=`` key
 ========================== ==============================================================================
 """
 
@@ -27,6 +30,7 @@ from collections.abc import Callable, Iterable
 
 import attrs
 
+from pico.cluster.facts import FactKey, FactKind, Period
 from pico.fair_table import FairTable
 from pico.gossip.versioned_map import Change
 from pico.names import CLIENTS, MAX_MACHINE, MAX_NAME, OWNER_DIGITS, PROTOCOLS, EndpointKey, TenantId
@@ -34,8 +38,14 @@ from pico.names import CLIENTS, MAX_MACHINE, MAX_NAME, OWNER_DIGITS, PROTOCOLS, 
 #: Bytes of the value of a fact.
 MAX_FACT = 255
 
-#: Endpoints that a node publishes; a little less than gossip accepts from one member.
+#: Endpoints that a node publishes.
 MAX_ENDPOINTS = 99_000
+
+#: Facts that a node publishes, see :mod:`pico.cluster.facts`. Each takes up to two keys.
+MAX_PUBLISHED_FACTS = 25_000
+
+#: All keys of a node. Earlier versions publish up to 100,000, and accept twice as many.
+MAX_KEYS = 1000 + MAX_ENDPOINTS + 2 * MAX_PUBLISHED_FACTS
 
 #: Bytes of all their keys and values.
 MAX_PUBLISHED = 64 * 1024 * 1024
@@ -60,6 +70,10 @@ _PROTOCOLS = {protocol.encode(): protocol for protocol in (*PROTOCOLS, CLIENTS)}
 
 #: How the keys begin of endpoints whose service is down.
 _DOWN = b"!"
+
+#: How the keys of remembered facts begin. One byte leaves room for the longest names.
+_PREFIXES = {FactKind.ENDED_SESSION: b"=", FactKind.PROTECTED_ENDPOINT: b"#"}
+_KINDS = {prefix: kind for kind, prefix in _PREFIXES.items()}
 
 #: Values of :attr:`Fact.STATUS`.
 LEAVING = "leaving"
@@ -102,13 +116,6 @@ class Served:
 
 
 @attrs.frozen
-class EndedSession:
-    """The key of a login that its owner has ended."""
-
-    id: str
-
-
-@attrs.frozen
 class DownEndpoint:
     """The key of an endpoint whose service is down, as an agent says."""
 
@@ -130,7 +137,7 @@ def write_key(key: EndpointKey) -> bytes:
     return b"/%b\0%b" % (key.tenant.encode(), key.endpoint.encode())
 
 
-def read_key(data: bytes) -> Fact | EndpointKey | EndedSession | DownEndpoint:
+def read_key(data: bytes) -> Fact | EndpointKey | FactKey | DownEndpoint:
     """Decode a key.
 
     :raises UnknownKey: this version does not know it.
@@ -139,15 +146,18 @@ def read_key(data: bytes) -> Fact | EndpointKey | EndedSession | DownEndpoint:
         return _FACTS[data]
     session = _SESSION.fullmatch(data)
     if session is not None:
-        return EndedSession(session[1].decode("ascii"))
-    tenant, _, endpoint = data[1:].partition(b"\0")
+        return FactKey(FactKind.ENDED_SESSION, None, session[1].decode("ascii"))
+    tenant, separator, endpoint = data[1:].partition(b"\0")
     kind = data[:1]
-    if kind not in (b"/", _DOWN) or not endpoint or b"\0" in endpoint or max(len(tenant), len(endpoint)) > MAX_NAME:
+    is_known = (kind in _KINDS and separator) or (kind in (b"/", _DOWN) and endpoint)
+    if not is_known or b"\0" in endpoint or max(len(tenant), len(endpoint)) > MAX_NAME:
         raise UnknownKey
     try:
         key = EndpointKey(TenantId(tenant.decode()), endpoint.decode())
     except UnicodeDecodeError:
         raise UnknownKey from None
+    if kind in _KINDS:
+        return FactKey(_KINDS[kind], key.tenant, key.endpoint)
     return key if kind == b"/" else DownEndpoint(key)
 
 
@@ -189,14 +199,16 @@ def read_fact(value: bytes) -> str:
     return text
 
 
-def read_end(value: bytes) -> int:
-    """Decode the value of an ended session.
+def read_period(key: FactKey, value: bytes) -> Period | None:
+    """Decode the value of a remembered fact. The time of recording is 0 if an earlier version has published it.
 
-    :raises UnknownKey: it is no time.
+    :return: ``None`` for a copy that is only meant for earlier versions.
+    :raises UnknownKey: the value does not consist of times.
     """
-    if not value.isdigit() or len(value) > _MAX_DIGITS:
+    times = [b"0", value] if key.tenant is None else value.split(b" ")[:2]
+    if len(times) < 2 or not all(each.isdigit() and len(each) <= _MAX_DIGITS for each in times):
         raise UnknownKey
-    return int(value)
+    return None if key.tenant is None and value.startswith(b"0") else Period(*map(int, times))
 
 
 def round_load(load: int, told: int) -> int:
@@ -252,9 +264,15 @@ class LocalState:
         if may_be_published(key):
             self._changes[_DOWN + write_key(key)[1:]] = b"down" if down else None
 
-    def set_ended(self, session: str, end: int | None) -> None:
-        """Publish a login that its owner has ended; ``None`` once it would have ended anyway."""
-        self._changes[b"-" + session.encode("ascii")] = b"%d" % end if end is not None else None
+    def set_remembered(self, key: FactKey, period: Period | None) -> None:
+        """Publish a fact that all nodes must remember, or withdraw it."""
+        if key.tenant is not None and may_be_published(EndpointKey(TenantId(key.tenant), key.name or "*")):
+            name = b"%b%b\0%b" % (_PREFIXES[key.kind], key.tenant.encode(), key.name.encode())
+            self._changes[name] = b"%d %d" % period if period is not None else None
+        former = b"-" + key.name.encode("ascii", "replace")
+        if key.kind is FactKind.ENDED_SESSION and _SESSION.fullmatch(former):
+            mark = b"" if key.tenant is None else b"0"
+            self._changes[former] = b"%b%d" % (mark, period.expires) if period is not None else None
 
     def sample_loads(self, load_of: Callable[[EndpointKey], int]) -> None:
         """Publish the load of some endpoints, and endpoints for which there was no room. To be called every

@@ -181,13 +181,14 @@ class LoginPages:
         return _go(self._flow.enter(arguments.get("ticket", ""), host, cookie, now, self._random_bytes))
 
     def _log_out(self, exchange: Exchange, host: str) -> Response | Literal[Stage.PENDING]:
-        sessions = (self._sessions.find(exchange, place) for place in self._places_of(exchange.head.host or b""))
-        session = next(filter(None, sessions), None)
+        places = self._places_of(exchange.head.host or b"")
+        sessions = ((self._sessions.find(exchange, place), place.tenant) for place in places)
+        session, tenant = next((each for each in sessions if each[0] is not None), (None, ""))
         if session is not None and exchange.head.fields.value(b"sec-fetch-site") in (b"same-site", b"cross-site"):
             text = f"You are logged in as {session.person.email}."
             return _page(200, link_page(host, f"Log out of {host}?", text, [Link("Log out", LOGOUT_PATH)]))
         if session is not None:
-            self._sessions.end(session)
+            self._sessions.end(session, tenant)
         cookies = [make_cookie(SESSION_COOKIE, LOGGED_OUT, LOGGED_OUT_TIME)] if session is not None else []
         # The visitor may have given a password, too.
         cookies += [make_cookie(name, "", 0) for name in (AGENT_COOKIE, *NODE_COOKIES) if _cookie(exchange, name)]

@@ -10,7 +10,7 @@ from twisted.logger import Logger
 
 from pico.access.sealed import Place
 from pico.auth.gate_responses import cookies_in, is_foreign
-from pico.login.ended import EndedSessions
+from pico.cluster.facts import FactKind, Facts
 from pico.login.flow import SESSION_COOKIE, Flow, RandomBytes, Session
 from pico.net.http.exchange import Exchange, Stage
 
@@ -23,19 +23,18 @@ MAX_OPENED: Final = 4096
 class LoginSessions:
     """The sessions of this node's visitors.
 
-    :ivar ended: those that may not be used any more.
-    :ivar used: by requests in progress and upgraded connections, which may outlast a reload.
+    :ivar used: the sessions of requests in progress and upgraded connections, which may outlast a reload.
     """
 
     def __init__(
         self,
         flow: Flow,
-        ended: EndedSessions,
+        facts: Facts,
         *,
         time_of_day: Callable[[], float],
         random_bytes: RandomBytes,
     ) -> None:
-        self.ended = ended
+        self._facts = facts
         self._flow = flow
         #: The sessions in cookies, the oldest first.
         self._opened: OrderedDict[tuple[str, Place], Session] = OrderedDict()
@@ -71,7 +70,7 @@ class LoginSessions:
             if len(self._opened) >= MAX_OPENED:
                 self._opened.popitem(last=False)
             self._opened[text, place] = session
-        return session if self.is_valid(session) else None
+        return session if self.is_valid(session, place.tenant) else None
 
     def is_old(self, session: Session) -> bool:
         """Whether to renew a session, because its secret is being replaced."""
@@ -82,23 +81,23 @@ class LoginSessions:
         cookie = self._flow.session_cookie(session, place, self._time_of_day(), self._random_bytes)
         return b"Set-Cookie: " + cookie.encode("ascii")
 
-    def is_valid(self, session: Session) -> bool:
+    def is_valid(self, session: Session, tenant: str) -> bool:
         person = session.person
         return (
             self._time_of_day() < session.ends
-            and session.id not in self.ended
+            and not self._facts.applies(FactKind.ENDED_SESSION, tenant, session.id, session.began)
             and not (self._revoked and (person.subject in self._revoked or person.email.lower() in self._revoked))
         )
 
-    def end(self, session: Session) -> None:
+    def end(self, session: Session, tenant: str) -> None:
         """End a session at all nodes."""
-        self.ended.end(session.id, session.ends)
-        self.close_ended()
+        self._facts.add(FactKind.ENDED_SESSION, tenant, session.id, session.ends)
 
     def close_ended(self) -> None:
         """End the responses and upgraded connections whose session has ended. Call this now and then."""
         for exchange, session in list(self.used.items()):
-            if exchange.stage in (Stage.RESPONDING, Stage.SWITCHED) and not self.is_valid(session):
+            is_open = exchange.stage in (Stage.RESPONDING, Stage.SWITCHED)
+            if is_open and not self.is_valid(session, exchange.endpoint.tenant):
                 # Its end is not reported here if logins have been turned off meanwhile.
                 del self.used[exchange]
                 _log.info("connection of {client} closed: its login has ended", client=exchange.peer_host)

@@ -11,6 +11,7 @@ from typing import Generic, ParamSpec
 from twisted.internet.interfaces import IReactorTCP, IReactorTime
 from zope.interface import implementer
 
+from pico.cluster.facts import Facts
 from pico.cluster.member_table import EndpointChanges, Entry, Members, MemberTable, Status
 from pico.cluster.published import Fact
 from pico.config.server import ServerConfig, make_node_id
@@ -140,6 +141,7 @@ class Node:
     :ivar inherited: listening sockets, by the names of the ports.
     :ivar balancers: connect clients and agents to the ports.
     :ivar cache: for requests and responses, because the same rules apply to their headers.
+    :ivar facts: what all nodes must remember; :class:`pico.server.facts.SharedFacts` stores and spreads it.
     :ivar registry: the tunnels of this node.
     :ivar table: the other nodes, as far as gossip knows them.
     :ivar members: the same, unless the other nodes are given.
@@ -173,6 +175,7 @@ class Node:
         self.cache = HeaderCache(header_rule, skip_first=REQUEST_ID_LINE)
         self.endpoint_changed = Signal[[EndpointKey]]()
         self.others_changed = Signal[[EndpointChanges]]()
+        self.facts = Facts(time_of_day)
         self.registry = Registry(clock, self.endpoint_changed)
         self.table = MemberTable()
         self.members = members if members is not None else self.table

@@ -14,6 +14,7 @@ from twisted.logger import Logger
 
 from pico import __version__
 from pico.auth.audit import log_refusal
+from pico.cluster.facts import FactKey, Period
 from pico.cluster.handshake import Credentials, NodeDialer, NodeEndpoint
 from pico.cluster.link_client import LinkSettings
 from pico.cluster.link_server import LinkServer
@@ -169,10 +170,10 @@ class Cluster(Part):
         if self.membership is not None:
             self.membership.publish_down(key, down)
 
-    def publish_ended(self, session: str, end: int | None) -> None:
-        """Publish a login that its owner has ended; ``None`` once it would have ended anyway."""
+    def publish_fact(self, key: FactKey, period: Period | None) -> None:
+        """Publish a fact that all nodes must remember, or withdraw it."""
         if self.membership is not None:
-            self.membership.publish_ended(session, end)
+            self.membership.publish_fact(key, period)
 
     def use_secrets(self, config: ServerConfig) -> None:
         """Use the cluster's secrets for gossip and new connections between nodes. Those that are open stay."""

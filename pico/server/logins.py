@@ -4,26 +4,21 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
-import msgspec
 from twisted.logger import Logger
 
-from pico.cluster.member_table import EndpointChanges, Status
+from pico.cluster.facts import FactKey, FactKind
 from pico.config.addresses import ServiceAddress, is_local, is_own_name, parse_address, parse_public_url, parse_service
 from pico.config.exposure import with_domain
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError
-from pico.login.ended import EndedSessions
 from pico.names import is_host
 from pico.net.web_client import MAX_REDIRECTS, WebClient
 from pico.proxy.domains import name_of_host
 from pico.server.base import Node, Part
 from pico.server.clients import Clients
-from pico.server.cluster import Cluster
-from pico.state_files import read_json, write_private
 
 if TYPE_CHECKING:
     # Other nodes do not need PyJWT.
@@ -37,10 +32,6 @@ _log: Final = Logger(namespace="login")
 
 #: Seconds between two looks for sessions that have ended.
 TIDY_INTERVAL: Final = 10.0
-
-#: The file in ``state_dir`` with the sessions that have ended, so that a restart does not begin them again. A process
-#: that a reload has replaced learns from it what to close.
-_ENDED: Final = "ended-logins.json"
 
 #: Seconds to connect to the provider, and the largest of its answers.
 _CONNECT_TIMEOUT: Final = 5.0
@@ -81,19 +72,15 @@ def login_address(config: ServerConfig) -> ServiceAddress:
 class Logins(Part):
     """Gives the port for clients a rule that logs visitors in."""
 
-    def __init__(self, node: Node, cluster: Cluster, clients: Clients) -> None:
+    def __init__(self, node: Node, clients: Clients) -> None:
         self._clients = clients
-        self._ended = EndedSessions(cluster.publish_ended)
-        self._ended_file = Path(node.config.state_dir) / _ENDED if node.config.state_dir else None
-        #: What is in the file, and the time of the file.
-        self._saved: tuple[frozenset[str], int] = frozenset(), 0
         self._node = node
         self._secrets: VisitorSecrets | None = None
         self._sessions: LoginSessions | None = None
         #: Provider and callback in the log.
         self._shown = ("", "")
         self._tidying = node.deadlines.watch(self._tidy)
-        node.others_changed.observers.append(self._others_changed)
+        node.facts.observers.append(self._facts_changed)
         self.prepare(node.config)()
 
     def _make(self, config: ServerConfig) -> tuple[Flow, IdentityProvider, str]:
@@ -138,38 +125,14 @@ class Logins(Part):
 
     # Ended sessions
 
-    def _others_changed(self, changes: EndpointChanges) -> None:
-        if changes.ended:
-            self._ended.learn(changes.ended)
-            if self._sessions is not None:
-                self._sessions.close_ended()
+    def _facts_changed(self, keys: Sequence[FactKey]) -> None:
+        if self._sessions is not None and any(key.kind is FactKind.ENDED_SESSION for key in keys):
+            self._sessions.close_ended()
 
     def _tidy(self) -> None:
-        others = [entry for entry in self._node.table.entries if entry.status is Status.ACTIVE]
-        responsible = all(self._node.id < entry.peer.id for entry in others)
-        published = {session for entry in others for session in entry.ended} if responsible else None
-        self._share_ended()
-        self._ended.tidy(self._node.time_of_day(), published)
         if self._sessions is not None:
             self._sessions.close_ended()
         self._tidying.set(TIDY_INTERVAL)
-
-    def _share_ended(self) -> None:
-        """Read the file if it has changed, and write what is missing there."""
-        path, ended = self._ended_file, self._ended
-        if path is None or self._sessions is None:
-            return
-        try:
-            changed = path.stat().st_mtime_ns if path.exists() else 0
-            if changed != self._saved[1]:
-                found = read_json(path, dict[str, int]) or {}
-                ended.learn(found)
-                self._saved = frozenset(found), changed
-            if not ended.known.keys() <= self._saved[0]:
-                write_private(path, msgspec.json.encode(ended.known))
-                self._saved = frozenset(ended.known), path.stat().st_mtime_ns
-        except OSError as error:
-            _log.warn("cannot use {path}: {reason}; check state_dir", path=str(path), reason=error.strerror)
 
     # Part
 
@@ -191,11 +154,10 @@ class Logins(Part):
             if self._sessions is None:
                 self._sessions = LoginSessions(
                     flow,
-                    self._ended,
+                    node.facts,
                     time_of_day=node.time_of_day,
                     random_bytes=os.urandom,
                 )
-                self._share_ended()
             self._sessions.configure(flow, config.revoked_tokens)
             pages = LoginPages(
                 flow,
@@ -219,4 +181,3 @@ class Logins(Part):
 
     async def close(self) -> None:
         self._tidying.cancel()
-        self._share_ended()

@@ -2,6 +2,7 @@
 
 ===================================== ==================================================================
 :class:`~pico.server.cluster.Cluster` gossip and links: what other nodes serve, and how to reach them
+:class:`~.facts.SharedFacts`          what all nodes must remember, in files and in gossip
 :class:`~.certificates.Certificates`  automatic certificates for the ports below
 :class:`~pico.server.agents.Agents`   the port for agents, and their tunnels
 :class:`~pico.server.clients.Clients` which endpoint each request is for, and what it must pass
@@ -45,6 +46,7 @@ from pico.server.certificates import Certificates
 from pico.server.client_listeners import ClientListeners
 from pico.server.clients import Clients
 from pico.server.cluster import Cluster, StaticCluster
+from pico.server.facts import SharedFacts
 from pico.server.listener import check_ports
 from pico.server.logins import Logins
 from pico.server.operators import Operators
@@ -145,10 +147,11 @@ def make_server(
     )
     verifiers = make_verifiers(config)
     cluster = Cluster(node, static_cluster, briefing)
+    facts = SharedFacts(node, cluster)
     certificates = Certificates(node, cluster, authorities)
     agents = Agents(node, verifiers, cluster, certificates.issued)
     clients = Clients(node, verifiers, cluster, agents)
-    logins = Logins(node, cluster, clients)
+    logins = Logins(node, clients)
     raw_clients = RawClients(node, cluster, agents, clients)
     client_listeners = ClientListeners(
         node,
@@ -165,7 +168,7 @@ def make_server(
     operators = Operators(node, verifiers, cluster, certificates, agents, clients, raw_clients, actions)
     check_ports(config, node.inherited)
     parts = Parts(
-        operators, cluster, agents, certificates, logins, clients, client_listeners, raw_clients, ssh or Part()
+        operators, cluster, facts, agents, certificates, logins, clients, client_listeners, raw_clients, ssh or Part()
     )
     watch_tls(node.metrics, {name: listener.tls for name, listener in parts.listeners.items()})
     reloader = Reloader(node, parts, make_verifiers, verifiers)

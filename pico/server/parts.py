@@ -15,6 +15,7 @@ from pico.server.certificates import Certificates
 from pico.server.client_listeners import ClientListeners
 from pico.server.clients import Clients
 from pico.server.cluster import Cluster
+from pico.server.facts import SharedFacts
 from pico.server.listener import PortListener
 from pico.server.logins import Logins
 from pico.server.operators import Operators
@@ -30,6 +31,7 @@ class Parts:
 
     operators: Operators
     cluster: Cluster
+    facts: SharedFacts
     agents: Agents
     certificates: Certificates
     logins: Logins

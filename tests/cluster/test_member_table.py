@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from pico.cluster.facts import FactKey, FactKind
 from pico.cluster.member_table import EndpointLocation, MemberTable, Status
 from pico.cluster.published import Fact
 from pico.gossip.state import BecameReachable, BecameUnreachable, Changed, Event, FarBehind, Joined, Left, Peer, Removed
@@ -240,13 +241,15 @@ class EndedSessionTests(TableTestCase):
         self.take(BecameUnreachable(self.b))
         self.assertFalse(self.table.is_down(E))
 
-    def test_ended_sessions_are_known_while_their_node_publishes_them(self) -> None:
-        changes = self.table.take([Joined(self.a), Changed(self.a, [(b"-s", b"99"), (b"-t", b"99"), (b"-u", b"soon")])])
-        self.assertEqual(changes.ended, {"s": 99, "t": 99})
-        self.assertEqual(self.table.take([Changed(self.a, [(b"-s", None)])]).ended, {})
+    def test_facts_are_known_while_their_node_publishes_them(self) -> None:
+        keys = [(b"-s", b"99"), (b"=t\0a", b"5 99 later"), (b"-a", b"099"), (b"-u", b"soon"), (b"#t\0e", b"5")]
+        former, current = FactKey(FactKind.ENDED_SESSION, None, "s"), FactKey(FactKind.ENDED_SESSION, "t", "a")
+        changes = self.table.take([Joined(self.a), Changed(self.a, keys)])
+        self.assertEqual(changes.facts, {former: (0, 99), current: (5, 99)})
+        self.assertEqual(self.table.take([Changed(self.a, [(b"-s", None)])]).facts, {})
         entry = self.table.find(A)
         assert entry is not None
-        self.assertEqual(entry.ended, {"t": 99})
+        self.assertEqual(entry.remembered, {current: (5, 99)})
 
 
 class SkippedTests(TableTestCase):

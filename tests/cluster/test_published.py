@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from pico.cluster.facts import FactKey, FactKind
 from pico.cluster.published import (
     LEAST_LOAD,
     MAX_ENDPOINTS,
     MAX_SAMPLED,
     MAX_TOLD,
-    EndedSession,
     Fact,
     LocalState,
     Served,
@@ -37,7 +37,7 @@ class KeyTests(SynchronousTestCase):
             self.assertEqual(write_key(key), data)
             self.assertEqual(read_key(data), key)
         self.assertEqual([read_key(fact.value) for fact in Fact], list(Fact))
-        self.assertEqual(read_key(b"-aB_-9"), EndedSession("aB_-9"))
+        self.assertEqual(read_key(b"-aB_-9"), FactKey(FactKind.ENDED_SESSION, None, "aB_-9"))
 
     def test_invalid_key_is_unknown(self) -> None:
         for data in [

@@ -1,0 +1,161 @@
+"""Facts that all nodes must remember, such as a session that has ended or an endpoint that is protected. Pure.
+
+A fact only ever takes access away, so forgetting one would open something. Invariants:
+
+- A fact is removed only when it expires. Two versions of a fact merge into the later time and the later expiry, so the
+  order in which nodes and files report them does not matter.
+- Each tenant has its own table for each kind. When a table is full, its oldest fact is folded into the tenant's
+  *catch-all*, which applies to every name. A full table therefore denies too much, and only to its own tenant.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections import OrderedDict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from math import ceil
+from typing import Final, NamedTuple
+
+#: The maximum number of facts of one kind for each tenant.
+MAX_FACTS: Final = 10_000
+
+#: The maximum number of facts without a tenant. They come from earlier versions, which had one table for all tenants.
+MAX_WITHOUT_TENANT: Final = 100_000
+
+#: The name of a catch-all.
+CATCH_ALL: Final = ""
+
+
+class FactKind(enum.Enum):
+    """What a fact says about its name. The value is the name of the kind's file."""
+
+    #: The name is the ID of a session whose visitor has logged out.
+    ENDED_SESSION = "ended-sessions"
+    #: The name is an endpoint that agents without access rules must not serve.
+    PROTECTED_ENDPOINT = "protected-endpoints"
+
+
+class FactKey(NamedTuple):
+    """What a fact is about.
+
+    :ivar tenant: ``None`` if the fact applies to all tenants.
+    """
+
+    kind: FactKind
+    tenant: str | None
+    name: str
+
+
+class Period(NamedTuple):
+    """When a fact was recorded and when it expires, in seconds since the epoch."""
+
+    recorded: int
+    expires: int
+
+    def merge(self, other: Period | None) -> Period:
+        """Combine two versions of a fact."""
+        return self if other is None else Period(max(self.recorded, other.recorded), max(self.expires, other.expires))
+
+
+class Facts:
+    """The facts that this process knows.
+
+    :ivar observers: are called with the keys of facts that are new or last longer, wherever they come from.
+    :ivar on_added: is called with the facts that this process has added itself, which it has to publish.
+    """
+
+    def __init__(self, time_of_day: Callable[[], float], max_facts: int = MAX_FACTS) -> None:
+        self.observers: list[Callable[[Sequence[FactKey]], object]] = []
+        self.on_added: Callable[[Sequence[FactKey]], object] = lambda keys: None
+        self._time_of_day = time_of_day
+        self._max_facts = max_facts
+        self._tables: dict[tuple[FactKind, str | None], OrderedDict[str, Period]] = {}
+        self._catch_alls: dict[tuple[FactKind, str | None], Period] = {}
+
+    def add(self, kind: FactKind, tenant: str, name: str, expires: float) -> None:
+        """Record a fact for all nodes.
+
+        :param expires: in seconds since the epoch.
+        """
+        period = Period(ceil(self._time_of_day()), ceil(expires))
+        self.on_added(self.learn({FactKey(kind, tenant, name): period}))
+
+    def learn(self, facts: Mapping[FactKey, Period]) -> Sequence[FactKey]:
+        """Merge facts from another node or a file, and return the keys that have changed."""
+        now = self._time_of_day()
+        changed = [each for key, period in facts.items() if period.expires > now for each in self._merge(key, period)]
+        if changed:
+            for observer in self.observers:
+                observer(changed)
+        return changed
+
+    def applies(self, kind: FactKind, tenant: str, name: str, began: float) -> bool:
+        """Return whether a fact is known about a name, or may have been folded into a catch-all.
+
+        :param began: when the subject, such as a session, came into being. A catch-all that was recorded earlier
+            cannot be about it.
+        """
+        if not self._tables and not self._catch_alls:
+            return False
+        for scope in ((kind, tenant), (kind, None)):
+            if name in self._tables.get(scope, ()):
+                return True
+            catch_all = self._catch_alls.get(scope)
+            if catch_all is not None and began <= catch_all.recorded:
+                return True
+        return False
+
+    def get(self, key: FactKey) -> Period | None:
+        """Return the fact with exactly this key."""
+        scope = key.kind, key.tenant
+        if key.name == CATCH_ALL:
+            return self._catch_alls.get(scope)
+        table = self._tables.get(scope)
+        return table.get(key.name) if table is not None else None
+
+    def items(self, kinds: Iterable[FactKind] = FactKind) -> Iterator[tuple[FactKey, Period]]:
+        """Iterate over the facts of some kinds, including catch-alls."""
+        wanted = set(kinds)
+        for (kind, tenant), period in self._catch_alls.items():
+            if kind in wanted:
+                yield FactKey(kind, tenant, CATCH_ALL), period
+        for (kind, tenant), table in self._tables.items():
+            if kind in wanted:
+                yield from ((FactKey(kind, tenant, name), period) for name, period in table.items())
+
+    def expire(self) -> Sequence[FactKey]:
+        """Remove the facts that have expired, and return their keys."""
+        now = self._time_of_day()
+        expired = [key for key, period in self.items() if period.expires <= now]
+        for kind, tenant, name in expired:
+            if name == CATCH_ALL:
+                del self._catch_alls[kind, tenant]
+                continue
+            table = self._tables[kind, tenant]
+            del table[name]
+            if not table:
+                del self._tables[kind, tenant]
+        return expired
+
+    def _merge(self, key: FactKey, period: Period) -> Sequence[FactKey]:
+        scope, known = (key.kind, key.tenant), self.get(key)
+        if known is not None and key.tenant is None and key.name != CATCH_ALL:
+            # Earlier versions do not say when they recorded a fact, so the first estimate stays.
+            period = Period(known.recorded, period.expires)
+        merged = period.merge(known)
+        if merged == known:
+            return ()
+        if key.name == CATCH_ALL:
+            self._catch_alls[scope] = merged
+            return (key,)
+        table = self._tables.setdefault(scope, OrderedDict())
+        is_full = known is None and len(table) >= (MAX_WITHOUT_TENANT if key.tenant is None else self._max_facts)
+        catch_all = self._catch_alls.get(scope)
+        if is_full and merged.merge(catch_all) == catch_all:
+            return ()  # It was folded before, and another node still publishes it.
+        table[key.name] = merged
+        table.move_to_end(key.name)
+        if not is_full:
+            return (key,)
+        _, oldest = table.popitem(last=False)
+        return (*self._merge(key._replace(name=CATCH_ALL), oldest), key)
