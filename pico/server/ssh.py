@@ -167,6 +167,7 @@ class SSH(Part):
             self._login.rules = rules
             self._keys.use(keys)
             self._port.end("your key is not authorized any more", self._keys.has_lost)
+            self._port.end("this node does not accept your kind of login any more", self._login.is_outdated)
 
         return commit
 

@@ -29,6 +29,7 @@ from pico.client.endpoint import readable_name
 from pico.config.agent import AgentConfig, Connect, ListenerConfig
 from pico.net.deadlines import Deadlines
 from pico.net.ports import adopt
+from pico.net.waiters import Waiters
 from pico.ssh.channel import Channel
 from pico.ssh.connection import ChannelRefused, Connection
 from pico.ssh.interfaces import SSHUser
@@ -79,10 +80,15 @@ class ForwardedService:
         peer: IAddress,
         host: IAddress,
         deadlines: Deadlines,
+        held: bool = False,
     ) -> None:
         """:param address: as the client has asked for it, like ``port``: it finds the service by both.
         :param peer: the address of the client, and ``host`` the one of the node.
+        :param held: whether connections wait for :meth:`release`.
         """
+        self.held = held
+        self._refused = False
+        self._released: Waiters[None] = Waiters()
         self._connection = connection
         self._deadlines = deadlines
         self._peer = peer
@@ -90,7 +96,21 @@ class ForwardedService:
         # The last two are the address of the visitor, who has none yet.
         self._details = string(address) + number(port) + string("127.0.0.1") + number(0)
 
+    def release(self) -> None:
+        """Open the connections that have waited, and all later ones at once."""
+        self.held = False
+        self._released.notify(None)
+
+    def refuse(self) -> None:
+        """Fail the connections that have waited, and all later ones."""
+        self._refused = True
+        self.release()
+
     def connect(self, protocolFactory: IProtocolFactory) -> Deferred[IProtocol]:  # noqa: N803 - Twisted's name
+        if self.held:
+            return self._released.wait().addCallback(lambda _: self.connect(protocolFactory))
+        if self._refused:
+            return fail(ConnectError(string="the port is not forwarded any more"))
         opening: list[ChannelStream] = []
         connected: Deferred[IProtocol] = Deferred(lambda _: opening[0].cancel())
 
@@ -115,7 +135,9 @@ class ForwardedService:
         return connected.addTimeout(_CONNECT_TIMEOUT, self._deadlines.clock, _timed_out)
 
     def drain(self) -> None:
-        """Nothing to do."""
+        """Refuse connections if the service is still held, because nothing will release it any more."""
+        if self.held:
+            self.refuse()
 
     def stop(self) -> Deferred[None]:
         return succeed(None)

@@ -1,9 +1,13 @@
 """A client after its login: which ports it may forward to which endpoints, and the agents that serve them.
 
-A client sends its requests to forward ports before the words after the host, which may say who can visit. So no
+A client sends its requests to forward ports before the arguments after the host, which may say who can visit. So no
 endpoint is served before these are known. A client without a session has none. Whether it opens one shows when it
 answers a ping, because it sends all this without waiting for answers; or soon after that, if OpenSSH shares the
 connection (``ControlPersist``).
+
+An ``ssh`` that shares the connection of another one (``ControlMaster``) opens its session only after its port was
+confirmed. So a port that is confirmed without a session of its own is held: requests wait until it is clear that no
+session follows. If a session follows, its arguments are too late, and the port is closed before it has served anything.
 """
 
 from __future__ import annotations
@@ -39,13 +43,13 @@ from pico.names import TCP
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.waiters import background
 from pico.ssh.agents import AgentMaker, ForwardedService
+from pico.ssh.arguments import Arguments, parse_arguments
 from pico.ssh.channel import Channel
 from pico.ssh.connection import ChannelRefused, ChannelUser, Connection, ConnectionUser, PacketTransport, Reply, Unread
 from pico.ssh.interfaces import SSHLimits, SSHUser
 from pico.ssh.messages import Fields, OpenFailure, number
 from pico.ssh.questions import SessionQuestions
 from pico.ssh.terminal import Terminal, describe, describe_link
-from pico.ssh.words import Wishes, parse_words
 
 _log: Final = Logger(namespace="ssh")
 
@@ -64,11 +68,14 @@ BY_APPLICATION: Final = 11
 #: Ports that a client can forward one after the other: each starts an agent.
 _MAX_ASKED: Final = 1000
 
-#: Seconds for the words after the host, and for the node to accept an endpoint.
+#: Seconds for the arguments after the host, and for the node to accept an endpoint.
 _PATIENCE: Final = 15.0
 
 #: Seconds in which a client that shares its connection opens a session.
 _SESSION_DELAY: Final = 0.5
+
+#: Seconds for which requests wait after a port without a session was confirmed, in addition to one round trip.
+HOLD: Final = 2.0
 
 #: Seconds in which a client has to disconnect after its session has ended.
 _LEAVE_TIMEOUT: Final = 5.0
@@ -114,6 +121,7 @@ class _Forward:
     :ivar assigned: tells the client which port it got, if it has asked for any.
     :ivar reply: to the request, once the node has decided.
     :ivar problem: why it is not connected.
+    :ivar late: whether the port came without a session, so that its arguments may still follow.
     """
 
     endpoint: str
@@ -122,13 +130,15 @@ class _Forward:
     assigned: bytes
     reply: Reply
     agent: AgentService | None = None
+    service: ForwardedService | None = None
     connected: bool = False
+    late: bool = False
     problem: str = "the node has not accepted it in time"
 
 
 class _Stage(enum.Enum):
     NEW = "the client has asked for nothing"
-    ASKED = "it has asked for a port, and may send the words after the host"
+    ASKED = "it has asked for a port, and may send the arguments after the host"
     ALONE = "it has no session so far"
     SERVING = "forwarded ports are served as soon as the client asks for them"
     LEAVING = "requests in flight are finished, then the client disconnects"
@@ -157,7 +167,7 @@ class Client(ConnectionUser):
         self._user = user
         self._tools = tools
         self._stage = _Stage.NEW
-        self._wishes = Wishes()
+        self._arguments = Arguments()
         self._forwards: dict[tuple[bytes, int], _Forward] = {}
         self._asked = 0
         self._terminal: Terminal | None = None
@@ -166,6 +176,10 @@ class Client(ConnectionUser):
         #: Why ports are not forwarded.
         self._problems: list[str] = []
         self._deadline: Deadline = tools.deadlines.watch(self._timed_out)
+        self._hold: Deadline = tools.deadlines.watch(self._release)
+        #: Pings after which the hold begins, and which are not answered yet.
+        self._unconfirmed = 0
+        self._use(parse_arguments(user.command))
 
     # ConnectionUser
 
@@ -175,6 +189,10 @@ class Client(ConnectionUser):
         if kind != b"session":
             raise ChannelRefused("this server has no such channels", OpenFailure.UNKNOWN_TYPE)
         if self._terminal is not None:
+            # OpenSSH then opens a connection of its own, but does not cancel the ports that it has added to this one.
+            for forward in [each for each in self._forwards.values() if each.late]:
+                self._close(forward)
+                self._show(f"{forward.endpoint}: closed, because it may belong to another ssh (ControlMaster)")
             raise ChannelRefused("this connection has a session already", OpenFailure.SHORTAGE)
         return self._make_terminal
 
@@ -201,13 +219,16 @@ class Client(ConnectionUser):
     # TerminalUser
 
     def command_received(self, command: str) -> None:
-        if self._stage is _Stage.SERVING and command:
-            # Visitors may have come meanwhile, so do not seem to keep them out. The words may set secret headers.
-            self._end("the words after the host came after the port was forwarded; use ssh without ControlMaster")
+        if self._stage is _Stage.SERVING and command and command != self._user.command:
+            # The reason is logged, so it does not repeat the arguments, which may set secret headers.
+            for forward in list(self._forwards.values()):
+                self._close(forward)
+            self._end("the arguments after the host came after the port was forwarded; use ssh without ControlMaster")
         if self._stage in (_Stage.SERVING, _Stage.LEAVING):
+            self._begin_hold()
             return
         try:
-            self._wishes = parse_words(command)
+            self._use(self._arguments_for(command))
         except ConfigError as error:
             # Ports that are asked for later are refused, too: it is not known who may visit.
             self._show(str(error))
@@ -215,11 +236,25 @@ class Client(ConnectionUser):
                 self._drop(forward)
             self._leave(1)
             return
-        if self._wishes.ask:
-            tools = self._tools
-            self._questions = SessionQuestions(self._user.tenant, self._show, tools.deadlines.clock, tools.time_of_day)
         # Some clients ask for their ports only now.
         self.connection.ping(self._serve)
+
+    def _arguments_for(self, command: str) -> Arguments:
+        """Return the arguments that apply to a session.
+
+        :raises ConfigError: if the client's arguments are invalid, or differ from the command of its key. Rules are
+            alternatives, so adding some would weaken the key's, and ignoring them would deceive the user.
+        """
+        arguments = parse_arguments(command.strip() or self._user.command)
+        if self._user.command and arguments != self._arguments:
+            raise ConfigError("your key has its own arguments in ssh.authorized_keys; write nothing after the host")
+        return arguments
+
+    def _use(self, arguments: Arguments) -> None:
+        self._arguments = arguments
+        if arguments.ask:
+            tools = self._tools
+            self._questions = SessionQuestions(self._user.tenant, self._show, tools.deadlines.clock, tools.time_of_day)
 
     def interrupted(self) -> None:
         if self._stage is _Stage.LEAVING:
@@ -252,6 +287,7 @@ class Client(ConnectionUser):
         """The client is gone."""
         self._stage = _Stage.LEAVING
         self._deadline.cancel()
+        self._hold.cancel()
         self.connection.lost(reason)
         self._stop_agents(lambda: None)
 
@@ -274,6 +310,7 @@ class Client(ConnectionUser):
             return
         self._forwards[address, forward.port] = forward
         if self._stage is _Stage.SERVING:
+            forward.late = True
             self._start(forward)
             self._deadline.set(_PATIENCE)
 
@@ -319,20 +356,22 @@ class Client(ConnectionUser):
     def _start(self, forward: _Forward) -> None:
         """Connect the agent of a port."""
         transport, tools = self._transport, self._tools
-        service = ForwardedService(
+        forward.late |= self._terminal is None
+        forward.service = service = ForwardedService(
             self.connection,
             forward.address,
             forward.port,
             peer=transport.peer,
             host=transport.host,
             deadlines=tools.deadlines,
+            held=forward.late,
         )
-        password = tools.agents.password_for(self._user, forward.endpoint) if self._wishes.password else ""
+        password = tools.agents.password_for(self._user, forward.endpoint) if self._arguments.password else ""
         try:
             forward.agent = tools.agents.make(
                 self._user,
                 transport.peer,
-                self._wishes.listener(forward.endpoint, password),
+                self._arguments.listener(forward.endpoint, password),
                 service,
                 partial(self._agent_reported, forward, password),
                 lambda notice: self._show(f"{forward.endpoint}: {notice}"),
@@ -349,6 +388,7 @@ class Client(ConnectionUser):
             if not forward.connected:
                 forward.connected = True
                 forward.reply.accept(forward.assigned)
+                self._begin_hold()
                 self._show(self._describe_link(event, forward, password))
         elif isinstance(event, AgentRefused):
             if forward.connected:
@@ -362,8 +402,34 @@ class Client(ConnectionUser):
         elif isinstance(event, AgentLost | RequestServed | ConnectionServed) and self._terminal is not None:
             self._terminal.write(describe(event, self._tools.time_of_day()))
 
+    def _begin_hold(self) -> None:
+        """Release the held ports if no session comes soon after the client has seen that they are confirmed."""
+        if any(each.service is not None and each.service.held for each in self._forwards.values()):
+            self._unconfirmed += 1
+            self.connection.ping(self._confirmation_seen)
+
+    def _confirmation_seen(self) -> None:
+        self._unconfirmed -= 1
+        self._hold.set(HOLD)
+
+    def _release(self) -> None:
+        if self._unconfirmed or (self._terminal is not None and not self._terminal.started):
+            return  # the hold begins again with the answer, or with the arguments
+        if any(not each.connected for each in self._forwards.values()):
+            self._hold.set(HOLD)  # replies are sent in order, and the client waits for all of them
+            return
+        for forward in list(self._forwards.values()):
+            if forward.service is not None:
+                forward.service.release()
+
+    def _close(self, forward: _Forward) -> None:
+        """Stop forwarding a port, and open no further connections to its service."""
+        if forward.service is not None:
+            forward.service.refuse()
+        self._drop(forward)
+
     def _describe_link(self, event: AgentConnected, forward: _Forward, password: str) -> str:
-        if self._wishes.protocol == TCP and not event.proxy.protocol:
+        if self._arguments.protocol == TCP and not event.proxy.protocol:
             # Only an agent leads there.
             return f"  pico forward tcp {forward.port} {forward.endpoint} --connect.url HOST"
         return describe_link(event, self._transport.host, self._user.tenant, password)

@@ -31,6 +31,9 @@ class SSHUser:
     :ivar token: by which the agent within the node authenticates itself; empty if agents need none.
     :ivar allows: whether the client may forward a port of an endpoint.
     :ivar expires: when the connection ends, in seconds of the node's clock.
+    :ivar address: the address from which the client has logged in.
+    :ivar command: the arguments that the client's key prescribes; empty if the client chooses them.
+    :ivar needs_touch: whether a security key (FIDO) must confirm that its owner has touched it.
     """
 
     name: str
@@ -38,6 +41,9 @@ class SSHUser:
     token: str = attrs.field(default="", repr=False)
     allows: Callable[[str, int], bool] = lambda endpoint, port: True
     expires: float = inf
+    address: str = ""
+    command: str = attrs.field(default="", repr=False)
+    needs_touch: bool = True
 
 
 @attrs.frozen

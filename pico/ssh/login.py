@@ -24,6 +24,7 @@ from twisted.internet.interfaces import IReactorTime
 from zope.interface import implementer
 
 from pico.access.passwords import Attempts
+from pico.client.settings import MAX_CONFIG, read_text
 from pico.config.addresses import is_local
 from pico.config.exposure import SSHAccess
 from pico.errors import ConfigError, RemoteProtocolError, TokenExpired
@@ -54,12 +55,20 @@ def read_keys(path: str) -> tuple[Sequence[AuthorizedKey], Sequence[str]]:
     if not path:
         return (), ()
     try:
-        keys, problems = parse_keys(Path(path).read_text(encoding="utf-8", errors="replace"))
+        keys, problems = parse_keys(_read_saved_text(path))
         if os.stat(path).st_mode & stat.S_IWOTH:
             raise ConfigError(f"ssh.authorized_keys: every user of this machine can write to {path}; run chmod o-w")
     except OSError as error:
         raise ConfigError(f"ssh.authorized_keys: cannot read {path}: {(error.strerror or '').lower()}") from None
     return keys, [f"ssh.authorized_keys: {path}, {problem}; this key cannot log in" for problem in problems]
+
+
+def _read_saved_text(path: str) -> str:
+    """Read a file like a configuration file, but also accept a large one, and comments in another encoding."""
+    try:
+        return read_text(path, MAX_CONFIG)[0]
+    except ValueError:
+        return Path(path).read_text(encoding="utf-8", errors="replace")
 
 
 @attrs.frozen
@@ -104,11 +113,18 @@ class KeyRing:
         if lines and not valid:
             reason = "has expired" if allowed else f"may not be used from {client}"
             raise LoginRefused(f"the key {fingerprint(blob)} {reason}")
-        return self._user(valid[0]) if valid else None
+        return self._user(valid[0], client) if valid else None
 
     def has_lost(self, user: SSHUser) -> bool:
-        """Whether a client has logged in with a key that is gone or may do other things now."""
-        return user.token.startswith(_PREFIX) and user.token not in self._by_secret
+        """Whether a client has logged in with a key that is gone, or for which another line applies now."""
+        key = self._by_secret.get(user.token)
+        if key is None:
+            return user.token.startswith(_PREFIX)
+        try:
+            current = self.find(key.blob, user.address)
+        except LoginRefused:
+            return True
+        return current is None or current.token != user.token
 
     def identify(self, secret: str) -> Identity:
         """Identify the agent that has sent a secret.
@@ -122,10 +138,20 @@ class KeyRing:
         if expires <= self._clock.seconds():
             raise TokenExpired(401, "expired key", "its expiry-time in ssh.authorized_keys is over")
         endpoints = None if key.listens is None else _Endpoints(key)
-        return Identity(TenantId(key.tenant), endpoints, expires, f"Bearer {secret}".encode(), _name_of(key))
+        authorization = f"Bearer {secret}".encode()
+        return Identity(TenantId(key.tenant), endpoints, expires, authorization, _name_of(key), ports=key.ports)
 
-    def _user(self, key: AuthorizedKey) -> SSHUser:
-        return SSHUser(_name_of(key), key.tenant, self._secrets[key], key.allows, self._expires(key))
+    def _user(self, key: AuthorizedKey, client: str) -> SSHUser:
+        return SSHUser(
+            _name_of(key),
+            key.tenant,
+            self._secrets[key],
+            key.allows,
+            self._expires(key),
+            address=client,
+            command=key.command,
+            needs_touch=key.needs_touch,
+        )
 
     def _expires(self, key: AuthorizedKey) -> float:
         """Return when a key expires, on the clock."""
@@ -177,10 +203,21 @@ class Login(SSHLogin):
         self._clock = clock
         self._keys = keys
 
-    async def check_none(self, user: str, peer: str) -> SSHUser | None:
+    def is_outdated(self, user: SSHUser) -> bool:
+        """Whether a client without a key has logged in by a method that the current rules do not accept.
+
+        The port for agents decides whether a token itself is still valid.
+        """
+        if user.token.startswith(_PREFIX) or self._needs_no_login(user.address):
+            return False
+        return not user.token or self.rules.access is not SSHAccess.TOKEN
+
+    def _needs_no_login(self, peer: str) -> bool:
         access = self.rules.access
-        free = access is SSHAccess.ANYONE or (access is SSHAccess.THIS_MACHINE and is_local(peer))
-        return SSHUser(user) if free else None
+        return access is SSHAccess.ANYONE or (access is SSHAccess.THIS_MACHINE and is_local(peer))
+
+    async def check_none(self, user: str, peer: str) -> SSHUser | None:
+        return SSHUser(user, address=peer) if self._needs_no_login(peer) else None
 
     async def check_key(self, user: str, key: bytes, peer: str) -> SSHUser | None:
         return self._keys.find(key, peer)
@@ -211,6 +248,7 @@ class Login(SSHLogin):
             token.strip(),
             lambda endpoint, port: identity.may_use(endpoint),
             identity.expires if self.rules.ends_with_token(identity.tenant) else inf,
+            address=peer,
         )
 
 

@@ -34,7 +34,7 @@ class TerminalUser(Protocol):
     """Has a terminal."""
 
     def command_received(self, command: str) -> None:
-        """The client has sent the words after the host; without any, it is empty. Called once."""
+        """The client has sent the arguments after the host; without any, it is empty. Called once."""
 
     def interrupted(self) -> None:
         """The user has pressed Ctrl-C."""
@@ -88,6 +88,7 @@ class Terminal(ChannelUser):
     """The session of a client.
 
     :ivar open: whether it still shows text.
+    :ivar started: whether the client has sent its arguments, or said that it has none.
     """
 
     def __init__(self, connection: Connection, channel: Channel, user: TerminalUser) -> None:
@@ -96,7 +97,7 @@ class Terminal(ChannelUser):
         self._user = user
         #: Whether the client has put its terminal into raw mode, in which a line feed does not return to the margin.
         self._raw = False
-        self._started = False
+        self.started = False
         self._left_out = 0
 
     @property
@@ -127,8 +128,8 @@ class Terminal(ChannelUser):
     def request_received(self, request: bytes, fields: Fields) -> bool:
         if request == b"pty-req":
             self._raw = True
-        if request in (b"shell", b"exec") and not self._started:
-            self._started = True
+        if request in (b"shell", b"exec") and not self.started:
+            self.started = True
             self._user.command_received(fields.text() if request == b"exec" else "")
             return True
         if request == b"signal":

@@ -74,6 +74,25 @@ _SIGNATURES: Final = (
 )
 
 
+#: Methods of key exchange without known weaknesses, the preferred one first.
+_KEY_EXCHANGES: Final = (
+    b"mlkem768x25519-sha256",
+    b"curve25519-sha256",
+    b"curve25519-sha256@libssh.org",
+    b"ecdh-sha2-nistp256",
+    b"ecdh-sha2-nistp384",
+    b"ecdh-sha2-nistp521",
+)
+
+
+def usable_key_exchanges(available: Sequence[bytes]) -> list[bytes]:
+    """Choose the methods of key exchange to offer.
+
+    :param available: the methods that conch can perform. ML-KEM is missing with cryptography 47 and older.
+    """
+    return [name for name in _KEY_EXCHANGES if name in available]
+
+
 class _Output:
     """Collects what is written in a turn of the reactor, to send it by one system call."""
 
@@ -121,14 +140,7 @@ class SSHTransport(SSHServerTransport, ClientTransport, LoginTransport):
     ourVersionString = b"SSH-2.0-Pico"  # noqa: N815 - Twisted's names, as below
     supportedCiphers = [b"aes128-ctr", b"aes256-ctr", b"aes192-ctr"]  # noqa: N815
     supportedMACs = [b"hmac-sha2-256", b"hmac-sha2-512"]  # noqa: N815
-    supportedKeyExchanges = [  # noqa: N815
-        b"mlkem768x25519-sha256",
-        b"curve25519-sha256",
-        b"curve25519-sha256@libssh.org",
-        b"ecdh-sha2-nistp256",
-        b"ecdh-sha2-nistp384",
-        b"ecdh-sha2-nistp521",
-    ]
+    supportedKeyExchanges = usable_key_exchanges(SSHServerTransport.supportedKeyExchanges)  # noqa: N815
     supportedCompressions = [b"none"]  # noqa: N815
     #: conch says much about each connection, and calls the end of one an error.
     _log = Logger(namespace="ssh.conch", observer=cast(ILogObserver, lambda event: None))

@@ -180,7 +180,7 @@ class UserAuth:
                 string(self._name) + string(_SERVICE) + string(b"publickey") + b"\1" + string(algorithm) + string(blob)
             )
             data = string(self._transport.session) + bytes([LoginMessage.REQUEST]) + request
-            if _is_signed(blob, algorithm, fields.string(), data):
+            if _is_signed(blob, algorithm, fields.string(), data, needs_touch=user.needs_touch):
                 return user
         self._fail()
         return None
@@ -198,7 +198,7 @@ class UserAuth:
             self._transport.send(LoginMessage.FAILURE, string(_METHODS) + b"\0")
 
 
-def _is_signed(blob: bytes, algorithm: bytes, signature: bytes, data: bytes) -> bool:
+def _is_signed(blob: bytes, algorithm: bytes, signature: bytes, data: bytes, *, needs_touch: bool) -> bool:
     """Whether data was signed by the owner of a public key."""
     fields = Fields(signature)
     if algorithm in _WEAK or fields.string() != algorithm:
@@ -208,7 +208,7 @@ def _is_signed(blob: bytes, algorithm: bytes, signature: bytes, data: bytes) -> 
         if key.isSecurityKey():
             fields.string()
             flags = fields.take(1)
-            if not flags[0] & _TOUCHED:
+            if needs_touch and not flags[0] & _TOUCHED:
                 return False
             data = sha256(key.application).digest() + flags + fields.take(4) + sha256(data).digest()
         return bool(key.verify(signature, data))

@@ -114,7 +114,7 @@ class SSHPortTests(SynchronousTestCase):
         keys.write_text(f'# keys\ncommand="uptime" {ED25519}\n{ED25519}\n')
         self.start(SSH(enabled=True, authorized_keys=str(keys)))
         [warning] = [message for message in self.events.messages("ssh") if message.startswith("warn")]
-        self.assertIn("keys, line 2: the option 'command' is not supported", warning)
+        self.assertIn("keys, line 2: command: this server runs no commands such as 'uptime'", warning)
         keys.chmod(0o666)
         with self.assertRaisesRegex(ConfigError, "every user of this machine can write to .*keys"):
             self.restart(SSH(enabled=True, authorized_keys=str(keys)))

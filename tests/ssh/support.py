@@ -26,6 +26,7 @@ from pico.net.ports import make_client_endpoint
 from pico.net.waiters import SingleProtocolFactory
 from pico.ssh.agents import AgentMaker, ForwardedService
 from pico.ssh.channel import Channel
+from pico.ssh.client import HOLD
 from pico.ssh.connection import ChannelRefused, ChannelUser, Connection, ConnectionUser, PacketTransport, Reply, Unread
 from pico.ssh.interfaces import LoginRefused, SSHLimits, SSHLogin, SSHUser
 from pico.ssh.messages import Fields
@@ -276,8 +277,11 @@ class SSHNetwork(MemoryNetwork):
         return client
 
     def forward(self, *, session: Session | None = None) -> Client:
-        """Connect a client that forwards a port."""
-        return self.connect(Client([("myapp", 80)], session=session))
+        """Connect a client that forwards a port, and wait until the port is served."""
+        client = self.connect(Client([("myapp", 80)], session=session))
+        if session is None:
+            self.advance(HOLD + 0.2)
+        return client
 
     def request(self, data: bytes = b"GET / HTTP/1.1\r\nHost: myapp\r\n\r\n") -> HalfCloseRecordingProtocol:
         """Send a request by the latest tunnel, as the node does."""

@@ -1,12 +1,14 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric.rsa import generate_private_key
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.ssh.authorized_keys import AuthorizedKey, parse_keys
+from pico.ssh.login import read_keys
 
 ED25519 = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIDa9TaOXb8A0l7j1kPs4pCa3p6oXxzIXqkPGmwEJkCXn"
 ECDSA = (
@@ -61,9 +63,20 @@ class KeyTests(SynchronousTestCase):
         self.assertIn("damaged", problem_of(ED25519.replace("ssh-ed25519", "ssh-rsa")))
         self.assertIn("must be one of ssh-ed25519", problem_of("ssh-dss AAAAB3NzaC1kc3M="))
         self.assertIn("must be one of ssh-ed25519", problem_of("ssh-ed25519-cert-v01@openssh.com AAAA"))
-        self.assertIn(
-            "'-----BEGIN OPENSSH PRIVATE KEY-----' is not valid", problem_of("-----BEGIN OPENSSH PRIVATE KEY-----")
-        )
+        self.assertIn("this is a private key", problem_of("-----BEGIN OPENSSH PRIVATE KEY-----"))
+
+    def test_saved_files_are_read_like_the_original(self) -> None:
+        putty = f'---- BEGIN SSH2 PUBLIC KEY ----\nComment: "j\xf6rg"\n{ED25519[12:]}\n---- END SSH2 PUBLIC KEY ----'
+        path = Path(self.mktemp())
+        for text in (f"\r\n{ED25519} j\xf6rg\r\n", putty):
+            for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+                path.write_bytes(text.encode(encoding))
+                keys, problems = read_keys(str(path))
+                self.assertEqual((keys, keys[0].comment, problems), ([key_of(ED25519)], "j\xf6rg", []))
+
+    def test_misplaced_restrictions_let_no_key_in(self) -> None:
+        for text in (f'{ED25519} command="password"', f'permitlisten="a:80"\n{ED25519}', f'command="" {ED25519}'):
+            self.assertEqual(parse_keys(text)[0], [], text)
 
     def test_short_rsa_keys_are_refused(self) -> None:
         key = generate_private_key(65537, 1024).public_key()
@@ -128,16 +141,16 @@ REFUSED = [
     ("restrict", "with restrict, the key can serve no endpoint"),
     ("port-forwarding,restrict", "with restrict, the key can serve no endpoint"),
     ('no-port-forwarding,permitlisten="a:80"', "with no-port-forwarding, the key can serve no endpoint"),
-    ('command="uptime"', "the option 'command' is not supported"),
+    ('command="uptime"', "command: this server runs no commands"),
     ("cert-authority", "the option 'cert-authority' is not supported"),
     ("verify-required", "the option 'verify-required' is not supported"),
     ('only-on-sundays="yes"', "may be there to restrict the key"),
     ("permitlisten", 'write permitlisten="VALUE"'),
     ('restrict="yes"', "the option restrict has no value"),
-    ("permitlisten=a:80", "'permitlisten=a:80 "),
+    ("permitlisten=a:80", "'permitlisten' is not valid"),
     ('permitlisten="a:80', "is not valid; write OPTION"),
     ('permitlisten="a:80" ,restrict', "',restrict' is not a supported type"),
-    ("permitlisten='a:80'", "is not valid; write OPTION"),
+    ("permitlisten='a:80'", "is in the wrong quotes"),
     ('permitlisten="a"', "permitlisten='a' is not valid"),
     ('permitlisten="a:0"', "permitlisten='a:0' is not valid"),
     ('permitlisten="a:65536"', "permitlisten='a:65536' is not valid"),

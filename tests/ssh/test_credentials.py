@@ -138,6 +138,13 @@ class OpenTests(LoginCase):
             self.login.rules = LoginRules(access)
             self.assertEqual(self.free(client) is not None, expected, (access, client))
 
+    def test_client_without_a_login_is_outdated_once_it_needs_one(self) -> None:
+        self.login.rules = LoginRules(SSHAccess.ANYONE)
+        users = [self.free(CLIENT), self.free("127.0.0.1")]
+        for access, expected in ((SSHAccess.THIS_MACHINE, [True, False]), (SSHAccess.TOKEN, [True, True])):
+            self.login.rules = LoginRules(access)
+            self.assertEqual([self.login.is_outdated(user) for user in users], expected)
+
     def test_where_no_token_can_help_the_refusal_says_what_can(self) -> None:
         token = sign({"pico": {"endpoints": ["a"]}}).decode()
         for access, reason in ((SSHAccess.THIS_MACHINE, "only its own machine"), (SSHAccess.KEY, "client certificate")):
@@ -189,6 +196,17 @@ class KeyTests(LoginCase):
         self.identify(other)
         self.clock.advance(60)
         self.assertRaises(TokenExpired, self.identify, other)
+
+    def test_a_key_gets_public_ports_only_if_its_line_grants_them(self) -> None:
+        for options, granted in (("", False), ("ports ", True), ("ports,no-ports ", False)):
+            self.use_keys(options + ED25519)
+            self.assertEqual(self.identify(self.offer()).ports, granted, options)
+
+    def test_a_key_with_another_comment_is_the_same_one(self) -> None:
+        self.use_keys(f"{ED25519} ada")
+        user = self.offer()
+        self.use_keys(f"{ED25519} ada@laptop")
+        self.assertFalse(self.keys.has_lost(user))
 
     def test_a_key_with_other_options_is_another_one(self) -> None:
         self.use_keys(ED25519)

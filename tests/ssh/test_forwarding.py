@@ -286,6 +286,27 @@ class SessionTests(SynchronousTestCase):
         self.assertIn("ssh -R myapp:80:localhost:3000", session.shown)
         self.assertEqual(session.status, 1)
 
+    def test_port_of_a_second_session_is_closed_before_it_serves_a_request(self) -> None:
+        network = SSHNetwork()
+        client = network.forward(session=Session("", terminal=False))
+        client.forward("other", 80)
+        network.advance(1)
+        visitor = network.request()
+        client.connection.openChannel(_Refused(b"session"))
+        network.advance(5)
+        self.assertEqual(client.connection.opened, [])
+        self.assertIn(b" 502 ", visitor.received)
+
+    def test_command_of_a_key_applies_without_a_session_and_cannot_be_changed(self) -> None:
+        login = Login()
+        login.user = SSHUser("ada", command="password")
+        network = SSHNetwork(login=login)
+        network.forward()
+        self.assertIn(b" 401 ", network.request().received)
+        network = SSHNetwork(login=login)
+        client = network.forward(session=Session("--allow everyone", terminal=False))
+        self.assertEqual((client.forwarded, network.node.tunnels), (["refused"], []))
+
     def test_second_session_is_refused(self) -> None:
         network = SSHNetwork()
         client = network.forward(session=Session("", terminal=True))
@@ -392,7 +413,7 @@ class EndTests(SynchronousTestCase):
         login.user = SSHUser("ada", expires=60.0)
         network = SSHNetwork(login=login)
         client = network.forward()
-        network.advance(59)
+        network.advance(59 - network.clock.seconds())
         self.assertFalse(client.lost)
         network.advance(2)
         self.assertIn("your login has expired", client.reason)

@@ -10,6 +10,7 @@ from twisted.conch.ssh.keys import Key
 from twisted.internet.protocol import ClientFactory
 from twisted.trial.unittest import SynchronousTestCase
 
+from pico.ssh.client import HOLD
 from pico.ssh.interfaces import SSHLimits, SSHUser
 from pico.testing import RecordingProtocol
 from tests.ssh.support import OK, SSH_PORT, Client, Login, SSHNetwork, make_key
@@ -182,6 +183,7 @@ class LimitTests(SynchronousTestCase):
         client = network.connect(Lasting([("myapp", 80)]))
         client.sendKexInit()
         network.pump()
+        network.advance(HOLD + 0.2)
         visitor = network.request()
         client.connection.services[0].write(OK)
         network.pump()
