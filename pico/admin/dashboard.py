@@ -22,7 +22,7 @@ from pico.admin import page
 from pico.admin.forward import ARGUMENT
 from pico.admin.overview import Overview, Report, attention, combine
 from pico.admin.page import Frame, Selection
-from pico.admin.sessions import EVENTS, PAGE, Sessions, cookie_of, detail_of, html_page, redirect
+from pico.admin.sessions import EVENTS, PAGE, Sessions, cookies_of, detail_of, html_page, redirect
 from pico.interfaces import IGossipView, INodeView
 from pico.net.waiters import background
 from pico.pages.routes import Forward, Handler, Page, PageRequest, error_page, json_page
@@ -234,7 +234,7 @@ class Dashboard:
         return answer.addTimeout(_PATIENCE, self._clock, lambda _, seconds: late).addCallback(read)
 
     def _frame(self, request: PageRequest) -> Frame:
-        return Frame(self._sessions.title, lambda name: self._url_of(name, request.local), bool(cookie_of(request)))
+        return Frame(self._sessions.title, lambda name: self._url_of(name, request.local), bool(cookies_of(request)))
 
 
 def _file(package: str, name: str, request: PageRequest) -> Page:

@@ -59,6 +59,7 @@ class Report(msgspec.Struct, frozen=True):
     :ivar requests: of all clients, by intervals of :data:`pico.admin.traffic.INTERVAL` seconds, the newest last.
     :ivar errors: the same.
     :ivar last_errors: the newest first.
+    :ivar agents: for each endpoint, the agent ID of each of its tunnels. Tunnels without an ID are left out.
     """
 
     id: str
@@ -71,6 +72,7 @@ class Report(msgspec.Struct, frozen=True):
     last_errors: Sequence[FailedRequest] = ()
     down: Sequence[DownService] = ()
     certificates: Sequence[Certificate] = ()
+    agents: Mapping[str, Sequence[str]] = {}
 
 
 @attrs.frozen
@@ -101,6 +103,7 @@ class EndpointRow:
     :ivar totals: requests and errors in the last hour.
     :ivar down: agents whose service is down, and what they say.
     :ivar offline: for how many seconds no node has had a tunnel; ``None`` if one has.
+    :ivar agents: the IDs of its agents; ``None`` if the agent of some tunnel is unknown.
     """
 
     name: str
@@ -109,6 +112,7 @@ class EndpointRow:
     totals: tuple[int, int] = (0, 0)
     down: Sequence[DownService] = ()
     offline: float | None = None
+    agents: frozenset[str] | None = None
 
     @property
     def tunnels(self) -> int:
@@ -336,9 +340,21 @@ def _endpoints(
                     totals=(sum(sum(each.requests) for each in found), sum(sum(each.errors) for each in found)),
                     down=down.get(name, ()),
                     offline=None if name in served or name in down else max(0.0, now - since),
+                    agents=_agents(name, served.get(name, {}), reports),
                 )
             )
     return rows
+
+
+def _agents(name: str, tunnels: Mapping[str, int], reports: Mapping[str, Report]) -> frozenset[str] | None:
+    """Return the agents of an endpoint. One agent may have several tunnels, to one node or to several.
+
+    :param tunnels: their number at each node.
+    """
+    found = {node: reports[node].agents.get(name, ()) if node in reports else () for node in tunnels}
+    if all(len(found[node]) >= count for node, count in tunnels.items()):
+        return frozenset(agent for agents in found.values() for agent in agents)
+    return None
 
 
 def _certificates(reports: Iterable[Report]) -> Sequence[Certificate]:

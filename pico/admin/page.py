@@ -44,7 +44,7 @@ _SORTS: Mapping[str, tuple[str, Callable[[EndpointRow], object]]] = {
     "name": ("Name", lambda row: row.name),
     "requests": ("Requests", lambda row: (row.offline is not None, -row.totals[0], row.name)),
     "errors": ("Errors", lambda row: (-row.failing, row.offline is not None, row.name)),
-    "agents": ("Agents", lambda row: (row.offline is not None, -row.tunnels, row.name)),
+    "agents": ("Agents", lambda row: (row.offline is not None, -len(row.agents or ()), -row.tunnels, row.name)),
 }
 
 
@@ -175,7 +175,7 @@ def _state(overview: Overview, found: Sequence[Problem]) -> str:
     totals = {
         "Nodes": (f"{active} of {len(present)}" if active < len(present) else f"{active}") if present else "",
         "Endpoints": f"{len(served):,}",
-        "Agents": f"{sum(row.tunnels for row in served):,}",
+        **_agent_total(served),
         "Requests": _rate(overview.requests[-1] / INTERVAL if overview.requests else sum(row.rate for row in served)),
         "Errors": _percent(share(*counted)),
     }
@@ -191,6 +191,22 @@ def _state(overview: Overview, found: Sequence[Problem]) -> str:
         f'{headline}</h1><dl class="totals">{listed}</dl></section>'
         f"{f'<ul class=todo>{items}</ul>' if items else ''}</div>"
     )
+
+
+def _agent_total(served: Sequence[EndpointRow]) -> Mapping[str, str]:
+    """Count the agents, each once however many endpoints it serves, or the tunnels if some agents are unknown."""
+    if any(row.agents is None for row in served):
+        return {"Tunnels": f"{sum(row.tunnels for row in served):,}"}
+    return {"Agents": f"{len({agent for row in served for agent in row.agents or ()}):,}"}
+
+
+def _agents(row: EndpointRow) -> str:
+    """Say how many agents serve an endpoint, and how many tunnels they have if that is another number."""
+    tunnels = f"{row.tunnels:,} tunnel{'' if row.tunnels == 1 else 's'}"
+    if row.agents is None and row.tunnels > 1:
+        return tunnels
+    count = row.tunnels if row.agents is None else len(row.agents)
+    return f"{count:,} agent{'' if count == 1 else 's'}" + (f", {tunnels}" if count < row.tunnels else "")
 
 
 def _strip(overview: Overview) -> str:
@@ -374,7 +390,7 @@ def _endpoint(row: EndpointRow, frame: Frame, *, nodes: bool) -> str:
         agents = f"{_icon('off')} offline for {span(row.offline)}"
     else:
         on = f'<span class="wide dim"> on {escape(", ".join(sorted(row.nodes)))}</span>' if nodes else ""
-        agents = f"{row.tunnels:,} agent{'' if row.tunnels == 1 else 's'}{on}" if row.tunnels or not row.down else ""
+        agents = _agents(row) + on if row.tunnels or not row.down else ""
         if row.down:
             down = "service down" if not row.tunnels else f"{len(row.down):,} down"
             agents += f'{" " * bool(agents)}<span class="bad">{_icon("fail")} {down}</span>'

@@ -1,6 +1,9 @@
 """Who may see the dashboard: browsers keep the token in a sealed cookie, which counts only for this page.
 
 So no token is in a URL, no script can read it, and no other site can use it.
+
+Cookies ignore ports, so a browser also sends the cookie of ``http://localhost:8002`` to any other program that listens
+on that machine. Such a cookie is sealed with a key that ends with this process.
 """
 
 from __future__ import annotations
@@ -8,7 +11,6 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from http import HTTPStatus
-from http.cookies import CookieError, SimpleCookie
 from urllib.parse import parse_qs, urlsplit
 
 import attrs
@@ -17,6 +19,7 @@ import msgspec
 from pico.access.sealed import NONCE_SIZE, SECRET_SIZE, Sealer
 from pico.admin import page
 from pico.admin.forward import ARGUMENT
+from pico.config.addresses import is_local
 from pico.pages.routes import Check, Page, PageRequest, error_page
 from pico.pages.site import PAGE_LINES
 
@@ -27,6 +30,9 @@ EVENTS = "/dashboard/events"
 FILES = frozenset({"/", "/dashboard/style.css", "/dashboard/dashboard.js"})
 
 COOKIE = "pico-dashboard"
+
+#: Cookies of that name that are tried. A browser sends one for each path and domain that has set it.
+_MAX_COOKIES = 8
 
 # Without a referrer, browsers would not say that a form comes from this page.
 _LINES = tuple(line.replace(b"no-referrer", b"same-origin") for line in PAGE_LINES)
@@ -47,6 +53,7 @@ class Sessions:
         """
         self._check = check
         self._sealer = Sealer(*(secrets or [os.urandom(SECRET_SIZE)]))
+        self._local_sealer = Sealer(os.urandom(SECRET_SIZE))
         self._secure = secure
         self.title = title
 
@@ -64,12 +71,16 @@ class Sessions:
             return request
         allowed = self._check(self._with_token(request))
         if isinstance(allowed, Page) and request.path == PAGE:
-            problem = "" if allowed.status == HTTPStatus.UNAUTHORIZED and not cookie_of(request) else detail_of(allowed)
+            problem = detail_of(allowed)
+            if allowed.status == HTTPStatus.UNAUTHORIZED and not self._with_token(request).header("authorization"):
+                problem = "Your session has ended, for example by a restart of the node." if cookies_of(request) else ""
             return html_page(page.sign_in(self.title, problem), allowed.status)
         return allowed
 
     def _with_token(self, request: PageRequest) -> PageRequest:
-        session = self._sealer.open_text(COOKIE, cookie_of(request), _Session)
+        sealers = (self._sealer, self._local_sealer)
+        opened = (sealer.open_text(COOKIE, cookie, _Session) for cookie in cookies_of(request) for sealer in sealers)
+        session = next(filter(None, opened), None)
         return (
             _bearing(request, session.token) if session is not None and not request.header("authorization") else request
         )
@@ -80,13 +91,23 @@ class Sessions:
         token = form.get("token", [""])[0].strip().removeprefix("Bearer ")
         if "sign-out" in form:
             return redirect(self._cookie_line("", "; Max-Age=0"))
-        sealed = self._sealer.seal_text(COOKIE, _Session(token), os.urandom(NONCE_SIZE))
-        if self._sealer.open_text(COOKIE, sealed, _Session) is None:
+        sealer = self._local_sealer if self._is_local(request) else self._sealer
+        sealed = sealer.seal_text(COOKIE, _Session(token), os.urandom(NONCE_SIZE))
+        if sealer.open_text(COOKIE, sealed, _Session) is None:
             return html_page(page.sign_in(self.title, "This is too long for a token."), HTTPStatus.BAD_REQUEST)
         allowed = self._check(_bearing(attrs.evolve(request, method="GET"), token))
         if isinstance(allowed, Page):
             return html_page(page.sign_in(self.title, detail_of(allowed)), allowed.status)
         return redirect(self._cookie_line(sealed))
+
+    def _is_local(self, request: PageRequest) -> bool:
+        """Whether the browser has opened the page on its own machine without TLS, so that any program may answer."""
+        scheme = "https" if self._secure else "http"
+        try:
+            page_url = urlsplit(request.header("origin") or f"{scheme}://{request.header('host')}")
+        except ValueError:
+            return True
+        return page_url.scheme != "https" and is_local(page_url.hostname or "localhost")
 
     def _cookie_line(self, value: str, lasts: str = "") -> bytes:
         secure = "; Secure" if self._secure else ""
@@ -110,12 +131,10 @@ def detail_of(refusal: Page) -> str:
     return found.get("detail") or found.get("error") or f"status {refusal.status}"
 
 
-def cookie_of(request: PageRequest) -> str:
-    try:
-        cookies = SimpleCookie(request.header("cookie"))
-    except CookieError:
-        return ""
-    return cookies[COOKIE].value if COOKIE in cookies else ""
+def cookies_of(request: PageRequest) -> Sequence[str]:
+    """Return the values of the dashboard's cookie. The cookies of other programs may have any syntax."""
+    pairs = (pair.strip().partition("=") for pair in request.header("cookie").split(";"))
+    return [value for name, _, value in pairs if name == COOKIE and value][:_MAX_COOKIES]
 
 
 def _bearing(request: PageRequest, token: str) -> PageRequest:

@@ -62,6 +62,7 @@ class Request:
         *headers: str,
         host: str = "node",
         port: int = 8002,
+        body: str = "",
     ) -> None:
         self._network = network
         connecting = make_client_endpoint(network.host("operator"), host, port).connect(
@@ -72,7 +73,7 @@ class Request:
         connecting.addCallback(lambda protocol: clients.append(cast(RecordingProtocol, protocol)))
         self._client = clients[0]
         assert self._client.transport is not None
-        lines = [f"{method} {path} HTTP/1.1", "Host: admin", "Connection: close", *headers, "", ""]
+        lines = [f"{method} {path} HTTP/1.1", "Host: admin", "Connection: close", *headers, "", body]
         self._client.transport.write("\r\n".join(lines).encode())
         network.pump()
 

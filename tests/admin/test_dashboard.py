@@ -91,6 +91,25 @@ class DashboardTests(SynchronousTestCase):
             self.assertEqual(self.fetch("/dashboard/events", *headers).status, 401)
         self.assertEqual(self.fetch("/dashboard/style.css").status, 200)
 
+    def sign_in(self, origin: str) -> str:
+        """Return the cookie that a browser gets on a page of this origin."""
+        headers = (f"Origin: {origin}", "Sec-Fetch-Site: same-origin", "Content-Length: 9")
+        response = Request(self.network, "/dashboard", "POST", *headers, host="n1", body="token=all").response
+        return response.headers["set-cookie"].partition(";")[0]
+
+    def test_cookies_of_other_programs_are_ignored(self) -> None:
+        cookie = self.sign_in("http://localhost:8002")
+        for other in ('g_state={"i_l":0}', "name=Ann Lee", "user[id]=1", "consent", "pico-dashboard=x"):
+            for header in (f"Cookie: {cookie}; {other}", f"Cookie: {other}; {cookie}"):
+                self.assertEqual(self.fetch("/dashboard", header).status, 200, header)
+
+    def test_cookie_that_other_local_programs_receive_ends_with_the_process(self) -> None:
+        for origin, status in (("http://localhost:8002", 401), ("http://[::1]:8002", 401), ("https://a.test", 200)):
+            cookie = f"Cookie: {self.sign_in(origin)}"
+            self.assertEqual(self.fetch("/dashboard", cookie).status, 200)
+            # The other process has the same cluster key, as this node would have after a restart.
+            self.assertEqual(fetch(self.network, "/dashboard", "GET", cookie, host="n2").status, status, origin)
+
     def test_node_that_does_not_respond_is_named(self) -> None:
         self.nodes["n1"].known[1] = NodeStatus(NodeId("n2"), "active", "", "n2:9", {})
         request = Request(self.network, "/status/cluster/problems", "GET", "Authorization: Bearer all", host="n1")

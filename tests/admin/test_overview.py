@@ -22,6 +22,20 @@ class OverviewTests(SynchronousTestCase):
     def combine(self, *reports: Report, nodes: list[NodeStatus] = NODES, tenant: str = "") -> Overview:
         return combine(nodes, {each.id: each for each in reports}, {"b": 40.0}, now=1000.0, ready=True, tenant=tenant)
 
+    def test_agent_with_several_tunnels_counts_once(self) -> None:
+        for at_b, shown, total in [
+            (["one"], "1 agent, 3 tunnels", "Agents</dt><dd>1<"),
+            (["two"], "2 agents, 3 tunnels", "Agents</dt><dd>2<"),
+            ([], "<td>3 tunnels", "Tunnels</dt><dd>4<"),
+        ]:
+            overview = self.combine(
+                Report("a", 1000, 0, agents={"shop": ["one", "one"], "acme/x": ["one"]}),
+                Report("b", 1000, 0, agents={"shop": at_b}),
+            )
+            made = parts(overview, Frame("c", lambda name: ""), Selection())
+            self.assertIn(shown, made["list"])
+            self.assertIn(total, made["state"])
+
     def test_series_that_end_together_are_added(self) -> None:
         self.assertEqual(sums([[1, 2, 3], [10], []]), [1, 2, 13])
         self.assertEqual(sums([]), [])

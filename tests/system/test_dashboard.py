@@ -141,6 +141,20 @@ class AccessTests(SystemTestCase):
         visitor.problems.clear()
 
 
+class LostNodeTests(SystemTestCase):
+    def test_page_says_that_it_is_out_of_date_until_its_node_is_back(self) -> None:
+        node = self.testbed.node()
+        visitor = visit(self, f"http://localhost:{node.admin}/")
+        visitor.page.get_by_text("Nothing needs attention").wait_for()
+        node.program.kill()
+        visitor.page.get_by_text("the node does not answer").wait_for(timeout=PATIENCE)
+        self.assertNotIn("Nothing needs attention", visitor.page.inner_text("body"))
+        visitor.screenshot("dashboard-stale")
+        node.restart()
+        visitor.page.get_by_text("Nothing needs attention").wait_for(timeout=PATIENCE)
+        visitor.problems.clear()  # the refused connections
+
+
 class ManyEndpointsTests(SystemTestCase):
     def test_3000_endpoints_are_found_and_sorted(self) -> None:
         node = self.testbed.node({"upstream.keepalive-interval": 0, "upstream.max-handshakes": 5000})
