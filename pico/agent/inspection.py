@@ -10,7 +10,6 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTCP, IReactorTime, IStreamClientEndpoint
 
 from pico.access.rules import Rules, make_rule
-from pico.agent.access_store import store_in
 from pico.agent.endpoints import EndpointStatus
 from pico.agent.headers import request_lines
 from pico.agent.health import TIMEOUT, probe
@@ -21,7 +20,7 @@ from pico.config.addresses import ServiceAddress
 from pico.config.agent import AgentConfig, ListenerConfig
 from pico.inspector.api import EndpointState
 from pico.inspector.replay import Target
-from pico.inspector.service import KEY_DIGITS, Inspector, socket_in
+from pico.inspector.service import Inspector, socket_in
 from pico.names import MAX_PASSED, PASSED
 from pico.net.http.client import Backend
 from pico.net.ports import make_client_endpoint
@@ -69,10 +68,7 @@ def describe_endpoint(status: EndpointStatus, service: str, tenant: str) -> Endp
 
 def make_inspector(config: AgentConfig, reactor: IReactorTCP, clock: IReactorTime) -> Inspector:
     """Make the inspector of an agent that :meth:`wants one <pico.config.agent.AgentConfig.is_inspected>`."""
-    state_dir = state_directory()
-    # The same link after a restart, so that an open page goes on.
-    key = store_in(state_dir).sealer().digest("inspector").hex()[:KEY_DIGITS]
-    made = Inspector(config.inspect, reactor, clock=clock, key=key, socket_path=socket_in(state_dir))
+    made = Inspector(config.inspect, reactor, clock=clock, socket_path=socket_in(state_directory()))
     made.check_address = lambda url: check_address(url, reactor, clock)
     return made
 

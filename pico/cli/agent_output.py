@@ -114,7 +114,9 @@ class TextOutput:
         if self._password:
             write_line(self._stream, f"  password: {self._password}")
         if self.inspector is not None and self.inspector.link and len(self._introduced) == 1:
-            write_line(self._stream, f"  requests: {self.inspector.link}")
+            # Output that is no terminal ends up in logs, whose readers must not get the key in the link.
+            where = self.inspector.link if self._stream.isatty() else "run 'pico requests --link' for the page"
+            write_line(self._stream, f"  requests: {where}")
         if self._qr and name == link.url:
             write_line(self._stream, qr_code(link.url))
 

@@ -6,6 +6,7 @@ import json
 import shlex
 import sys
 import time
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -28,6 +29,12 @@ _MASKED = "\N{BULLET}" * 8
 
 #: Methods that change nothing.
 _SAFE = ("GET", "HEAD")
+
+#: The requests of an endpoint that are replayed. A replay does not pass the access rules, so it must have passed them.
+_REPEATABLE = "-is:refused -is:unsent -is:replay -is:open -method:ws"
+
+#: The most places that are printed for one response.
+_MAX_PLACES = 20
 
 _endpoint = option(
     "--endpoint", metavar="NAME", default="", help="Endpoint, if several agents run. [default: the only one]"
@@ -68,6 +75,10 @@ def _status(entry: Entry) -> str:
     """The status, or why there is none, in its colour."""
     text = str(entry["status"] or entry["failure"] or "…")
     color = STATUS_COLORS.get(entry["status"] // 100)
+    if entry.get("grpc_error"):
+        text, color = f"gRPC {printable(entry['grpc_error'])}", STATUS_COLORS.get(5)
+    elif entry["status"] and entry["failure"] and not entry["own"]:
+        text, color = f"{text}, {entry['failure']}", STATUS_COLORS.get(5)
     return f"\x1b[{color}m{text}\x1b[0m" if color and use_color_on(sys.stdout) else text
 
 
@@ -94,10 +105,16 @@ def _print_whole(entry: Entry) -> None:
         click.echo(f"\n{name}")
         for header, value, _ in part["headers"]:
             click.echo(f"  {header}: {printable(value)}")
-        if part["kept"] and part.get("encoding") != "base64":
+        if part.get("encoding") == "base64":
+            click.echo(f"\n  {part['size']} bytes of binary data: --as json has them")
+        elif part["text"]:
             click.echo("\n" + "\n".join(f"  {printable(line)}" for line in part["text"].splitlines()))
-        if part["kept"] < part["size"] or part.get("encoding") == "base64":
-            click.echo(f"\n  {part['size']} bytes, of which {part['kept']} were kept: --as json has them")
+        if part.get("note"):
+            click.echo(f"\n  incomplete: {part['note']}")
+        if part.get("trailers"):
+            click.echo("\ntrailers")
+            for header, value, _ in part["trailers"]:
+                click.echo(f"  {header}: {printable(value)}")
 
 
 @click.command("requests", cls=Command)
@@ -142,7 +159,7 @@ def requests(
         return
     if form is not None:
         raise click.UsageError("--as needs the number of a request, as in: pico requests 17 --as curl")
-    arguments = {"q": shlex.join(words), "last": last, "endpoint": endpoint}
+    arguments = {"q": shlex.join(words), "last": last, "endpoint": endpoint, **shown}
     entries = json.loads(agent.ask("/requests", arguments))
     if output == "json":
         click.echo(json.dumps(entries, indent=2, ensure_ascii=False))
@@ -176,8 +193,8 @@ def _explain_nothing(query: str) -> str:
 def replay(what: str, last: int, diff: bool, all_methods: bool, endpoint: str, output: str) -> None:
     """Send requests to the service again.
 
-    They go from the agent to the service, not through a node. With --diff, each is sent twice: what differs between
-    these two responses is no change.
+    They go from the agent to the service, not through a node. Requests that the agent has refused are sent only if you
+    name their number. With --diff, each is sent twice: what differs between these two responses is no change.
 
     \b
     Examples:
@@ -186,12 +203,15 @@ def replay(what: str, last: int, diff: bool, all_methods: bool, endpoint: str, o
     """
     if what.isdecimal():
         agent, numbers = _find_agent(endpoint), [int(what)]
+        former = json.loads(agent.ask(f"/requests/{what}"))
+        if former["rule"] and former["own"]:
+            click.echo(f"request {what} was refused ({former['rule']}); sending it to the service anyway", err=True)
     else:
         agent = _find_agent(what)
-        arguments = {"endpoint": what, "last": last, "q": "-is:replay -is:open -method:ws"}
+        arguments = {"endpoint": what, "last": last, "q": _REPEATABLE}
         numbers = [entry["number"] for entry in reversed(json.loads(agent.ask("/requests", arguments)))]
         if not numbers:
-            raise PicoError(f"{what} has had no requests yet")
+            raise PicoError(f"{what} has had no requests yet that were forwarded to its service")
     if diff:
         _replay_and_compare(agent, numbers, all_methods, output)
         return
@@ -223,17 +243,38 @@ def _replay_and_compare(agent: LocalAgent, numbers: Sequence[int], all_methods: 
         del found["rows"]
         results.append({"number": number, "method": former["method"], "target": former["target"], **found})
     different = [each for each in results if each["differences"]]
-    noisy = sum(not each["differences"] and each["noise"] > 0 for each in results)
     if output == "json":
         click.echo(json.dumps(results, indent=2, ensure_ascii=False))
     else:
-        same = len(results) - len(different) - noisy
-        differ = f"{len(different)} differ{'s' if len(different) == 1 else ''}"
-        click.echo(f"{same} the same, {noisy} only in time or ids, {differ}")
-        for each in different:
-            for place in each["differences"]:
-                change = f"{place['where']}: {place['was'] or 'nothing'} → {place['now'] or 'nothing'}"
-                click.echo(f"{each['method']} {printable(each['target'])}   {printable(change)}")
+        _print_comparisons(results)
         if left_out:
             click.echo(f"{left_out} not sent, because they may change something; add --all-methods", err=True)
     sys.exit(1 if different else 0)
+
+
+def _print_comparisons(results: Sequence[Mapping[str, Any]]) -> None:
+    """Print how many responses differ, where they differ, and what was ignored or not compared."""
+    kinds = Counter(
+        "different"
+        if each["differences"]
+        else "part"
+        if each.get("incomplete")
+        else "noise"
+        if each["noise"]
+        else "same"
+        for each in results
+    )
+    differ = f"{kinds['different']} differ{'s' if kinds['different'] == 1 else ''}"
+    in_part = f", {kinds['part']} compared only in part" if kinds["part"] else ""
+    click.echo(f"{kinds['same']} the same, {kinds['noise']} only in time or ids, {differ}{in_part}")
+    for each in results:
+        lines = []
+        for prefix, places in (("", each["differences"]), ("ignored: ", each.get("ignored", ()))):
+            for place in places[:_MAX_PLACES]:
+                lines.append(f"{prefix}{place['where']}: {place['was'] or 'nothing'} → {place['now'] or 'nothing'}")
+            if len(places) > _MAX_PLACES:
+                lines.append(f"{prefix}{len(places) - _MAX_PLACES} more places; --output json lists them")
+        if each.get("incomplete"):
+            lines.append(f"compared only in part: {each['incomplete']}")
+        for line in lines:
+            click.echo(f"{each['method']} {printable(each['target'])}   {printable(line)}")

@@ -258,7 +258,7 @@ class Inspect(msgspec.Struct, frozen=True, kw_only=True):
     bind_addr: Annotated[
         str,
         Kind.INSPECTOR,
-        "Port of this machine for the page, or none; when empty, localhost:4040 if the agent runs in a terminal.",
+        "Port of this machine for the page, or none; when empty, 127.0.0.1:4040 if the agent runs in a terminal.",
     ] = ""
     max_memory: Annotated[Size, "Memory for requests. The oldest go first.", Traits(least=65_536)] = 64 * 1024 * 1024
     max_body: Annotated[Size, "How much of each body to keep."] = 1024 * 1024

@@ -5,7 +5,8 @@ The paths are the same below the page's secret key and on the agent's local sock
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import Final, Literal
 
 import msgspec
@@ -13,24 +14,28 @@ from twisted.internet.defer import Deferred
 
 from pico.access.rules import Rules
 from pico.inspector.compare import compare
-from pico.inspector.exports import FORMS, export, make_har, make_har_entry
-from pico.inspector.masking import SECRET_NAMES
+from pico.inspector.exports import FORMS, export
+from pico.inspector.har import make_har_entry, write_har
 from pico.inspector.refusals import Refusal, explain_refusal
 from pico.inspector.replay import CannotReplay, Edit, Replayer, Target
 from pico.inspector.search import Search
 from pico.inspector.store import Entry, Store
 from pico.inspector.views import (
+    Side,
+    body_of,
     client_of,
+    content_of,
     describe,
+    describe_body,
     describe_messages,
-    method_of,
-    request_headers,
-    response_headers,
+    header,
+    headers_of,
+    missing_from,
     summarize,
 )
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.http.responses import Response
-from pico.pages.site import PAGE_LINES, Answer, EventStream, SiteRequest, error_response, json_response
+from pico.pages.site import PAGE_LINES, Answer, Download, EventStream, SiteRequest, error_response, json_response
 
 #: Entries that are described at a time.
 _BATCH: Final = 500
@@ -69,14 +74,12 @@ class AgentState(msgspec.Struct, frozen=True, kw_only=True):
     """What the page shows of the agent itself.
 
     :ivar link: of the page; empty if there is none.
-    :ivar secret_names: finds the names in JSON whose values are hidden.
     """
 
     endpoints: Sequence[EndpointState]
     max_memory: int
     max_body: int
     link: str = ""
-    secret_names: str = SECRET_NAMES
 
 
 class Api:
@@ -145,7 +148,8 @@ class Api:
     # Lists
 
     def _search(self, request: SiteRequest) -> Search:
-        return Search(request.arguments.get("q", ""), request.arguments.get("endpoint", ""))
+        arguments = request.arguments
+        return Search(arguments.get("q", ""), arguments.get("endpoint", ""), secrets="secrets" in arguments)
 
     def _open_stream(self, request: SiteRequest) -> EventStream:
         run, _, version = request.header("last-event-id").partition("-")
@@ -174,21 +178,31 @@ class Api:
 
     def _list(self, request: SiteRequest) -> Answer:
         """Return the last entries that fit, the newest first; in an archive, the oldest."""
-        last, archive, secrets = (
-            request.arguments.get("last", "20"),
-            "as" in request.arguments,
-            "secrets" in request.arguments,
-        )
+        last, search = request.arguments.get("last", "20"), self._search(request)
         if not last.isdecimal() or len(last) > 9:
             return error_response(400, "invalid number", "last must be a number")
+        found: list[Entry] = []
+        searching = _collect([*self._store.entries], search, int(last), found)
+        if "as" in request.arguments:
+            return Download(b"application/json", chain(searching, self._write_archive(found, search.secrets)))
+        done: Deferred[Response] = Deferred()
 
-        def convert(entry: Entry) -> msgspec.Raw:
-            shown = make_har_entry(entry, self._service(entry), secrets=secrets) if archive else summarize(entry)
-            return msgspec.Raw(msgspec.json.encode(shown))
+        def proceed() -> None:
+            if done.called:
+                return  # the client has left
+            if next(searching, None) is None:
+                done.callback(json_response([summarize(entry, secrets=search.secrets) for entry in found]))
+            else:
+                self._call_soon(proceed)
 
-        listing = _Listing([*self._store.entries], self._search(request), int(last), convert, self._call_soon)
-        listing.proceed()
-        return listing.done.addCallback(lambda made: json_response(make_har(made[::-1]) if archive else made))
+        proceed()
+        return done
+
+    def _write_archive(self, entries: Sequence[Entry], secrets: bool) -> Iterator[bytes]:
+        yield from write_har(
+            make_har_entry(entry, self._service(entry), secrets=secrets) if entry.kept else None
+            for entry in reversed(entries)
+        )
 
     # Single requests
 
@@ -227,7 +241,7 @@ class Api:
             replays = [each.number for each in self._store.entries if each.replay_of == entry.number]
             return json_response(describe(entry, replays, access=self._access(entry), secrets=secrets))
         if what in ("request", "response"):
-            return _body_response(entry, what)
+            return _body_response(entry, "request" if what == "request" else "response", other, secrets)
         if what == "messages":
             after = request.arguments.get("after", "0")
             return json_response(describe_messages(entry, int(after) if after.isdecimal() else 0, secrets=secrets))
@@ -247,8 +261,7 @@ class Api:
         if second is None:
             return self._gone(other)
         third = self._find(request.arguments.get("again", ""))
-        noisy = {each.where for each in compare(second, third).differences} if third is not None else set()
-        return json_response(compare(entry, second, noisy, secrets=secrets))
+        return json_response(compare(entry, second, third, secrets=secrets))
 
     def _replay(self, request: SiteRequest, entry: Entry) -> Answer:
         found = self._targets.get(entry.endpoint)
@@ -283,53 +296,43 @@ def _send_message(request: SiteRequest, entry: Entry) -> Response:
     return json_response({})
 
 
-def _body_response(entry: Entry, part: str) -> Response:
-    """Return a captured body as it was, so that the browser unpacks it."""
-    body = entry.request if part == "request" else entry.response
-    headers = dict(request_headers(entry) if part == "request" else response_headers(entry))
-    names = ("content-type", "content-encoding")
-    kept = [f"{name}: {headers[name]}".encode("latin-1", "replace") for name in names if name in headers]
-    if method_of(entry) == "HEAD" or not body.kept:
-        kept = []
-    return Response(200, body.data, (*(kept or [b"Content-Type: application/octet-stream"]), *_SANDBOX))
+def _body_response(entry: Entry, side: Side, form: str, secrets: bool) -> Response:
+    """Return a captured body. The agent decompresses it, because a browser would do so without any limit.
 
-
-class _Listing:
-    """Collects entries, a few in each turn of the reactor, because bodies may be large.
-
-    :ivar done: fires with what was made of those that fit.
+    :param form: empty to show the body, ``json`` for the page, ``download``, or ``original`` for the captured bytes.
     """
+    if form == "json":
+        return json_response(describe_body(entry, side, secrets=secrets))
+    if form not in ("", "download", "original"):
+        return error_response(404, "not found")
+    content = content_of(entry, side, secrets=secrets)
+    if not form:
+        kind = header(headers_of(entry, side), "content-type") or "application/octet-stream"
+        return Response(200, content.data, (b"Content-Type: " + kind.encode("ascii", "replace"), *_SANDBOX))
+    if form == "original" and not secrets:
+        return error_response(403, "the original bytes cannot be masked", "show the secrets first")
+    data, note = (
+        (body_of(entry, side).data, missing_from(entry, side)) if form == "original" else (content.data, content.note)
+    )
+    name = f"{side}-{entry.number}{'-original' * (form == 'original')}{'-incomplete' * bool(note)}.bin"
+    lines = (
+        b"Content-Type: application/octet-stream",
+        b'Content-Disposition: attachment; filename="%b"' % name.encode(),
+    )
+    return Response(200, data, (*lines, *_SANDBOX))
 
-    def __init__(
-        self,
-        entries: list[Entry],
-        search: Search,
-        wanted: int,
-        convert: Callable[[Entry], msgspec.Raw],
-        call_soon: Callable[[Callable[[], None]], None],
-    ) -> None:
-        """:param entries: of which the last ones are wanted."""
-        self._call_soon = call_soon
-        self._convert = convert
-        self._entries = entries
-        self._made: list[msgspec.Raw] = []
-        self._search = search
-        self._wanted = wanted
-        self.done: Deferred[list[msgspec.Raw]] = Deferred()
 
-    def proceed(self) -> None:
-        looked = 0
-        if self.done.called:
-            return  # the client has left
-        while self._entries and len(self._made) < self._wanted:
-            if looked >= Search.PIECE:
-                self._call_soon(self.proceed)
-                return
-            entry = self._entries.pop()
-            looked += entry.cost
-            if self._search.fits(entry):
-                self._made.append(self._convert(entry))
-        self.done.callback(self._made)
+def _collect(entries: Sequence[Entry], search: Search, wanted: int, found: list[Entry]) -> Iterator[bytes]:
+    """Add the last entries that match to ``found``, the newest first. Yield whenever the reactor should get a turn."""
+    limit = Search.PIECE
+    for entry in reversed(entries):
+        if len(found) >= wanted:
+            return
+        if search.work >= limit:
+            limit = search.work + Search.PIECE
+            yield b""
+        if search.fits(entry):
+            found.append(entry)
 
 
 class _Feed:

@@ -22,7 +22,8 @@ function Row({ row }) {
 
 function Summary({ found }) {
   const [first, ...others] = found.differences;
-  if (!first) return html`<strong><${Icon} name="ok" /> The same</strong>${found.noise > 0 && " except for times and ids"}`;
+  if (!first && found.incomplete) return html`<strong class="warn"><${Icon} name="warn" /> No difference in the part that was compared</strong>`;
+  if (!first) return html`<strong><${Icon} name="ok" /> The same</strong>${found.noise > 0 && " except for what is ignored"}`;
   const change = first.was && first.now ? `was ${first.was}, now ${first.now}` : first.now ? `is new: ${first.now}` : `is gone: ${first.was}`;
   return html`<strong>${plural(found.differences.length, "difference")}:</strong> <code>${first.where}</code> ${change}${others.length > 0 &&
   `, and in ${others.slice(0, 3).map((each) => each.where).join(", ")}${others.length > 3 ? " …" : ""}`}`;
@@ -49,10 +50,13 @@ export function Compare({ was, now, secrets, act }) {
         <button onClick=${() => act.copyAs("pytest")}>Copy as pytest</button>
       </div>
       <dl class="facts">
-        <div><dt>Status</dt><dd>${was.status === now.status ? `same, ${now.status}` : `${now.status}, was ${was.status}`}</dd></div>
+        <div><dt>Status</dt><dd>${was.status === now.status && was.grpc_error === now.grpc_error ? `same, ${now.grpc_error || now.status}` : `${now.grpc_error || now.status}, was ${was.grpc_error || was.status}`}</dd></div>
         <div><dt>Took</dt><dd>${duration(now.took)}, was ${duration(was.took)}</dd></div>
         <div><dt>Headers</dt><dd>${headers.length ? headers.map((each) => each.where.slice(7)).join(", ") : "same"}</dd></div>
-        ${found?.noise > 0 && html`<div><dt>~</dt><dd>${plural(found.noise, "line")} differ only in time or id</dd></div>`}
+        ${found?.noise > 0 && html`<div><dt>Ignored as times, ids or secrets</dt><dd>${found.ignored.slice(0, 8).map((each) => each.where).join(", ")}${
+          found.noise > 8 && ` and ${found.noise - 8} more`}</dd></div>`}
+        ${found?.incomplete && html`<div><dt>Incomplete</dt><dd class="warn">${found.incomplete}</dd></div>`}
+        ${found?.omitted > 0 && html`<div><dt>Not shown</dt><dd>${plural(found.omitted, "line")}</dd></div>`}
       </dl>
     </header>
     ${found && html`<table class="diff">

@@ -7,25 +7,25 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
-from base64 import b64encode
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from datetime import UTC, datetime
 
 import msgspec
 
+from pico.inspector import shell
 from pico.inspector.compare import is_noise
-from pico.inspector.masking import mask_header, mask_target, mask_text
-from pico.inspector.store import Body, Entry
+from pico.inspector.har import make_har, make_har_entry
+from pico.inspector.masking import MASK, mask_header, mask_target
+from pico.inspector.store import Entry
 from pico.inspector.views import (
-    Headers,
+    content_of,
     describe,
+    describe_body,
     describe_messages,
     header,
-    request_headers,
+    request_lines,
     response_headers,
+    sendable_body,
     target_of,
-    text_of,
 )
 
 #: Headers that each client or node makes itself.
@@ -37,20 +37,38 @@ _CONTROLS = re.compile(r"[\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069]")
 _LONG = 2000
 
 
+#: Bodies from this many bytes on are piped to curl, because systems limit the length of an argument.
+_MAX_ARGUMENT = 32_768
+
+#: Targets that curl and httpx send unchanged: no dot segments, and nothing that they expand or escape.
+_PLAIN_TARGET = re.compile(rb"(?!.*/\.\.?(?:[/?]|$))/[A-Za-z0-9/?&=%+,:;@._~-]*(?<!\?)")
+
+
 class Exported(msgspec.Struct, frozen=True, kw_only=True):
     """A request as it is sent again.
 
-    :ivar url: of the service.
-    :ivar masked: whether secrets are missing.
-    :ivar cut: whether the body is incomplete.
+    :ivar service: the service's URL without a path.
+    :ivar headers: with names in lower case.
+    :ivar note: why the body is incomplete; empty if it is whole.
+    :ivar secrets: whether the export shows secrets.
     """
 
     method: str
-    url: str
-    headers: Headers
+    service: str
+    target: bytes
+    headers: Sequence[tuple[str, bytes]]
     body: bytes
-    masked: bool
-    cut: bool
+    note: str
+    secrets: bool
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether the target can be written as part of the URL."""
+        return _PLAIN_TARGET.fullmatch(self.target.replace(MASK.encode(), b"x")) is not None
+
+    @property
+    def url(self) -> str:
+        return self.service + (self.target.decode() if self.is_plain else "/")
 
 
 def export_request(entry: Entry, service: str, *, secrets: bool) -> Exported:
@@ -58,65 +76,51 @@ def export_request(entry: Entry, service: str, *, secrets: bool) -> Exported:
 
     :param service: its URL without a path.
     """
-    target = entry.target.decode("latin-1") or target_of(entry)
-    headers = [pair for pair in request_headers(entry) if pair[0] not in _OWN]
-    body = entry.request.data
-    shown_target, shown_headers, shown_body = target, headers, body
+    body = sendable_body(entry, secrets=secrets)
+    dropped = _OWN | {"content-encoding"} if body.changed else _OWN
+    target = (entry.target or entry.path).decode("utf-8", "surrogateescape")
+    pairs = (line.partition(b":") for line in request_lines(entry))
+    headers = [(name.decode().lower(), value.strip().decode("utf-8", "surrogateescape")) for name, _, value in pairs]
     if not secrets:
-        shown_target = mask_target(target)
-        shown_headers = [(name, mask_header(name, value)) for name, value in headers]
-        text = text_of(entry.request, headers) if not header(headers, "content-encoding") else None
-        if text is not None:
-            shown_body = mask_text(text, header(headers, "content-type")).encode()
+        target = mask_target(target)
+        headers = [(name, mask_header(name, value)) for name, value in headers]
     return Exported(
         method=entry.method.decode("latin-1"),
-        url=service + shown_target,
-        headers=shown_headers,
-        body=shown_body,
-        masked=(shown_target, shown_headers, shown_body) != (target, headers, body),
-        cut=entry.request.size > len(body),
+        service=service,
+        target=target.encode("utf-8", "surrogateescape"),
+        headers=[(name, value.encode("utf-8", "surrogateescape")) for name, value in headers if name not in dropped],
+        body=body.data,
+        note=body.note,
+        secrets=secrets,
     )
 
 
 def _as_curl(entry: Entry, request: Exported) -> str:
     words = ["curl"]
-    if request.method != ("POST" if request.body else "GET"):
-        words.append("--head" if request.method == "HEAD" else f"--request {shlex.quote(request.method)}")
-    words.append(_quote(request.url))
-    # Without a value, curl would leave the header out.
-    words += [f"--header {_quote(f'{name}: {value}' if value else f'{name};')}" for name, value in request.headers]
-    if header(request.headers, "accept-encoding"):
+    if request.method == "HEAD" and not request.body:
+        words.append("--head")
+    elif request.method != ("POST" if request.body else "GET"):
+        method = request.method if request.method.isalpha() else shell.quote(request.method.encode())
+        words.append(f"--request {method}")
+    words.append(shell.quote(request.url.encode()))
+    if not request.is_plain:
+        words.append(f"--request-target {shell.quote(request.target)}")
+    # With a semicolon, curl sends an empty header. With a colon and no value, it omits a header that it would add.
+    lines = [name.encode() + (b": " + value if value else b";") for name, value in request.headers]
+    names = {name for name, _ in request.headers}
+    added = ["accept", "user-agent", *["content-type"] * bool(request.body), *["expect"] * (len(request.body) > 10**6)]
+    lines += [f"{name}:".encode() for name in added if name not in names]
+    if not request.body and request.method in ("POST", "PUT", "PATCH"):
+        lines.append(b"content-length: 0")
+    words += [f"--header {shell.quote(line)}" for line in lines]
+    if "accept-encoding" in names:
         words.append("--compressed")
-    before = ""
+    if len(request.body) >= _MAX_ARGUMENT or not shell.is_literal(request.body):
+        return f"{shell.printf(request.body)} | " + " \\\n  ".join([*words, "--data-binary @-"])
     if request.body:
-        names = {name for name, _ in request.headers}
-        if "content-type" not in names:
-            words.append("--header 'content-type:'")
-        if "expect" not in names and len(request.body) > 1_000_000:
-            words.append("--header 'expect:'")
-        try:
-            text = request.body.decode("utf-8")
-        except UnicodeDecodeError:
-            text = "\0"
-        if "\0" in text:
-            before = f"echo {b64encode(request.body).decode()} | base64 -d | "
-            words.append("--data-binary @-")
-        else:
-            # --data would send a local file if the body begins with @.
-            words.append(f"--data-raw {_quote(text)}")
-    return before + " \\\n  ".join(words)
-
-
-def _quote(text: str) -> str:
-    """Quote a word for a shell. Control characters stay visible, so that a terminal does not obey them."""
-    if all(each.isprintable() or each in "\n\t" for each in text):
-        return "'" + text.replace("'", "'\\''") + "'"
-    escaped = text.replace("\\", "\\\\").replace("'", "\\'")
-    return "$'" + "".join(each if each.isprintable() else _escape(each) for each in escaped) + "'"
-
-
-def _escape(character: str) -> str:
-    return "".join(f"\\x{byte:02x}" for byte in character.encode("utf-8", "surrogateescape"))
+        # --data would send a local file if the body begins with @.
+        words.append(f"--data-raw {shell.quote(request.body)}")
+    return " \\\n  ".join(words)
 
 
 def _literal(value: object) -> str:
@@ -124,19 +128,32 @@ def _literal(value: object) -> str:
     return json.dumps(value, ensure_ascii=False) if isinstance(value, str) and value.isprintable() else repr(value)
 
 
+def _bytes_literal(data: bytes, *, encoded: bool = False) -> str:
+    """Write bytes as Python, and as a string if they are text.
+
+    :param encoded: whether httpx accepts only ASCII in a string here.
+    """
+    try:
+        return _literal(data.decode("utf-8")) + (".encode()" if encoded and not data.isascii() else "")
+    except UnicodeDecodeError:
+        return repr(data)
+
+
 def _call(request: Exported, indent: str) -> str:
     """The call of httpx that sends a request."""
     lines = [f"{indent}    {_literal(request.method)},", f"{indent}    {_literal(request.url)},"]
+    if not request.is_plain:
+        lines.append(f'{indent}    extensions={{"target": {request.target!r}}},')
     if request.headers:
-        pairs = "".join(f"{indent}        ({_literal(name)}, {_literal(value)}),\n" for name, value in request.headers)
+        pairs = "".join(
+            f"{indent}        ({_literal(name)}, {_bytes_literal(value, encoded=True)}),\n"
+            for name, value in request.headers
+        )
         lines.append(f"{indent}    headers=[\n{pairs}{indent}    ],")
     if request.body:
-        try:
-            body = _literal(request.body.decode("utf-8"))
-        except UnicodeDecodeError:
-            body = repr(request.body)
-        lines.append(f"{indent}    content={body},")
-    return "\n".join(["httpx.request(", *lines, f"{indent})"])
+        lines.append(f"{indent}    content={_bytes_literal(request.body)},")
+    # Only a client accepts extensions.
+    return "\n".join(["httpx.request(" if request.is_plain else "httpx.Client().request(", *lines, f"{indent})"])
 
 
 def _as_httpx(entry: Entry, request: Exported) -> str:
@@ -144,19 +161,21 @@ def _as_httpx(entry: Entry, request: Exported) -> str:
 
 
 def _as_pytest(entry: Entry, request: Exported) -> str:
-    words = re.sub(r"[^a-z0-9]+", "_", f"{request.method} {target_of(entry).partition('?')[0]}".lower()).strip("_")
-    checks = [f"assert response.status_code == {entry.status}", *_checks(entry)]
+    path = mask_target(target_of(entry)).partition("?")[0]
+    words = re.sub(r"[^a-z0-9]+", "_", f"{request.method} {path}".lower()).strip("_")
+    checks = [f"assert response.status_code == {entry.status}", *_checks(entry, request.secrets)]
     body = "".join(f"    {line}\n" for check in checks for line in check.splitlines())
     return f"import httpx\n\n\ndef test_{words}() -> None:\n    response = {_call(request, '    ')}\n{body}".rstrip()
 
 
-def _checks(entry: Entry) -> Iterator[str]:
-    """What a test expects of the body. Times and ids may have any value."""
-    headers = response_headers(entry)
-    text = text_of(entry.response, headers)
-    if text is None or entry.response.size > entry.response.kept or len(text) > _LONG or not text:
+def _checks(entry: Entry, secrets: bool) -> Iterator[str]:
+    """What a test expects of the body. Times, ids and masked secrets may have any value."""
+    content = content_of(entry, "response", secrets=secrets)
+    text = content.text
+    if text is None or content.note or len(text) > _LONG:
+        yield "# The body is not checked, because it is binary, incomplete or long."
         return
-    if "json" in header(headers, "content-type"):
+    if "json" in header(response_headers(entry), "content-type"):
         try:
             answer = json.loads(text)
         except (ValueError, RecursionError):
@@ -165,7 +184,10 @@ def _checks(entry: Entry) -> Iterator[str]:
             yield "answer = response.json()"
             yield f"assert answer == {_expected(answer, 'answer', '', '')}"
             return
-    yield f"assert response.text == {_literal(text)}"
+    if content.masked:
+        yield "# The body is not checked, because it has secrets."
+    elif text:
+        yield f"assert response.text == {_literal(text)}"
 
 
 def _expected(value: object, path: str, name: str, indent: str) -> str:
@@ -180,7 +202,8 @@ def _expected(value: object, path: str, name: str, indent: str) -> str:
     if isinstance(value, list) and value:
         items = (f"{below}{_expected(each, f'{path}[{number}]', name, below)},\n" for number, each in enumerate(value))
         return "[\n" + "".join(items) + indent + "]"
-    return path if isinstance(value, str | int | float) and is_noise(name, str(value)) else _literal(value)
+    varies = isinstance(value, str | int | float) and (MASK in str(value) or is_noise(name, str(value)))
+    return path if varies else _literal(value)
 
 
 _AS: Mapping[str, Callable[[Entry, Exported], str]] = {"curl": _as_curl, "httpx": _as_httpx, "pytest": _as_pytest}
@@ -200,7 +223,10 @@ def export(entry: Entry, form: str, service: str, *, secrets: bool = False) -> s
         return _dump(make_json(entry, secrets=secrets))
     if form not in _AS:
         raise ValueError(f"{form!r} is not a form; must be {', '.join(FORMS[:-1])} or {FORMS[-1]}")
-    return _AS[form](entry, export_request(entry, service, secrets=secrets))
+    request = export_request(entry, service, secrets=secrets)
+    # An interactive zsh has no comments, and would run what follows a semicolon.
+    warning = f"# INCOMPLETE: {request.note.replace(';', ',')}\n" if request.note else ""
+    return warning + _AS[form](entry, request)
 
 
 def _dump(value: object) -> str:
@@ -212,68 +238,9 @@ def _dump(value: object) -> str:
 def make_json(entry: Entry, *, secrets: bool = False) -> dict[str, object]:
     """Return all about an entry, with its bodies as text or in base64."""
     made = msgspec.to_builtins(describe(entry, secrets=secrets))
-    parts = ("request", entry.request, request_headers(entry)), ("response", entry.response, response_headers(entry))
-    for name, body, headers in parts:
-        if made[name] is not None:
-            made[name] |= _content(body, headers, secrets)
+    made["request"] |= msgspec.to_builtins(describe_body(entry, "request", secrets=secrets))
+    if made["response"] is not None:
+        made["response"] |= msgspec.to_builtins(describe_body(entry, "response", secrets=secrets))
     if entry.messages is not None:
         made["messages"] = msgspec.to_builtins(describe_messages(entry, 0, secrets=secrets))
     return dict(made)
-
-
-def _content(body: Body, headers: Headers, secrets: bool) -> dict[str, str]:
-    text = text_of(body, headers)
-    if text is None:
-        return {"text": b64encode(body.data).decode(), "encoding": "base64"}
-    return {"text": text if secrets else mask_text(text, header(headers, "content-type"))}
-
-
-def make_har(entries: Sequence[object]) -> dict[str, object]:
-    """Return an HTTP Archive (http://www.softwareishard.com/blog/har-12-spec/).
-
-    :param entries: made by :func:`make_har_entry`.
-    """
-    return {"log": {"version": "1.2", "creator": {"name": "Pico", "version": "1"}, "entries": entries}}
-
-
-def make_har_entry(entry: Entry, service: str, *, secrets: bool = False) -> dict[str, object]:
-    """Return a request and its response as an entry of an HTTP archive.
-
-    :param service: its URL without a path.
-    """
-    request = export_request(entry, service, secrets=secrets)
-    answered = describe(entry, secrets=secrets)
-    took = max(round(entry.took * 1000, 3), 0)
-    sent: dict[str, object] = {
-        "method": request.method,
-        "url": request.url,
-        "httpVersion": "HTTP/1.1",
-        "cookies": [],
-        "headers": [{"name": name, "value": value} for name, value in request.headers],
-        "queryString": [],
-        "headersSize": -1,
-        "bodySize": entry.request.size,
-    }
-    if request.body:
-        kind = header(request.headers, "content-type")
-        sent["postData"] = {"mimeType": kind, "text": request.body.decode("utf-8", "replace")}
-    headers = answered.response.headers if answered.response is not None else ()
-    content = {"size": entry.response.size, "mimeType": answered.response.type if answered.response else ""}
-    return {
-        "startedDateTime": datetime.fromtimestamp(entry.began, UTC).isoformat(timespec="milliseconds"),
-        "time": took,
-        "request": sent,
-        "response": {
-            "status": entry.status,
-            "statusText": answered.reason,
-            "httpVersion": "HTTP/1.1",
-            "cookies": [],
-            "headers": [{"name": name, "value": value} for name, value, _ in headers],
-            "content": content | _content(entry.response, response_headers(entry), secrets),
-            "redirectURL": header(response_headers(entry), "location"),
-            "headersSize": -1,
-            "bodySize": entry.response.size,
-        },
-        "cache": {},
-        "timings": {"send": 0, "wait": took, "receive": 0},
-    }

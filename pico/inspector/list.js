@@ -15,7 +15,7 @@ function Status({ entry }) {
     return html`<td class="s">${up > 0 && html`<${Icon} name="up" label="from the client" />${up}${" "}`}<${Icon}
       name="down" label="from the service" />${down}</td>`;
   }
-  return html`<td class="s ${look}">${icon && html`<${Icon} name=${icon} />${" "}`}${entry.status || "…"}</td>`;
+  return html`<td class="s ${look}">${icon && html`<${Icon} name=${icon} />${" "}`}${entry.grpc_error ? "gRPC" : entry.status || "…"}</td>`;
 }
 
 function Row({ entry, current, several }) {
@@ -27,6 +27,7 @@ function Row({ entry, current, several }) {
     <td>${entry.method}</td>
     <td class="cut"><a href="#${entry.number}" aria-current=${current ? "true" : null}>${entry.target}</a>${" "}
       ${entry.replay_of > 0 && html`<small><${Icon} name="again" label="replay of" /> ${entry.replay_of}</small>`}
+      ${entry.grpc_error && html`<small>${entry.grpc_error.split(":")[0]}</small> `}
       ${several && html`<small>${entry.endpoint}</small> `}
       ${!seen && html`<small>${origin(entry.rule)[0]}</small>`}</td>
     <${Status} entry=${entry} />

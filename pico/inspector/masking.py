@@ -1,122 +1,311 @@
-"""Hides secrets in what is shown and exported. Replays get the original."""
+"""Finds the secrets in targets, headers and bodies, masks them, and restores them after an edit. Pure.
+
+This is the only place that knows what a secret is. The page and the commands get text that is masked already.
+
+A body's ``Content-Type`` is often missing or wrong, and formats are nested, such as JSON in an event stream or in a
+form. Every text is therefore searched for all notations, even if it is cut or malformed. The work is linear in its
+length.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
-from typing import Final
-
-from pico.log.text import without_private_key
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import lru_cache
+from typing import Final, NamedTuple
+from urllib.parse import unquote_plus
 
 #: Stands for each secret, whatever its length.
 MASK: Final = "\N{BULLET}" * 8
 
-#: Finds the names of headers, parameters and JSON members whose values are secret. The page uses it, too, so it must
-#: mean the same in JavaScript.
-SECRET_NAMES: Final = (
-    "authorization|cookie|passw|passphrase|secret|credential|signature|(^|[-_.])(otp|pin|cvc|cvv|jwt|sig)$"
-    "|token$|tokens?[-_]?(value|secret)|(api|pico|private|access)[-_]?key|session[-_]?(id|key)$|^session$"
+#: Matches the names of headers, parameters and members whose values are secret.
+_SECRET_NAME: Final = re.compile(
+    r"authorization|cookie|passw|passphrase|passcode|secret|credential|signature|hmac|code_verifier|assertion$"
+    r"|(^|[-_.])(otp|pin|cvc|cvv|jwt|sig|pwd|pass)$|token$|tokens?[-_]?(value|secret)"
+    r"|(api|pico|private|access|auth|subscription)[-_]?key|sess(ion)?[-_]?(id|key)$|^session$",
+    re.IGNORECASE,
 )
 
-_SECRET: Final = re.compile(SECRET_NAMES, re.IGNORECASE)
+#: Characters at the end of a name that decide whether its value is secret.
+_MAX_NAME: Final = 128
 
-#: What is secret in the value of a signature: its long parts.
-_LONG: Final = re.compile(r"[A-Za-z0-9+/_.~-]{12,}=*")
-_SCHEME: Final = re.compile(r"([A-Za-z][A-Za-z0-9-]*) +\S")
+#: How often escaped text within escaped text is searched.
+_DEPTH: Final = 2
 
-#: Members of JSON with a string, even if the text was cut within it. The work is linear: each part ends at a quote.
-_MEMBER: Final = re.compile(r'("([^"\\]{1,64})"\s{0,8}:\s{0,8})"((?:[^"\\]|\\.)*+)("|\\?\Z)', re.DOTALL)
+# Repeated groups are atomic instead of possessive, because Python 3.11.2 matches possessive groups wrongly.
 
-_PARAMETER: Final = re.compile(r"([?&]|^)([^=&?#]{1,64})=([^&#]+)")
+#: White space in JSON. In an event stream, each further line of it begins with ``data:``.
+_SPACE: Final = r"(?>(?:\s++(?:data:)?)*)"
+_STRING: Final = r'"(?>(?:[^"\\]++|\\.)*)(?:"|\\?\Z)'
+_MEMBER: Final = re.compile(rf'"(?<!\\")(?=((?>(?:[^"\\]++|\\.)+))"{_SPACE}:{_SPACE}())', re.DOTALL)
+_JSON_TOKEN: Final = re.compile(rf"{_STRING}({_SPACE}:)?|-?\d[\d.eE+-]*|[\[\]{{}}]", re.DOTALL)
+
+_FIELD: Final = re.compile(r"(?:^|&)([^=&]++)=([^&]++)")
+_PART: Final = re.compile(r'^content-disposition:[^\n]*?;\s*name\*?="?([^"\r\n;]*)', re.IGNORECASE | re.MULTILINE)
+_BOUNDARY: Final = re.compile(r'boundary="?([^";]+)', re.IGNORECASE)
+_BLANK_LINE: Final = re.compile(r"\n\r?\n")
+
+#: Notations in which the first group is a name and the last group that matches is its value.
+_NAMED: Final = [
+    re.compile(pattern, re.MULTILINE)
+    for pattern in (
+        # The query or fragment of a URL. Values may contain further URLs, so only the separator is consumed.
+        r"""[?&#](?=(?:amp;)?([\w.%\[\]-]{1,128}+)=([^&#\s"'<>\\]{1,8192}+))""",
+        # Lines of YAML, STOMP and environment files, and forms without their type.
+        r"""^(?>data:|)[ \t-]*+([\w.\[\]-]{1,128}+)(?:=([^\s"'&][^&\r\n]*+)|:[ \t]*+([^\s"'{\[][^\r\n]*+))""",
+        # Attributes of XML, arguments of GraphQL, and the literals of programming languages.
+        r"""(?<![\w.-])([\w.-]{1,128}+)'?+ ?+[:=] ?+(?:"((?>(?:[^"\\\n]++|\\.)+))|'((?>(?:[^'\\\n]++|\\.)+)))""",
+        # Elements of XML.
+        r"<([\w.:-]{1,128}+)(?:\s[^<>]*+)?(?<!/)>\s*+(?:<!\[CDATA\[((?>(?:[^\]]++|\](?!\]>))+))|([^<]++))",
+        # Hidden fields and meta elements of HTML.
+        r"""\bname=["']([^"'<>]{1,128}+)["'][^<>]{0,200}?\b(?:value|content)=["']([^"']++)""",
+    )
+]
+
+#: Values that are secret under any name: bearer tokens, JWTs, passwords in URLs, and the keys of private addresses.
+_UNNAMED: Final = re.compile(
+    rf"Bearer ((?:[\w.~+/=-]{{6,}}+|{MASK}))|(?<![\w-])(eyJ[\w-]{{8,}}+\.[\w.-]{{8,}}+)"
+    rf"""|://[^/\s:@"']*+:([^/\s@"']++)@|--((?i:[a-z0-9]{{18}})|{MASK})(?=\.)"""
+)
+
+#: In the value of a signature header, only the long parts are secret.
+_SIGNATURE: Final = re.compile(rf"[A-Za-z0-9+/_.~-]{{12,}}=*|{MASK}")
+_SCHEME: Final = re.compile(r"[A-Za-z][A-Za-z0-9-]* +(?=\S)")
+_COOKIE: Final = re.compile(r"(?:^|;) *+([^=;]*+)=([^;]++)")
+
+
+class _Secret(NamedTuple):
+    """The place of a secret in a text.
+
+    :ivar mask: the text that replaces the secret.
+    """
+
+    start: int
+    end: int
+    name: str = ""
+    mask: str = MASK
+
+
+class _Escaping(NamedTuple):
+    """A way in which one text is embedded in another.
+
+    :ivar sign: matches texts in which this escaping may hide a name or its separator.
+    :ivar quote: how a quotation mark is escaped.
+    """
+
+    sign: re.Pattern[str]
+    sequence: re.Pattern[str]
+    character: Callable[[str], str]
+    quote: str
+
+
+_ESCAPINGS: Final = (
+    _Escaping(
+        re.compile(r'\\(?:["/]|u00[2-7])'),
+        re.compile(r'\\(?:["\\/n]|u00[0-7][0-9a-fA-F])'),
+        lambda sequence: chr(int(sequence[2:], 16)) if len(sequence) > 2 else sequence[1].replace("n", "\n"),
+        '\\"',
+    ),
+    _Escaping(
+        re.compile(r"%(?:2[025]|3[ADad])"),
+        re.compile(r"%[0-7][0-9a-fA-F]|\+"),
+        lambda sequence: chr(int(sequence[1:], 16)) if len(sequence) > 1 else " ",
+        "%22",
+    ),
+)
 
 
 def is_secret(name: str) -> bool:
-    """Whether the value of this name is hidden."""
-    return _SECRET.search(name) is not None
+    """Whether the value of a header, parameter or member with this name is masked."""
+    return _is_secret(name[-_MAX_NAME:])
+
+
+@lru_cache(maxsize=1024)
+def _is_secret(name: str) -> bool:
+    # Forms write nested names as user[token] and lists as token[0].
+    plain = re.sub(r"\[\d*\]|\]", "", unquote_plus(name)).replace("[", ".")
+    return _SECRET_NAME.search(plain) is not None
 
 
 def mask_header(name: str, value: str) -> str:
-    """Return the value of a header without its secrets, but so that one sees what it is."""
-    lower, value = name.lower(), without_private_key(value, MASK)
-    if lower == "cookie":
-        return "; ".join(_mask_pair(pair) for pair in value.split("; "))
-    if lower == "set-cookie":
-        pair, semicolon, attributes = value.partition(";")
-        return _mask_pair(pair) + semicolon + attributes
-    if lower in ("referer", "location"):
-        return mask_target(value)
-    if not is_secret(lower):
-        return value
-    scheme = _SCHEME.match(value)
-    if scheme is not None and "authorization" in lower:
-        return f"{scheme[1]} {MASK}"
-    masked = _LONG.sub(MASK, value)
-    return MASK if masked == value and value else masked
-
-
-def _mask_pair(pair: str) -> str:
-    name, equals, value = pair.partition("=")
-    return f"{name}={MASK}" if equals and value else pair
+    """Return the value of a header without its secrets, but so that its kind can still be seen."""
+    return _mask(value, _in_header(name.lower(), value))
 
 
 def mask_target(target: str) -> str:
-    """Return a path or URL without the secrets in its query."""
-    path, question, query = without_private_key(target, MASK).partition("?")
-    return path + question + mask_form(query)
-
-
-def mask_form(text: str) -> str:
-    """Return a form or a query without its secrets."""
-    return _PARAMETER.sub(lambda found: f"{found[1]}{found[2]}={MASK}" if is_secret(found[2]) else found[0], text)
+    """Return a path or URL without its secrets."""
+    return _mask(target, _in_target(target))
 
 
 def mask_text(text: str, content_type: str) -> str:
-    """Return a body without its secrets, as far as its type says where they are."""
-    if "x-www-form-urlencoded" in content_type:
-        return mask_form(text)
-    if "json" in content_type or text.lstrip()[:1] in ("{", "["):
-        return _MEMBER.sub(lambda found: f'{found[1]}"{MASK}{found[4]}' if is_secret(found[2]) else found[0], text)
-    return text
+    """Return a body or a message without its secrets."""
+    return _mask(text, _in_body(text, content_type))
 
 
-# The page shows a request without its secrets, and one may edit it there. What is still masked gets its value back.
+def secrets_in(text: str, content_type: str) -> list[tuple[str, str]]:
+    """Return the names and values of the secrets in a body."""
+    return [(each.name, text[each.start : each.end]) for each in _in_body(text, content_type)]
 
 
-def restore_header(name: str, value: str, originals: Sequence[tuple[str, str]]) -> str:
-    """Return the value of a header as it was, if it still looks as it was shown."""
-    if MASK in value:
-        for original_name, original in originals:
-            if original_name == name.lower() and mask_header(name, original) == value:
-                return original
-    return value
+# A request is edited without its secrets. What is still masked afterwards gets its value back.
+
+
+def restore_header(name: str, value: str, original: str) -> str:
+    """Return an edited header value with the secrets of the original value."""
+    return _restore(value, original, lambda text: _in_header(name.lower(), text))
 
 
 def restore_target(target: str, original: str) -> str:
-    if target == mask_target(original):
-        return original
-    path, question, query = target.partition("?")
-    return path + question + _restore(query, original.partition("?")[2], _PARAMETER) if question else target
+    """Return an edited target with the secrets of the original target."""
+    return _restore(target, original, _in_target)
 
 
 def restore_text(text: str, original: str, content_type: str) -> str:
-    """Return an edited body with the secrets of the original. Those of one name come in the same order."""
-    return _restore(text, original, _PARAMETER if "x-www-form-urlencoded" in content_type else _MEMBER)
+    """Return an edited body with the secrets of the original. Secrets with the same name keep their order."""
+    return _restore(text, original, lambda each: _in_body(each, content_type))
 
 
-def _restore(text: str, original: str, pattern: re.Pattern[str]) -> str:
+def _mask(text: str, secrets: Sequence[_Secret]) -> str:
+    return _replace(text, ((each, each.mask) for each in secrets))
+
+
+def _replace(text: str, replacements: Iterable[tuple[_Secret, str]]) -> str:
+    pieces, position = [], 0
+    for secret, replacement in replacements:
+        pieces += [text[position : secret.start], replacement]
+        position = secret.end
+    return "".join([*pieces, text[position:]])
+
+
+def _restore(text: str, original: str, find: Callable[[str], Sequence[_Secret]]) -> str:
     if MASK not in text:
         return text
-    secrets: dict[str, list[str]] = {}
-    for found in pattern.finditer(original):
-        if is_secret(found[2]):
-            secrets.setdefault(found[2], []).append(found[3])
+    secrets = find(original)
+    if text == _mask(original, secrets):
+        return original
+    values: dict[str, deque[str]] = {}
+    for each in secrets:
+        values.setdefault(each.name, deque()).append(original[each.start : each.end])
+    replacements = []
+    for each in find(text):
+        if values.get(each.name):
+            value = values[each.name].popleft()
+            if text[each.start : each.end] == each.mask:
+                replacements.append((each, value))
+    return _replace(text, replacements)
 
-    def restore(found: re.Match[str]) -> str:
-        hidden = secrets.get(found[2])
-        value = hidden.pop(0) if hidden else MASK
-        if found[3] != MASK:
-            return found[0]
-        start, end = (place - found.start() for place in found.span(3))
-        return found[0][:start] + value + found[0][end:]
 
-    return pattern.sub(restore, text)
+def _merged(secrets: Iterable[_Secret]) -> list[_Secret]:
+    """Sort secrets by their place, and join those that overlap."""
+    merged: list[_Secret] = []
+    for each in sorted(secrets, key=lambda each: (each.start, -each.end)):
+        if not merged or each.start >= merged[-1].end:
+            merged.append(each)
+        elif each.end > merged[-1].end:
+            merged[-1] = merged[-1]._replace(end=each.end)
+    return merged
+
+
+def _in_header(name: str, value: str) -> list[_Secret]:
+    if name in ("cookie", "set-cookie"):
+        pairs = _COOKIE.finditer(value if name == "cookie" else value.partition(";")[0])
+        return _merged([*(_Secret(*pair.span(2), pair[1]) for pair in pairs), *_unnamed(value)])
+    if not is_secret(name) or name.startswith("access-control-"):
+        is_url = name in ("location", "referer")
+        return _in_target(value) if is_url else _merged(_in_text(value, _DEPTH))
+    if "signature" in name and (parts := [_Secret(*part.span()) for part in _SIGNATURE.finditer(value)]):
+        return parts
+    scheme = _SCHEME.match(value) if "authorization" in name else None
+    return [_Secret(scheme.end() if scheme else 0, len(value))] if value else []
+
+
+def _in_target(target: str) -> list[_Secret]:
+    path, question, _ = target.partition("?")
+    return _merged([*_in_form(target, len(path) + 1 if question else len(target)), *_in_text(target, _DEPTH)])
+
+
+def _in_body(text: str, content_type: str) -> list[_Secret]:
+    kind = content_type.lower()
+    if kind.startswith(("image/", "audio/", "video/", "font/")) and "\0" in text:
+        return []
+    # curl sends JSON as a form unless it is told otherwise.
+    is_form = "x-www-form-urlencoded" in kind and not text.startswith(("{", "[", "<"))
+    fields = _in_form(text, 0) if is_form else ()
+    return _merged([*fields, *_in_parts(text, content_type), *_in_text(text, _DEPTH)])
+
+
+def _in_form(text: str, start: int) -> Iterator[_Secret]:
+    for field in _FIELD.finditer(text[start:]):
+        if is_secret(field[1]):
+            yield _Secret(start + field.start(2), start + field.end(2), field[1])
+
+
+def _in_parts(text: str, content_type: str) -> Iterator[_Secret]:
+    """Find the secret fields of a multipart body (RFC 7578)."""
+    boundary = _BOUNDARY.search(content_type)
+    delimiter = f"--{boundary[1].strip()}" if boundary is not None else text[:100].partition("\n")[0].strip()
+    if not delimiter.startswith("--"):
+        return
+    start = 0
+    for part in text.split(f"\n{delimiter}"):
+        blank = _BLANK_LINE.search(part)
+        name = _PART.search(part, 0, blank.start()) if blank is not None else None
+        end = len(part.removesuffix("\r"))
+        if blank is not None and name is not None and is_secret(name[1]) and end > blank.end():
+            yield _Secret(start + blank.end(), start + end, name[1])
+        start += len(part) + len(delimiter) + 1
+
+
+def _in_text(text: str, depth: int) -> Iterator[_Secret]:
+    yield from _in_json(text)
+    for notation in _NAMED:
+        for found in notation.finditer(text):
+            if is_secret(found[1]):
+                yield _Secret(*found.span(found.lastindex or 0), found[1])
+    yield from _unnamed(text)
+    for escaping in _ESCAPINGS:
+        if depth and escaping.sign.search(text):
+            yield from _in_escaped(text, escaping, depth - 1)
+
+
+def _unnamed(text: str) -> Iterator[_Secret]:
+    return (_Secret(*found.span(found.lastindex or 0)) for found in _UNNAMED.finditer(text))
+
+
+def _in_json(text: str) -> Iterator[_Secret]:
+    """Find the strings and numbers in members with secret names, at any depth. The result stays valid JSON."""
+    searched = 0
+    for member in _MEMBER.finditer(text):
+        start = member.start(2)
+        if start < searched or not is_secret(member[1]) or _JSON_TOKEN.match(text, start) is None:
+            continue
+        depth = 0
+        for token in _JSON_TOKEN.finditer(text, start):
+            searched = token.end()
+            if token[0] in "[]{}":
+                depth += 1 if token[0] in "[{" else -1
+            elif (token[1] is None or not depth) and token[0] != '""':
+                is_cut = token[0].startswith('"') and searched == len(text) and not token[0].endswith('"')
+                yield _Secret(*token.span(), member[1], f'"{MASK}' if is_cut else f'"{MASK}"')
+            if depth <= 0:
+                break
+
+
+def _in_escaped(text: str, escaping: _Escaping, depth: int) -> Iterator[_Secret]:
+    """Search a text without its escape sequences, and return the places that the secrets have in the text itself."""
+    plain = escaping.sequence.sub(lambda found: escaping.character(found[0]), text)
+    secrets = list(_in_text(plain, depth))
+    if not secrets:
+        return
+    # Where each escaped character is in the plain text, and how much longer the text is before and after it.
+    places, longer = [], [0]
+    for found in escaping.sequence.finditer(text):
+        places.append(found.start() - longer[-1])
+        longer.append(longer[-1] + len(found[0]) - 1)
+    for each in secrets:
+        start, end = (place + longer[bisect_left(places, place)] for place in (each.start, each.end))
+        is_escaped = longer[bisect_left(places, each.start + 1)] > start - each.start
+        is_number = not plain.startswith('"', each.start)
+        yield _Secret(start, end, each.name, each.mask.replace('"', escaping.quote if is_escaped or is_number else '"'))

@@ -51,8 +51,6 @@ function listen() {
   stream.onopen = () => changed({ connected: true });
   stream.onerror = () => {
     changed({ connected: false });
-    // A browser gives up if the answer is no stream, as it is when another program has the port.
-    if (stream?.readyState === EventSource.CLOSED) setTimeout(listen, 3000);
   };
   stream.addEventListener("agent", (event) => changed({ agent: JSON.parse(event.data) }));
   stream.onmessage = (event) => receive(JSON.parse(event.data));
@@ -161,7 +159,7 @@ function Foot({ help }) {
   const nodes = [...new Set((state.agent?.endpoints ?? []).flatMap((each) => each.nodes))];
   const link = nodes.length ? `Connected to ${nodes.join(" and ")}` : "No node is connected";
   return html`<footer class="foot">
-    ${state.connected ? html`<p>${link}</p>` : html`<p class="bad">The agent has stopped. This page goes on when it runs again.</p>`}
+    ${state.connected ? html`<p>${link}</p>` : html`<p class="bad">The agent has stopped. Its next run has a new link: <code>pico requests --link</code></p>`}
     <p>${mebibytes(state.used)} of ${mebibytes(state.agent?.max_memory ?? 0)} MiB in use</p>
     <p role="status">${state.notice}</p>
     <p class="keys"><span><kbd>/</kbd> search</span> <span><kbd>j</kbd> <kbd>k</kbd> move</span> <span><kbd>r</kbd> replay</span>
@@ -178,7 +176,7 @@ function Help({ dialog }) {
     <label><input type="checkbox" defaultChecked=${keysAreOn()}
       onChange=${(event) => localStorage.setItem("keys", event.currentTarget.checked ? "on" : "off")} /> Use single keys</label>
     <p>Search for words, or for <code>status:5xx</code>, <code>method:post</code>, <code>path:/hooks</code>, <code>type:json</code>,
-      ${" "}<code>from:203.0.113.9</code>, <code>took:>1s</code>, <code>is:failed</code>, <code>is:refused</code>, <code>is:replay</code> and
+      ${" "}<code>from:203.0.113.9</code>, <code>took:>1s</code>, <code>is:failed</code>, <code>is:refused</code>, <code>is:unsent</code>, <code>is:replay</code> and
       ${" "}<code>is:open</code>. A minus before a word leaves out what fits.</p>
     <button class="main">Close</button>
   </form></dialog>`;
@@ -204,7 +202,7 @@ function App() {
     changed({ notice: "Replaying …" });
     ask(`requests/${original.number}/replay?wait`, edit ?? {}).then(
       (made) => {
-        changed({ notice: `Replayed ${original.number}: ${made.status || made.failure}` });
+        changed({ notice: `Replayed ${original.number}: ${made.grpc_error || made.status || made.failure}` });
         setEditing(0);
         if (other) go(made.number, original.number);
       },
@@ -213,7 +211,7 @@ function App() {
   };
   const copyAs = (form) =>
     ask(`requests/${number}/${form}${secrets === number ? "?secrets" : ""}`).then(
-      (text) => copy(text.trimEnd(), `as ${form}${text.includes("••••") ? ", without secrets" : ""}`),
+      (text) => copy(text.trimEnd(), `as ${form}${text.includes("••••") ? ", without secrets" : ""}${text.startsWith("# INCOMPLETE") ? ", with an incomplete body" : ""}`),
       (error) => changed({ notice: error.message }),
     );
   const compare = () => {
@@ -236,6 +234,8 @@ function App() {
   };
   const keys = { "/": () => search.current.focus(), j: () => move(1), k: () => move(-1), "?": () => dialog.current.showModal() };
   if (detail && detail.method !== "WS") Object.assign(keys, { r: act.replay, e: act.edit, d: act.compare });
+  // A request that the rules have refused is sent only by its button, never by a stray key.
+  if ([detail, earlier].some((each) => each?.rule && each.own)) delete keys.r;
   if (detail && isOpenSocket(detail)) keys.e = act.edit;
   if (detail) keys.c = act.copy;
 
@@ -280,8 +280,8 @@ function App() {
             several=${!state.endpoint && state.agent?.endpoints.length > 1}
             service=${state.agent?.endpoints[0]?.service.replace("http://", "")} showFresh=${() => changed({ shown: state.last })} />`}
       ${detail && earlier && html`<${Compare} was=${earlier} now=${detail} secrets=${secrets === number} act=${act} />`}
-      ${detail && !earlier && html`<${Detail} entry=${detail} names=${state.agent?.secret_names} find=${(each) => state.entries.get(each)}
-        secrets=${secrets === number} reveal=${() => setSecrets(number)} editing=${editing === number} act=${act} copy=${copy} />`}
+      ${detail && !earlier && html`<${Detail} entry=${detail} find=${(each) => state.entries.get(each)}
+        secrets=${secrets === number} reveal=${() => setSecrets(secrets === number ? 0 : number)} editing=${editing === number} act=${act} copy=${copy} />`}
     </main>
     <${Foot} help=${() => dialog.current.showModal()} />
     <${Help} dialog=${dialog} />`;

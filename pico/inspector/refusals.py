@@ -12,6 +12,8 @@ import msgspec
 from pico.access.rules import Decision, Rule, Rules, Verdict, make_rule
 from pico.access.ways import LoginWay
 from pico.config.access import AccessRule
+from pico.inspector.masking import mask_target
+from pico.inspector.signatures import signature_problem, webhook_of
 from pico.inspector.store import Entry
 from pico.inspector.views import client_of, target_of
 
@@ -36,17 +38,24 @@ class Refusal(msgspec.Struct, frozen=True, kw_only=True):
     """What each rule means for a request.
 
     :ivar advice: what to do with the line that lets it in; empty if no single line would.
+    :ivar needed: the credentials that the deciding rule asks for, such as ``a signature``.
+    :ivar problem: what is wrong with the signature of a webhook.
     """
 
     rules: Sequence[RuleResult] = ()
     advice: str = ""
     line: str = ""
+    needed: str = ""
+    problem: str = ""
 
 
 def explain_refusal(entry: Entry, rules: Rules) -> Refusal:
     decision = rules.decide(entry.method, entry.path, client_of(entry))
     decisive = rules.rules.index(decision.rule) if decision.rule is not None else len(rules.rules)
-    advice, line = _suggest(entry, rules, decision)
+    webhook = webhook_of(entry, rules)
+    # A rule for the address of a webhook's sender would also admit the author of a forged request.
+    advice, line = _suggest(entry, rules, decision) if webhook is None else ("", "")
+    ways = decision.rule.ways if decision.rule is not None else ()
     return Refusal(
         rules=[
             RuleResult(
@@ -59,12 +68,14 @@ def explain_refusal(entry: Entry, rules: Rules) -> Refusal:
         ],
         advice=advice,
         line=line,
+        needed=" or ".join(dict.fromkeys(way.needed for way in ways)),
+        problem=signature_problem(entry, webhook) if webhook is not None else "",
     )
 
 
 def _suggest(entry: Entry, rules: Rules, decision: Decision) -> tuple[str, str]:
     """Return what to do with a line, and the line. It has been tried: other rules may stand in its way."""
-    client, path = client_of(entry), target_of(entry).partition("?")[0]
+    client, path = client_of(entry), mask_target(target_of(entry)).partition("?")[0]
     if not client or _PLAIN.fullmatch(path) is None:
         return "", ""
     accounts = next((way.who for rule in rules.rules for way in rule.ways if isinstance(way, LoginWay)), ())

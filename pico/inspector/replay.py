@@ -4,20 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
-from urllib.parse import quote
 
 import attrs
 import msgspec
 from twisted.internet.defer import Deferred
 
 from pico.access.rules import Rules
-from pico.access.ways import WebhookWay
-from pico.access.webhooks import Delivery, scheme_of
 from pico.errors import RemoteProtocolError
-from pico.inspector.masking import restore_header, restore_target, restore_text
+from pico.inspector.editing import edit_body, edit_headers, edit_target
 from pico.inspector.messages import EventReader
+from pico.inspector.signatures import sign, signature_problem, webhook_of
 from pico.inspector.store import Entry, Store
-from pico.inspector.views import client_of, header, request_headers, text_of
+from pico.inspector.tap import has_readable_events
+from pico.inspector.views import content_of, header, missing_from, request_headers, split_headers
 from pico.names import DEFAULT_TENANT, EndpointKey
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.http.client import Backend, FailureKind, HTTPClientProtocol, Requester
@@ -29,9 +28,6 @@ TIMEOUT: Final = 60.0
 
 #: Marks replays for the service. Clients cannot send such a header.
 REPLAY_HEADER: Final = b"X-Pico-Replay"
-
-#: Characters that a target may have.
-_TARGET: Final = "/%!$&'()*+,;=:@[]|^\\?~"
 
 #: Headers that concern the connection, or that follow from the body.
 _DROPPED: Final = (Role.CONTENT_LENGTH, Role.TRANSFER_ENCODING, Role.CONNECTION, Role.EXPECT, Role.UPGRADE)
@@ -89,53 +85,34 @@ def _make_request(entry: Entry, target: Target, edit: Edit, now: float) -> _Requ
     """
     if entry.upgrade is not None:
         raise CannotReplay("an upgraded connection cannot be repeated")
-    body = entry.request.data
-    if edit.body is not None:
-        kind = header(request_headers(entry), "content-type")
-        body = restore_text(edit.body, text_of(entry.request, ()) or "", kind).encode("utf-8", "surrogateescape")
-    elif entry.request.size > len(body):
-        raise CannotReplay(
-            f"only {len(body)} of {entry.request.size} bytes of its body were kept; set inspect.max_body"
-        )
-    path, lines = entry.target, entry.asked or ()
-    if entry.head is not None and not path:
-        path, lines = target.rewrite(entry.head)
-    if edit.target is not None:
-        text = restore_target(edit.target, path.decode("latin-1"))
-        path = quote(text if text.startswith("/") else f"/{text}", safe=_TARGET).encode("ascii")
-    if edit.headers is not None:
-        originals = [(name, value) for name, value in request_headers(entry)]
-        pairs = [(name.strip(), restore_header(name.strip(), value.strip(), originals)) for name, value in edit.headers]
-        lines = [f"{name}: {value}".encode() for name, value in pairs]
+    if edit.body is None and (missing := missing_from(entry, "request")):
+        raise CannotReplay(missing)
     method = edit.method.strip().encode("utf-8") if edit.method is not None else entry.method
     if TOKEN.fullmatch(method) is None:
         raise CannotReplay(f"{edit.method!r} is no method, such as GET or POST")
-    url = entry.path if edit.target is None else path
-    return _parse(
-        method, path, lines, body, entry.number, lambda fields: _signature(entry, target, fields, url, body, now)
-    )
+    sent, lines = entry.target, entry.asked or ()
+    if entry.head is not None and not sent:
+        sent, lines = target.rewrite(entry.head)
+    path, body = entry.path, entry.request.data
+    webhook = webhook_of(entry, target.rules)
 
+    def signature(fields: Fields) -> Signature:
+        # Most signatures are valid for only a few minutes, so a genuine webhook is signed again.
+        if webhook is None or signature_problem(entry, webhook):
+            return {}
+        return sign(webhook, fields.value, path, body, now)
 
-def _signature(entry: Entry, target: Target, fields: Fields, path: bytes, body: bytes, now: float) -> Signature:
-    """Sign a webhook anew, because most signatures are valid for only some minutes.
-
-    :param path: in the URL that its sender has used.
-    :return: the headers to replace; none if it had no signature, or the secret is unknown.
-    """
-    rule = target.rules.decide(entry.method, entry.path, client_of(entry)).rule if target.rules is not None else None
-    way = next((way for way in rule.ways if isinstance(way, WebhookWay)), None) if rule is not None else None
-    if way is None:
-        return {}
-    scheme = scheme_of(way.scheme, fields.value)
-    if scheme.refuses(fields.value, now).startswith("no signature"):
-        return {}
-    # Services ignore messages that they have seen.
-    ids = {scheme.number: fields.value(scheme.number) + b"_%d" % now} if scheme.number else {}
-    host = fields.value(b"x-forwarded-host") or fields.value(b"host")
-    url = b"%b://%b%b" % (fields.value(b"x-forwarded-proto") or b"https", host, path)
-    delivery = Delivery(url.decode("latin-1"), lambda name: ids.get(name) or fields.value(name), body)
     try:
-        return ids | dict(scheme.sign(delivery, way.secrets[0], now))
+        if edit.target is not None:
+            path = edit_target(edit.target, entry.path)
+            # The editor shows the path without the service's base path.
+            sent = sent.removesuffix(entry.path) + path if sent.endswith(entry.path) else path
+        if edit.headers is not None:
+            lines = edit_headers(edit.headers, lines)
+        if edit.body is not None:
+            original, kind = content_of(entry, "request", secrets=True), header(request_headers(entry), "content-type")
+            body = edit_body(edit.body, original, kind, split_headers(lines))
+        return _parse(method, sent, lines, body, entry.number, signature)
     except ValueError as error:
         raise CannotReplay(str(error)) from None
 
@@ -176,6 +153,7 @@ class Replayer:
         now = self._time_of_day()
         request = _make_request(entry, target, edit, now)
         made = self._store.begin(entry.endpoint, request.head, now)
+        made.forwarded = True
         made.replay_of = entry.number
         made.edited = edit != Edit()
         self._store.set_sent(made, request.head.path, request.lines)
@@ -231,7 +209,7 @@ class _Replay(Requester):
         if head.informational:
             return
         self._store.set_response(self._entry, head)
-        if head.fields.value(b"content-type").startswith(b"text/event-stream"):
+        if has_readable_events(head):
             self._events = EventReader(self._store.max_body)
             self._store.read_messages(self._entry, self._events)
 
@@ -241,6 +219,7 @@ class _Replay(Requester):
             self._store.add_messages(self._entry, self._events, data, self._deadlines.now - self._started)
 
     def response_end(self, trailers: Sequence[Header]) -> None:
+        self._store.set_trailers(self._entry, trailers)
         self._end(None)
 
     def response_failed(self, kind: FailureKind, unprocessed: bool) -> None:

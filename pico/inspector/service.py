@@ -31,6 +31,7 @@ from pico.inspector.tap import Tap
 from pico.net.addresses import is_own_name, is_wildcard, port_of
 from pico.net.deadlines import Deadlines
 from pico.net.http.responses import Response
+from pico.net.http.server import host_of
 from pico.net.ports import listen_tcp
 from pico.pages.site import PAGE_LINES, Answer, Site, SiteRequest, error_response, file_response
 from pico.state_files import write_private
@@ -75,7 +76,7 @@ class Page:
             return error_response(403, "host not permitted", "use localhost, the machine's own name or an IP address")
         key, slash, path = request.path.removeprefix("/").partition("/")
         if not compare_digest(key.encode("utf-8", "replace"), self._key):
-            return error_response(403, "wrong link", "open the link that the agent has printed; pico requests --link")
+            return error_response(403, "wrong link", "each start of the agent has a new link; run pico requests --link")
         if request.method == "POST" and request.header("origin") not in ("", f"http://{host}"):
             return error_response(403, "foreign web page", "other sites cannot use the inspector")
         if not slash:
@@ -105,19 +106,17 @@ class Inspector:
         reactor: IReactorTCP,
         *,
         clock: IReactorTime,
-        key: str = "",
         socket_path: Path | None = None,
         time_of_day: Callable[[], float] = time.time,
     ) -> None:
-        """:param key: in the link to the page, which is random by default.
-        :param socket_path: through which commands reach this agent. Only its directory protects it.
-        """
+        """:param socket_path: through which commands reach this agent. Only its directory protects it."""
         deadlines = Deadlines(clock)
         self._clock = clock
         self._config = config
         self._reactor = reactor
         self._socket_path = socket_path
-        self._key = key or token_hex(KEY_DIGITS // 2)
+        # An open tab sends the key to whichever program listens on the port next, so the key must end with this run.
+        self._key = token_hex(KEY_DIGITS // 2)
         self._store = Store(config.max_memory, config.max_body)
         self._targets: dict[str, Target] = {}
         self._time_of_day = time_of_day
@@ -167,7 +166,10 @@ class Inspector:
         if port is not None:
             self._ports.append(port)
             wanted = parse_address(self._config.bind_addr) if self._config.bind_addr else DEFAULT_ADDRESS
-            host = "localhost" if is_wildcard(wanted.host) or is_local(wanted.host) else wanted.host
+            # "localhost" has two addresses, and another user's program could listen on this port of the other one.
+            host = host_of(port.getHost()) if is_wildcard(wanted.host) or is_local(wanted.host) else wanted.host
+            if is_wildcard(host):
+                host = "::1" if ":" in host else DEFAULT_ADDRESS.host
             self.link = f"http://{Address(host, port_of(port.getHost()))}/{self._key}/"
         if self._socket_path is not None:
             try:

@@ -13,11 +13,11 @@ from typing import Final
 from pico.inspector.messages import Message, MessageReader
 from pico.names import CLIENT_HEADER
 from pico.wire.http1.events import RequestHead, ResponseHead
-from pico.wire.http1.headers import Fields
+from pico.wire.http1.headers import Fields, Header
 
 #: What an entry with a response, a header line, a further piece of a body, a parsed header and a message take in
 #: addition to their text, in bytes.
-ENTRY_COST: Final = 800
+ENTRY_COST: Final = 824
 LINE_COST: Final = 40
 PIECE_COST: Final = 56
 HEADER_COST: Final = 250
@@ -96,6 +96,9 @@ class Entry:
     :ivar target: with which the service got the request; empty if it has not seen it.
     :ivar asked: the header lines that the service got, without Content-Length; ``None`` if it has not seen the request.
     :ivar length: of the body, if the head says so.
+    :ivar forwarded: whether the agent has admitted the request and tried to send it to the service.
+    :ivar interrupted: whether the exchange ended before the whole request body had arrived.
+    :ivar trailers: the trailer lines of the response.
     :ivar status: 0 before the response.
     :ivar reason: after the status.
     :ivar answered: the headers of the response, and once it has ended only their lines; ``None`` before.
@@ -127,7 +130,9 @@ class Entry:
         "edited",
         "endpoint",
         "failure",
+        "forwarded",
         "head",
+        "interrupted",
         "kept",
         "left_out",
         "length",
@@ -145,6 +150,7 @@ class Entry:
         "status",
         "target",
         "took",
+        "trailers",
         "upgrade",
     )
 
@@ -163,6 +169,9 @@ class Entry:
         self.asked: Sequence[bytes] | None = None
         self.answered: Fields | Sequence[bytes] | None = None
         self.request = NO_BODY
+        self.forwarded = False
+        self.interrupted = False
+        self.trailers: Sequence[bytes] = ()
         self.status = 0
         self.reason = b""
         self.own = False
@@ -290,6 +299,11 @@ class Store:
         entry.status = head.status
         entry.reason = head.reason
         entry.answered = head.fields
+
+    def set_trailers(self, entry: Entry, trailers: Sequence[Header]) -> None:
+        """Keep the trailers of the response. They have the result of a gRPC call."""
+        entry.trailers = [each.line for each in trailers]
+        entry._due += _measure(entry.trailers)
 
     def set_own_response(self, entry: Entry, status: int, lines: Sequence[bytes], body: bytes) -> None:
         """Pico answers instead of the service."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from math import inf
 from secrets import token_bytes
 from typing import Final
@@ -13,19 +13,26 @@ from zope.interface import classImplements
 
 from pico.inspector.messages import EventReader, FrameReader
 from pico.inspector.store import Sender, Store
-from pico.net.http.client import HTTPClientProtocol
+from pico.net.http.client import Backend, HTTPClientProtocol
 from pico.net.http.exchange import Exchange, Gateway, Stage
 from pico.net.http.responses import Response
 from pico.net.http.server import HTTPServerProtocol
 from pico.net.splice import SpliceEnd
 from pico.wire.http1.events import Framing, RequestHead, ResponseHead
+from pico.wire.http1.headers import Header
 from pico.wire.websocket.connection import FIN, MASKED, TEXT, make_header, masker
 
-_EVENTS: Final = b"text/event-stream"
 _LENGTH: Final[Framing] = Framing.LENGTH
+_NO_BODY: Final[Framing] = Framing.NONE
 
 #: Seconds after which the clock is compared with the time of day again. That can jump when a computer wakes up.
 _COMPARED: Final = 0.1
+
+
+def has_readable_events(head: ResponseHead) -> bool:
+    """Whether a response is an event stream that is not compressed. A compressed stream is shown as one body."""
+    fields = head.fields
+    return fields.value(b"content-type").startswith(b"text/event-stream") and not fields.value(b"content-encoding")
 
 
 class Tap:
@@ -74,6 +81,10 @@ class InspectedExchange(Exchange):
         self._tap.store.add_data(self.entry, True, data)
         super().body_received(data)
 
+    def _send_to(self, backend: Backend, fresh: bool, private: HTTPClientProtocol | None = None) -> None:
+        self.entry.forwarded = True
+        super()._send_to(backend, fresh, private)
+
     def connected(self, client: HTTPClientProtocol) -> None:
         super().connected(client)
         rewritten = self._rewritten
@@ -85,7 +96,7 @@ class InspectedExchange(Exchange):
             store = self._tap.store
             store.set_response(self.entry, head)
             # An event stream has no length.
-            if head.framing is not _LENGTH and head.fields.value(b"content-type").startswith(_EVENTS):
+            if head.framing is not _LENGTH and has_readable_events(head):
                 self._events = EventReader(store.max_body)
                 store.read_messages(self.entry, self._events)
         super().response_head(head)
@@ -96,6 +107,11 @@ class InspectedExchange(Exchange):
         if self._events is not None:
             tap.store.add_messages(entry, self._events, data, tap.seconds() - self.started)
         super().response_data(data)
+
+    def response_end(self, trailers: Sequence[Header]) -> None:
+        if trailers:
+            self._tap.store.set_trailers(self.entry, trailers)
+        super().response_end(trailers)
 
     def _respond(self, response: Response) -> None:
         self._tap.store.set_own_response(self.entry, response.status, response.lines, response.body)
@@ -119,6 +135,8 @@ class InspectedExchange(Exchange):
         entry = self.entry
         entry.status = self.status
         entry.rule = self.rule
+        if not self._request_ended and self.head.framing is not _NO_BODY:
+            entry.interrupted = entry.request.size != entry.length or not entry.length
         if self.failure is not None:
             entry.failure = self.failure.value
         self._tap.store.end(entry, self.ended - self.started)

@@ -40,7 +40,7 @@ export const isOpenSocket = (entry) => entry.method === "WS" && entry.status ===
 // What a request's result means: the class of its colour, and its sign.
 export function result(entry) {
   if (entry.rule && entry.own) return ["warn", "refuse"];
-  if (entry.status >= 500 || (entry.failure && entry.status !== 499)) return ["bad", "fail"];
+  if (entry.status >= 500 || entry.grpc_error || (entry.failure && entry.status !== 499)) return ["bad", "fail"];
   if (entry.status >= 400) return ["warn", "warn"];
   return ["", ""];
 }

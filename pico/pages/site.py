@@ -6,7 +6,7 @@ client stays. It runs on any stream transport, so a Unix socket works like a por
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache
 from importlib.resources import files
 from typing import Final, cast
@@ -85,6 +85,8 @@ class EventStream:
     :ivar open: whether the client is there.
     """
 
+    content_type = b"text/event-stream"
+
     def __init__(self, make: Callable[[], bytes], closed: Callable[[EventStream], None]) -> None:
         """:param make: returns the next events, at most some hundred KB; empty if there are none now. It is called once
             in a turn of the reactor.
@@ -122,7 +124,7 @@ class EventStream:
         self._server = server
         self._streams = streams
         streams.add(self)
-        server.send_head(200, b"", [b"Content-Type: text/event-stream", *PAGE_LINES], length=None)
+        server.send_head(200, b"", [b"Content-Type: " + self.content_type, *PAGE_LINES], length=None)
         server.flush()
         self.wake()
 
@@ -145,6 +147,41 @@ class EventStream:
             self._server = None
             self._streams.discard(self)
             self._closed(self)
+
+
+class Download(EventStream):
+    """Sends a large body in pieces, each made only when there is room for it. A truncated body never looks complete."""
+
+    def __init__(self, content_type: bytes, pieces: Iterator[bytes]) -> None:
+        """:param pieces: of which one is taken in each turn of the reactor. An empty piece only ends the turn."""
+        super().__init__(bytes, lambda stream: None)
+        self.content_type = content_type
+        self._pieces = pieces
+
+    def wake(self) -> None:
+        server = self._server
+        if server is None or self._deadlines is None or self._full or self._waits:
+            return
+        try:
+            piece = next(self._pieces, None)
+        except Exception:
+            _log.failure("a download cannot be completed")
+            self.close()
+            return
+        if piece is None:
+            super().close()
+            return
+        self._waits = True
+        if piece:
+            server.send_data(piece)
+            server.flush()
+        self._deadlines.call_soon(self._continue)
+
+    def close(self) -> None:
+        server = self._server
+        self.end()
+        if server is not None:
+            server.abort()
 
 
 Answer = Response | EventStream | Deferred[Response]

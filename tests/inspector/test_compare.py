@@ -1,7 +1,10 @@
 from __future__ import annotations
 
+import gzip
+
 from twisted.trial.unittest import SynchronousTestCase
 
+from pico.inspector.bodies import MAX_DECOMPRESSED
 from pico.inspector.compare import Row, compare
 from tests.inspector.support import add_entry, make_store
 
@@ -22,7 +25,19 @@ CASES = [
     ("text", b"a\nb\nc", b"a\nx\nc", [("line 2", "b", "x")], 0),
     ("dates in text", b"it is 2026-12-24T14:02:09Z", b"it is 2026-12-25T09:00:00Z", [], 1),
     ("no text", b"\xff\xfe", b"\xff\xfd\x00", [("body", "2 bytes", "3 bytes")], 0),
-    ("secrets stay hidden", b'{"token": "a"}', b'{"token": "b"}', [], 0),
+    ("secrets stay hidden", b'{"token": "a"}', b'{"token": "b"}', [], 1),
+    ("an id that is gone", b'{"id": 17}', b'{"id": null}', [("id", "17", "null")], 0),
+]
+
+#: A response, one from a minute later, and its repetition; the places that differ, and those that are ignored.
+REPEATED = [
+    ((b'{"n": 1}', b'{"n": 2}', b'{"n": 3}'), [], ["n"]),
+    ((b'{"user_id": 1}', b'{"user_id": 2}', b'{"user_id": 2}'), ["user_id"], []),
+    ((b"sku AB12CD34E", b"sku XY98ZW76V", b"sku XY98ZW76V"), ["line 1"], []),
+    ((b'[{"id": 1, "price": 7}]', b'[{"id": 2, "price": 8}]', b'[{"id": 3, "price": 8}]'), ["[0]"], []),
+    ((b'{"at": "14:02:11"}', b'{"at": "14:03:11"}', b'{"at": "14:03:11"}'), [], ["at"]),
+    ((b'{"exp": 1798120000}', b'{"exp": 1798120060}', b'{"exp": 1798120060}'), [], ["exp"]),
+    ((b'{"due_at": "2026-01-01T10:00:00Z"}', *[b'{"due_at": "2026-02-01T10:00:00Z"}'] * 2), ["due_at"], []),
 ]
 
 
@@ -45,10 +60,34 @@ class CompareTests(SynchronousTestCase):
         self.assertEqual([each.where for each in found.differences], ["status", "header x-a"])
         self.assertEqual(found.noise, 0)
 
-    def test_places_that_are_known_to_change_are_noise(self) -> None:
+    def test_with_a_repetition_only_what_varies_or_follows_the_clock_is_ignored(self) -> None:
+        for answers, differences, ignored in REPEATED:
+            with self.subTest(answers):
+                store = make_store()
+                was, now, again = (add_entry(store, answer=answer) for answer in answers)
+                was.began -= 60
+                found = compare(was, now, again)
+                self.assertEqual([each.where for each in found.differences], differences)
+                self.assertEqual([each.where for each in found.ignored], ignored)
+
+    def test_end_of_a_compressed_body_is_compared(self) -> None:
+        for padding, where, incomplete in ((300_000, "total", False), (MAX_DECOMPRESSED, "body", True)):
+            store, lines = make_store(), (b"Content-Encoding: gzip",)
+            answers = (b'{"a": "%b", "total": %d}' % (b"x" * padding, total) for total in (12, 13))
+            found = compare(*(add_entry(store, answer=gzip.compress(each), answer_lines=lines) for each in answers))
+            self.assertEqual(
+                ([each.where for each in found.differences], bool(found.incomplete)), ([where], incomplete)
+            )
+
+    def test_bodies_that_were_cut_are_not_called_the_same(self) -> None:
+        store = make_store(max_body=3)
+        found = compare(add_entry(store, answer=b"abcd"), add_entry(store, answer=b"abce"))
+        self.assertEqual(found.incomplete, "only 3 of 4 bytes of its body were kept; set inspect.max_body")
+
+    def test_repeated_header_is_compared_in_full(self) -> None:
         store = make_store()
-        found = compare(add_entry(store, answer=b'{"n": 1}'), add_entry(store, answer=b'{"n": 2}'), {"n"})
-        self.assertEqual((found.differences, found.noise), ([], 1))
+        one, two = (add_entry(store, answer_lines=(first, b"Vary: z")) for first in (b"Vary: a", b"Vary: b"))
+        self.assertEqual([each.where for each in compare(one, two).differences], ["header vary"])
 
     def test_rows_show_what_has_changed_within_a_line(self) -> None:
         store = make_store()

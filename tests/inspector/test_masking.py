@@ -25,6 +25,12 @@ HEADERS = [
         f"t=1492774577,v1={MASK}",
     ),
     ("x-api-key", "short", MASK),
+    ("x-api-key", "abcdefghijklmnop!xyz", MASK),
+    ("x-shopify-hmac-sha256", "abc=", MASK),
+    ("location", "/cb#access_token=abc&a=1", f"/cb#access_token={MASK}&a=1"),
+    ("link", '</a?api_key=abc>; rel="next"', f'</a?api_key={MASK}>; rel="next"'),
+    ("sec-websocket-protocol", "v1, eyJhbGciOiJI.eyJzdWIiOiJh.c2ln", f"v1, {MASK}"),
+    ("access-control-allow-credentials", "true", "true"),
     (
         "x-hub-signature-256",
         "sha256=757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17",
@@ -51,7 +57,34 @@ BODIES = [
     ),
     ('{"secret": "cut he', "application/json", f'{{"secret": "{MASK}'),
     ("user=ada&password=x%20y", "application/x-www-form-urlencoded", f"user=ada&password={MASK}"),
-    ("password=plain text", "text/plain", "password=plain text"),
+    ("Your password has been changed.", "text/plain", "Your password has been changed."),
+]
+
+FORM = "application/x-www-form-urlencoded"
+MULTIPART = '--b\r\nContent-Disposition: form-data; name="{}"\r\n\r\n{}\r\n--b--\r\n'
+
+#: Bodies in which the place of the secret is marked with §, and their types.
+NOTATIONS = [
+    ('{"Authorization": ["§", {"a": "§"}], "user": "ada"}', "application/json"),
+    ('{"user": "ada", "password":\n' + " " * 40 + '"§"}', FORM),
+    ('{"pass\\u0077ord": "§"}', "application/json"),
+    ('{"body": "{\\"token\\": \\"§\\", \\"n\\": 1}"}', "application/json"),
+    ('{"next": "https://a.test/cb?x=1\\u0026access_token=§"}', "application/json"),
+    ('{"query": "mutation { login(password: \\"§\\") { id } }"}', "application/json"),
+    ('{"headers": [["X-A", "Bearer §"]], "db": "postgres://ada:§@db/x"}', "application/json"),
+    ('event: a\ndata: {"access_token":\ndata: "§"}\n\n', "text/event-stream"),
+    ("data: token=§\n\n", "text/event-stream"),
+    ('42["login",{"token":"§"}]', ""),
+    ("CONNECT\nlogin:ada\npasscode:§\n\n", ""),
+    ("user%5Bpassword%5D=§&user[token][]=§&name=ada", "Application/X-WWW-Form-Urlencoded"),
+    ("payload=%7B%22token%22%3A+%22§%22%2C%22n%22%3A1%7D", FORM),
+    ("next=%2Fcb%3Ftoken%3D§&x=1", FORM),
+    ("access_token=§&scope=repo", "text/plain"),
+    (MULTIPART.format("password", "§"), "multipart/form-data; boundary=b"),
+    (MULTIPART.format("metadata", '{"api_key": "§"}'), 'multipart/form-data; boundary="b"'),
+    ('<s:Password Type="text">§</s:Password><a secret="§"/><pin><![CDATA[§]]></pin>', "text/xml"),
+    ('<input name="csrf_token" type="hidden" value="§"><a href="/?a=1&amp;token=§">', "text/html"),
+    ("db:\n  password: §\n  host: a\n", "application/yaml"),
 ]
 
 
@@ -65,6 +98,17 @@ class MaskingTests(SynchronousTestCase):
         for text, content_type, expected in BODIES:
             with self.subTest(text):
                 self.assertEqual(mask_text(text, content_type), expected)
+
+    def test_every_notation_is_masked_and_restored_after_an_edit(self) -> None:
+        for pattern, content_type in NOTATIONS:
+            with self.subTest(pattern):
+                text, masked = pattern.replace("§", "hunter22"), pattern.replace("§", MASK)
+                self.assertEqual(mask_text(text, content_type), masked)
+                self.assertEqual(restore_text(masked + " ", text, content_type).strip(), text.strip())
+
+    def test_number_is_masked_as_a_string_and_restored_as_a_number(self) -> None:
+        self.assertEqual(mask_text('{"pin": 987654, "has_token": true}', ""), f'{{"pin": "{MASK}", "has_token": true}}')
+        self.assertEqual(restore_text(f'{{"a": 1, "pin": "{MASK}"}}', '{"pin": 98}', ""), '{"a": 1, "pin": 98}')
 
     def test_targets(self) -> None:
         self.assertEqual(mask_target("/a?x=1&api_key=abc"), f"/a?x=1&api_key={MASK}")
@@ -82,6 +126,6 @@ class MaskingTests(SynchronousTestCase):
         restored = f'{{"password": "new", "user": {{"password": "y"}}, "token": "{MASK}"}}'
         self.assertEqual(restore_text(edited, original, "json"), restored)
         self.assertEqual(restore_target(f"/b?token={MASK}&x=2", "/a?x=1&token=abc"), "/b?token=abc&x=2")
-        originals = [("cookie", "a=1"), ("authorization", "Bearer abc")]
-        self.assertEqual(restore_header("Authorization", f"Bearer {MASK}", originals), "Bearer abc")
-        self.assertEqual(restore_header("Authorization", "Bearer new", originals), "Bearer new")
+        self.assertEqual(restore_header("Authorization", f"Bearer {MASK}", "Bearer abc"), "Bearer abc")
+        self.assertEqual(restore_header("Authorization", "Bearer new", "Bearer abc"), "Bearer new")
+        self.assertEqual(restore_header("Cookie", f"c=3; b={MASK}", "a=1; b=2"), "c=3; b=2")

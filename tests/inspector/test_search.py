@@ -66,6 +66,12 @@ class SearchTests(SynchronousTestCase):
             with self.subTest(query):
                 self.assertEqual(self.found(query), expected)
 
+    def test_secrets_are_found_only_on_request(self) -> None:
+        entry = add_entry(make_store(), b"POST /?token=one1", b"Cookie: a=two2", body=b'{"password": "three3"}')
+        for query in ("one1", "path:one1", "two2", "three3"):
+            self.assertEqual((Search(query).fits(entry), Search(query, secrets=True).fits(entry)), (False, True))
+        self.assertTrue(Search("password").fits(entry))
+
     def test_endpoint(self) -> None:
         self.assertEqual((self.found("", "shop"), self.found("", "other")), ([1, 2, 3], []))
 

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import gzip
 import hmac
 import json
 from typing import Any
@@ -8,6 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.access import AccessRule
 from pico.config.agent import Inspect, ListenerConfig
+from pico.inspector.bodies import MAX_DECOMPRESSED
 from pico.inspector.masking import MASK
 from pico.inspector.messages import FrameReader
 from pico.net.ports import make_client_endpoint
@@ -211,6 +213,66 @@ class ReplayTests(InspectorCase):
         self.assertIn(signature, received)
         self.assertEqual(received.count(b"x-hub-signature"), 1)
 
+    def test_forged_webhook_is_never_signed(self) -> None:
+        rules = (AccessRule(webhook="github", secret=("hush",), path=("/hook",), origin="a:1"),)
+        self.start(ListenerConfig(endpoint_id="e", addr=f"service:{SERVICE_PORT}", access=rules), OK)
+        forged = b"X-Hub-Signature-256: sha256=" + b"0" * 64
+        self.net.fetch(request(b"POST /hook", forged, b"X-Pico-Client: 192.0.2.1", b"Content-Length: 2", body=b"{}"))
+        explained = self.ask("requests/1/rules")
+        self.assertEqual((explained["needed"], explained["line"]), ("a signature", ""))
+        self.assertIn("the signature does not match", explained["problem"])
+        for number, edit in ((1, {}), (1, {"body": "[]"}), (2, {})):
+            self.assertEqual(self.ask(f"requests/{number}/replay?wait", edit)["status"], 200)
+            self.assertIn(forged, self.service.last.take())
+
+    def test_requests_that_the_agent_answers_itself_are_unsent(self) -> None:
+        rules = (AccessRule(deny=("everyone",), path=("/admin",)), AccessRule(allow=("everyone",)))
+        self.start(ListenerConfig(endpoint_id="e", addr=f"service:{SERVICE_PORT}", access=rules, cors=("*",)), OK)
+        self.net.fetch(request(b"GET /admin"))
+        self.net.fetch(request(b"OPTIONS /admin", b"Origin: http://a.test", b"Access-Control-Request-Method: PUT"))
+        self.service.stop_listening()
+        self.net.fetch(request(b"GET /"))
+        self.assertEqual([each["status"] for each in self.ask("requests?q=-is:unsent")], [502])
+
+    def test_body_that_has_not_arrived_in_full_is_not_replayed(self) -> None:
+        self.start()
+        for number, (line, body) in enumerate(
+            [(b"Content-Length: 9", b"ab"), (b"Transfer-Encoding: chunked", b"2\r\nab\r\n")], 1
+        ):
+            self.net.request(request(b"POST /", line, body=body)).transport.abortConnection()
+            self.net.advance(1)
+            self.assertEqual(
+                self.ask(f"requests/{number}/replay", {})["detail"], "only 2 bytes of its body have arrived"
+            )
+
+    def test_edit_keeps_the_bytes_that_it_does_not_change(self) -> None:
+        self.start(ListenerConfig(endpoint_id="e", addr=f"http://service:{SERVICE_PORT}/base"), OK)
+        form = b'--b\r\nContent-Disposition: form-data; name="a"\r\n\r\none\ntwo\r\n--b--\r\n'
+        lines = (b"X-City: Z\xfcrich", b"Content-Type: multipart/form-data; boundary=b")
+        self.net.fetch(request(b'POST /a?f={"a":1}', *lines, b"Content-Length: %d" % len(form), body=form))
+        self.service.last.take()
+        shown = self.ask("requests/1")
+        edit = {
+            "target": shown["target"],
+            "headers": [each[:2] for each in shown["request"]["headers"]],
+            "body": form.decode().replace("\r\n", "\n").replace("two", "2\nthree"),
+        }
+        self.ask("requests/1/replay?wait", edit)
+        head, _, body = self.service.last.take().partition(b"\r\n\r\n")
+        self.assertEqual(head.splitlines()[0], b'POST /base/a?f={"a":1} HTTP/1.1')
+        self.assertIn(lines[0], head)
+        self.assertEqual(body, form.replace(b"two", b"2\r\nthree"))
+
+    def test_edited_body_fits_its_content_encoding(self) -> None:
+        self.start(answer=OK)
+        packed = gzip.compress(b'{"a": 1, "token": "abc"}')
+        self.net.fetch(request(b"POST /", b"Content-Encoding: gzip", b"Content-Length: %d" % len(packed), body=packed))
+        self.service.last.take()
+        self.ask("requests/1/replay?wait", {"body": f'{{"a": 2, "token": "{MASK}"}}'})
+        body = self.service.last.take().partition(b"\r\n\r\n")[2]
+        self.assertEqual(gzip.decompress(body), b'{"a": 2, "token": "abc"}')
+        self.assertIn("was renamed", self.ask("requests/1/replay", {"body": f'{{"b": "{MASK}"}}'})["detail"])
+
     def test_impossible_replays_say_why(self) -> None:
         self.start(answer=OK, max_body=2)
         self.net.fetch(request(b"POST /", b"Content-Length: 3", body=b"abc"))
@@ -238,6 +300,48 @@ class ReplayTests(InspectorCase):
         self.assertEqual(self.ask("requests/1/replay?wait", {})["failure"], "unreachable")
 
 
+class ViewTests(InspectorCase):
+    def get(self, path: str) -> bytes:
+        return self.send(f"GET /{self.key}/{path}".encode())[2]
+
+    def test_no_view_has_a_secret_unless_it_is_asked_for(self) -> None:
+        self.start()
+        self.net.request(request(b"POST /", JSON, b"Content-Length: 20", body=b'{"token":"hunter22"}'))
+        head = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n"
+        self.net.send(self.service.last, head + b'data: {"token": "hunter22"}\n\n')
+        views = [
+            f"/1/{side}{form}?" for side in ("request", "response") for form in ("", "/json", "/download", "/original")
+        ]
+        for view in (*views, "/1/messages?", "/1/json?", "/1/compare/1?", "?as=har&"):
+            with self.subTest(view):
+                self.assertNotIn(b"hunter22", self.get(f"requests{view}"))
+                self.assertIn(b"hunter22", self.get(f"requests{view}secrets"))
+
+    def test_browser_gets_no_compressed_body(self) -> None:
+        self.start(answer=OK)
+        bomb = gzip.compress(b"a" * 2 * MAX_DECOMPRESSED)
+        self.net.fetch(request(b"POST /", b"Content-Encoding: gzip", b"Content-Length: %d" % len(bomb), body=bomb))
+        _, head, body = self.send(f"GET /{self.key}/requests/1/request/download?secrets".encode())
+        self.assertEqual(len(body), MAX_DECOMPRESSED)
+        self.assertIn(b'filename="request-1-incomplete.bin"', head)
+        self.assertNotIn(b"content-encoding", head.lower())
+
+    def test_failed_grpc_call_is_shown_as_failed(self) -> None:
+        self.start()
+        trailers = b"grpc-status: 13\r\ngrpc-message: is%20gone\r\n"
+        frame = b"\x80" + len(trailers).to_bytes(4) + trailers
+        for answer in (
+            b"grpc\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n" + trailers + b"\r\n",
+            b"grpc\r\nContent-Length: 0\r\n" + trailers + b"\r\n",
+            b"grpc-web\r\nContent-Length: %d\r\n\r\n%b" % (len(frame), frame),
+            b"grpc\r\nTransfer-Encoding: chunked\r\n\r\n0\r\ngrpc-status: 0\r\n\r\n",
+        ):
+            self.net.request(request(b"POST /Shop/Buy"))
+            self.net.send(self.service.last, b"HTTP/1.1 200 OK\r\nContent-Type: application/" + answer)
+        failed = [(each["number"], each["grpc_error"]) for each in self.ask("requests?q=is:failed")]
+        self.assertEqual(failed, [(number, "INTERNAL: is gone") for number in (3, 2, 1)])
+
+
 class PageTests(InspectorCase):
     def setUp(self) -> None:
         self.start(answer=b"HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nContent-Length: 9\r\n\r\n<script>x")
@@ -263,6 +367,13 @@ class PageTests(InspectorCase):
         ]:
             with self.subTest(line, host=host, lines=lines):
                 self.assertEqual(self.send(line, *lines, host=host)[0], status)
+
+    def test_each_run_has_a_new_key_and_the_link_names_one_address(self) -> None:
+        former = self.key
+        self.start()
+        assert self.net.inspector is not None
+        self.assertEqual(self.net.inspector.link, f"http://127.0.0.1:4040/{self.key}/")
+        self.assertEqual(self.send(f"GET /{former}/requests".encode())[0], 403)
 
     def test_bodies_of_services_can_do_nothing(self) -> None:
         status, head, body = self.send(f"GET /{self.key}/requests/1/response".encode())

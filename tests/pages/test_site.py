@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.net.deadlines import Deadlines
 from pico.net.http.responses import Response
 from pico.pages import site
-from pico.pages.site import Answer, EventStream, Site, SiteRequest
+from pico.pages.site import Answer, Download, EventStream, Site, SiteRequest
 from pico.testing import MemoryPipe, RecordingProtocol
 
 
@@ -34,6 +34,18 @@ class SiteTests(SynchronousTestCase):
         pipe.left.write(data)
         pipe.pump()
         return client.take()
+
+    def test_download_is_made_in_pieces_and_looks_complete_only_if_it_is(self) -> None:
+        for divisors, complete in (([1, 1], True), ([1, 0], False)):
+            self.next = Download(b"text/plain", (b"%d" % (7 // divisor) for divisor in divisors))
+            pipe, client = self.connect()
+            pipe.left.write(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
+            for _ in range(3):
+                pipe.pump()
+                self.clock.advance(0)
+            pipe.pump()
+            self.assertEqual(client.take().endswith(b"1\r\n7\r\n1\r\n7\r\n0\r\n\r\n"), complete)
+        self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
 
     def test_request_has_its_path_arguments_headers_and_body(self) -> None:
         received = self.send(b"POST /a%20b?x=1&y= HTTP/1.1\r\nHost: h\r\nA: b\r\nContent-Length: 2\r\n\r\nhi")

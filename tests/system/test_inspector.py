@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from threading import Thread
 from urllib.parse import quote, urlsplit
 
 from playwright.sync_api import Page
 
 from tests.system.case import Node, SharedTestbedTestCase, Testbed, pico
 from tests.system.http_client import fetch, request_bytes
-from tests.system.processes import PICO
+from tests.system.processes import PICO, Program
 from tests.system.services import HTTPService
 from tests.testing.browser import visit
+from tests.tools import tool
 
 CRLF = "\r\n"
 
@@ -26,6 +31,20 @@ def page_with(text: str) -> str:
 
 
 JSON = [("Content-Type", "application/json")]
+
+CONFIG = """
+inspect: {bind_addr: 4040}
+listeners:
+- {endpoint_id: e, addr: %d, access: [{deny: everyone, method: HEAD}, {allow: everyone}]}
+"""
+
+#: Targets, headers and bodies that shells, curl or httpx might change.
+EXPORTED = [
+    ('/describe?n=[1-30]&f={"a":1,"b":2}', [("X-A", "Z\xfcrich '$(id)' !!"), ("X-B", "Z\xc3\xbcrich\t%s")], None),
+    ("/describe/../b'", [("X-Empty", ""), ("X-Long", "a'" * 2000)], b"\r'; exit 3; #"),
+    ("/describe/large", JSON, b'["' + b"x" * 200_000 + b'"]'),
+    ("/describe/binary", [], bytes(range(256))),
+]
 
 #: Requests whose views differ, and what they show.
 PAGES = {
@@ -62,6 +81,7 @@ NUMBERS = """async () => {
 class InspectorTests(SharedTestbedTestCase):
     """Each test begins without requests."""
 
+    agent: Program
     environment: dict[str, str]
     link: str
     node: Node
@@ -73,8 +93,10 @@ class InspectorTests(SharedTestbedTestCase):
         cls.node = testbed.node()
         cls.environment = {"XDG_STATE_HOME": str(testbed.directory)}
         url = f"http://127.0.0.1:{cls.node.upstream}"
-        command = [*PICO, "agent", "http", "e", str(cls.service.port), "--connect.url", url, "--inspect.bind-addr=4040"]
-        testbed.start("agent", command, environment=cls.environment)
+        config = testbed.directory / "inspected.yaml"
+        config.write_text(CONFIG % cls.service.port)
+        command = [*PICO, "agent", "start", "--config.path", str(config), "--connect.url", url]
+        cls.agent = testbed.start("agent", command, environment=cls.environment)
         cls.node.wait_for_tunnels("e")
         cls.link = cls.pico("requests", "--link").strip()
 
@@ -157,6 +179,69 @@ class InspectorTests(SharedTestbedTestCase):
         self.assertIn("0 the same, 0 only in time or ids, 1 differs\n", done.stdout)
         self.assertIn("x-pico-replay", done.stdout.lower())
 
+    def test_log_of_a_service_does_not_have_the_key(self) -> None:
+        self.agent.wait_for_log("requests: ")
+        self.assertNotIn(urlsplit(self.link).path, self.agent.log)
+        self.assertIn("pico requests --link", self.agent.log)
+
+    def test_refused_requests_are_not_replayed_with_the_others(self) -> None:
+        self.send("/status/200")
+        self.send("/denied", method="HEAD")
+        for flags in ((), ("--diff",)):
+            self.pico("replay", "e", "--last=50", *flags)
+        replays = json.loads(self.pico("requests", "is:replay", "--output=json"))
+        self.assertEqual([each["target"] for each in replays], ["/status/200"] * 3)
+
+    def test_exports_send_the_same_request_from_every_shell(self) -> None:
+        programs = [("curl", tool(shell)) for shell in ("dash", "bash", "zsh")] + [("httpx", sys.executable)]
+        received: list[tuple[str, bytes, dict[str, str]]] = []
+
+        class Recorder(BaseHTTPRequestHandler):
+            def do_DELETE(self) -> None:
+                headers = {name.lower(): value for name, value in self.headers.items()}
+                received.append((self.path, self.rfile.read(int(headers.get("content-length", 0))), headers))
+                self.send_response(204)
+                self.end_headers()
+
+            def log_message(self, *arguments: object) -> None:
+                pass
+
+        recorder = HTTPServer(("127.0.0.1", 0), Recorder)
+        Thread(target=recorder.serve_forever, daemon=True).start()
+        self.addCleanup(recorder.server_close)
+        self.addCleanup(recorder.shutdown)
+        for target, headers, body in EXPORTED:
+            self.send(target, method="DELETE", headers=headers, body=body)
+            exported = {form: self.pico("requests", str(self.last()), "--as", form) for form in ("curl", "httpx")}
+            for form, program in programs:
+                with self.subTest(target, program=program):
+                    received.clear()
+                    script = exported[form].replace(f":{self.service.port}/", f":{recorder.server_port}/")
+                    subprocess.run([program], input=script.encode(), capture_output=True, check=True)
+                    self.assertEqual([each[:2] for each in received], [(target, body or b"")])
+                    self.assertEqual([(name, received[0][2][name.lower()]) for name, _ in headers], headers)
+
+    def test_page_and_clipboard_have_secrets_only_on_request(self) -> None:
+        self.send("/echo", method="POST", headers=JSON, body=b'{"pin": 987654, "user": "ada"}')
+        page = self.open(f"#{self.last()}")
+        self.visitor.context.grant_permissions(["clipboard-read", "clipboard-write"])
+        page.get_by_label("Raw body of the request").click()
+        page.wait_for_selector("pre:has-text('ada')")
+        self.assertNotIn("987654", page.content())
+        page.get_by_label("Copy the body of the request").click()
+        page.wait_for_selector("text=Copied")
+        self.assertEqual(page.evaluate("navigator.clipboard.readText()"), '{"pin": "••••••••", "user": "ada"}')
+        page.get_by_role("button", name="Show secrets").click()
+        page.wait_for_selector("pre:has-text('987654')")
+        self.visitor.screenshot("inspector-raw")
+        with page.expect_download() as download:
+            page.get_by_label("Download the body of the request").click()
+        self.assertEqual(download.value.path().read_bytes(), b'{"pin": 987654, "user": "ada"}')
+        with page.expect_download() as download:
+            page.get_by_role("button", name="Export").click()
+        (entry,) = json.loads(download.value.path().read_bytes())["log"]["entries"]
+        self.assertEqual(entry["request"]["postData"]["text"], '{"pin": "••••••••", "user": "ada"}')
+
     def test_every_view_is_accessible_and_loads_nothing_else(self) -> None:
         self.open().wait_for_selector("text=It leads to your cluster.")
         self.assertEqual(self.visitor.inaccessible(), [])
@@ -191,7 +276,7 @@ class InspectorTests(SharedTestbedTestCase):
         self.send()
         page = self.open()
         for host in ("evil.test", "localhost.evil.test"):
-            page.goto(self.link.replace("localhost", host))
+            page.goto(self.link.replace("127.0.0.1", host))
             page.wait_for_selector("text=host not permitted")
         page.goto(f"http://evil.test:{self.service.port}/")
         for path, options in (("requests", "{}"), ("clear", "{method: 'POST', mode: 'no-cors'}")):
