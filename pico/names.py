@@ -173,7 +173,11 @@ CLIENTS = "clients"
 #: who its clients are.
 ACCESS = "access"
 
-#: How a node's notice begins to an agent that has none, while others have some.
+#: The capability that an agent offers together with :data:`ACCESS` if it needs to know who its clients are, but refuses
+#: none of them: it has only limits, or a dry run. Such an agent does not count as one with access rules.
+UNPROTECTED = "unprotected"
+
+#: How a node's notice begins to an agent without access rules whose endpoint is protected.
 NO_REQUESTS = "this agent gets no requests"
 
 #: The header with the address of a client, for such agents.

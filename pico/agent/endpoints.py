@@ -15,6 +15,7 @@ from twisted.internet.interfaces import IProtocol, IProtocolFactory, IReactorTCP
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
+from pico.client.core import PROTECTED
 from pico.client.dialer import Tunnel
 from pico.client.endpoint import PROBE_TIMEOUT, link_to, loop_probe, shows_loop
 from pico.client.handshake import ProxyAddress
@@ -233,6 +234,8 @@ class EndpointStatus:
 
     def refused(self, endpoint: str, reason: str) -> None:
         self.refusals += 1
+        if reason == PROTECTED:
+            self.tunnels, self.since = [], self._time_of_day()
         self._keep_error(reason)
         self._on_event(AgentRefused(endpoint, reason, len(self.tunnels)))
 

@@ -226,7 +226,7 @@ def make_agent(
         reactor=reactor,
     )
     for each in config.listeners:
-        nodes: Sequence[TunnelDialer] = dialers[each.protocol, bool(each.rules)]
+        nodes: Sequence[TunnelDialer] = dialers[each.protocol, bool(each.rules), each.is_protected]
         gate, nodes = access.protect(each, nodes) if access is not None and each.rules else (None, nodes)
         # Listeners start with different nodes.
         dialer = RoundRobinDialer(nodes, clock=clock, first=rng.randrange(len(config.connect.url)))
@@ -250,21 +250,24 @@ def _make_dialers(
     reactor: IReactorTCP,
     deadlines: Deadlines,
     node: LocalNode | None,
-) -> Mapping[tuple[str, bool], Sequence[Dialer]]:
-    """Make dialers by the protocol of an endpoint, and whether it has access rules."""
+) -> Mapping[tuple[str, bool, bool], Sequence[Dialer]]:
+    """Make dialers by the protocol of an endpoint, whether it has a gate, and whether that protects it."""
     return {
-        (protocol, has_rules): make_dialers(
+        (protocol, has_gate, is_protected): make_dialers(
             config.connect,
             token,
             environment,
             machine=machine,
             protocol=protocol if protocol in PROTOCOLS else "",
-            access=has_rules,
+            access=has_gate,
+            unprotected=not is_protected,
             reactor=reactor,
             deadlines=deadlines,
             node=node,
         )
-        for protocol, has_rules in {(each.protocol, bool(each.rules)) for each in config.listeners}
+        for protocol, has_gate, is_protected in {
+            (each.protocol, bool(each.rules), each.is_protected) for each in config.listeners
+        }
     }
 
 

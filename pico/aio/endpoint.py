@@ -14,7 +14,7 @@ from urllib.parse import quote
 from pico.aio.dialer import DialSettings, NodeClient, describe
 from pico.aio.transport import StreamTransport
 from pico.aio.tunnel import Tunnel
-from pico.client.core import OVERLAP, NoticeFilter, Serving, State, TunnelPlan
+from pico.client.core import OVERLAP, PROTECTED, PROTECTED_GRACE, NoticeFilter, Serving, State, TunnelPlan
 from pico.client.endpoint import link_to
 from pico.client.handshake import OFFERED, TUNNEL_PATH, Accepted, DialError
 from pico.config.addresses import NodeURL
@@ -74,7 +74,8 @@ class Listener:
     async def start(self) -> None:
         """Connect.
 
-        :raises DialError: no node accepts the endpoint, for a reason that will not go away by itself.
+        :raises DialError: no node accepts the endpoint, for a reason that will not go away by itself; or
+            :meth:`close` was called meanwhile.
         :raises pico.errors.ConfigError: a setting cannot be used.
         """
         self._connected = asyncio.get_running_loop().create_future()
@@ -89,6 +90,10 @@ class Listener:
 
     async def close(self) -> None:
         """Accept nothing new, and wait for open connections to end."""
+        if self._connected is not None and not self._connected.done():
+            self._connected.set_exception(
+                DialError(f"{self.endpoint}: the listener was closed before it was connected")
+            )
         await self._stop_connecting()
         tunnel, self._tunnel = self._tunnel, None
         if tunnel is not None:
@@ -152,6 +157,9 @@ class Listener:
                 take(stream)
 
     def _accept(self, stream: StreamTransport) -> None:
+        if self._plan.is_barred:
+            stream.abort()
+            return
         if self._take is None:
             self._waiting.put_nowait(stream)
             return
@@ -212,6 +220,9 @@ class Listener:
         task = asyncio.create_task(self._watch(tunnel))
         self._watching.add(task)
         task.add_done_callback(self._watching.discard)
+        tunnel.on_protected = self._bar
+        if tunnel.is_protected:
+            self._bar()
 
     def _failed(self, error: Exception) -> None:
         # Any other error comes from the settings, or from the program's function for tokens.
@@ -243,6 +254,23 @@ class Listener:
         drain = self._draining.pop(tunnel, None)
         if drain is not None:
             drain.closed()
+
+    def _bar(self) -> None:
+        """Serve nothing any more, because the endpoint is protected and this listener has no access rules.
+
+        The listener stays open: a program that ended here would be restarted, and might then serve.
+        """
+        if self._plan.is_barred:
+            return
+        self._plan.bar()
+        self._follow_plan()
+        self._problem = PROTECTED
+        _log.error("%s: %s", self.endpoint, PROTECTED)
+        tunnel, self._tunnel = self._tunnel, None
+        if tunnel is not None:
+            self._drain(tunnel, PROTECTED_GRACE)
+        for drain in self._draining.values():
+            drain.shorten(PROTECTED_GRACE)
 
     def _warn(self, problem: str, delay: float) -> None:
         """Log why there is no tunnel. The same problem is not repeated."""

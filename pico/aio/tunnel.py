@@ -12,7 +12,7 @@ from pico.aio.transport import StreamHost, StreamTransport
 from pico.client.core import NoticeFilter
 from pico.client.handshake import Accepted, shown
 from pico.config.addresses import NodeURL
-from pico.names import CLIENTS
+from pico.names import CLIENTS, NO_REQUESTS
 from pico.wire.events import Failed
 from pico.wire.keepalive import Action, KeepAlive
 from pico.wire.websocket.connection import GOING_AWAY, Bytes, ByteStream, Notice, Side, no_masks
@@ -32,6 +32,8 @@ class Tunnel(asyncio.Protocol, StreamHost):
     :ivar leaving: set when the node opens no more streams, and when the tunnel is lost.
     :ivar ended: set when the tunnel is lost, for the reason ``lost``.
     :ivar closed: set once the connection is gone.
+    :ivar is_protected: whether the node has said that only agents with access rules may serve the endpoint.
+    :ivar on_protected: called when the node says that.
     :ivar url: of the node.
     """
 
@@ -55,9 +57,11 @@ class Tunnel(asyncio.Protocol, StreamHost):
         self.closed = asyncio.Event()
         self.core = YamuxSession(Role.CLIENT)
         self.ended = asyncio.Event()
+        self.is_protected = False
         self.leaving = asyncio.Event()
         self.loop = asyncio.get_running_loop()
         self.lost: str | None = None
+        self.on_protected: Callable[[], None] = lambda: None
         self.url = url.text
 
     @property
@@ -107,7 +111,10 @@ class Tunnel(asyncio.Protocol, StreamHost):
                     self._handle(event)
             elif isinstance(part, Notice):
                 notice = part.text.decode("utf-8", "replace")
-                if self._notices.is_new("", notice):
+                if notice.startswith(NO_REQUESTS):
+                    self.is_protected = True
+                    self.on_protected()
+                elif self._notices.is_new("", notice):
                     _log.info("the node says: %s", shown(notice))
             else:
                 self._end("the node closed the tunnel")

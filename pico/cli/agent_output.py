@@ -28,6 +28,7 @@ from pico.agent.endpoints import (
     VisitorRang,
 )
 from pico.cli.command import request_line, use_color_on
+from pico.client.core import PROTECTED
 from pico.client.endpoint import Link, link_to
 from pico.config.addresses import PROXY_PORT, Address, ServiceAddress, is_local, parse_node_url, parse_service_of
 from pico.config.agent import AgentConfig, Connect
@@ -218,6 +219,8 @@ class AgentLog:
             count = f", tunnel {event.tunnels} of {event.wanted}" if event.wanted > 1 else ""
             _log.info("{endpoint}: connected to {url}{more}", endpoint=event.endpoint, url=event.url, more=node + count)
             self._reasons.pop(event.endpoint, None)
+        elif isinstance(event, AgentRefused) and event.reason == PROTECTED:
+            _log.error("{endpoint}: {reason}", endpoint=event.endpoint, reason=event.reason)
         elif isinstance(event, AgentRefused):
             _log.error(
                 "{endpoint}: the node refused the connection: {reason}; retrying once a minute{earlier}",

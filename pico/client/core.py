@@ -25,6 +25,17 @@ PATIENCE = 5.0
 #: The longest time between two attempts to find a different node, in seconds.
 MAX_SEARCH_INTERVAL = 60.0
 
+#: Why an agent without access rules serves nothing any more, once a node has told it that its endpoint is protected.
+#: It cannot rely on nodes for that: they release the endpoint five minutes after the protected agent has left.
+PROTECTED = (
+    "this agent serves nothing until it is restarted, because it has no access rules, and another agent of the "
+    "endpoint has some or had some in the last five minutes; restart it with the same rules, or with --allow everyone "
+    "to make the endpoint public"
+)
+
+#: Seconds that requests and connections from before that notice have to end.
+PROTECTED_GRACE = 5.0
+
 #: Notices of nodes that are logged; more would be a flood.
 MAX_NOTICES = 1000
 
@@ -78,6 +89,7 @@ class TunnelPlan:
     connection often reaches another one. Then they become rare.
 
     :ivar deadline: when to call :meth:`handle_timer`; ``None`` for never.
+    :ivar is_barred: whether :meth:`bar` was called.
     """
 
     def __init__(self, policy: ReconnectPolicy) -> None:
@@ -87,6 +99,7 @@ class TunnelPlan:
         self._node = ""
         self._since = 0.0
         self.deadline: float | None = None
+        self.is_barred = False
         self.serving = Serving.NOTHING
         self.state = State.STOPPED
 
@@ -99,6 +112,11 @@ class TunnelPlan:
         """No tunnel is wanted any more; close the one that serves."""
         self.serving = Serving.NOTHING
         self._enter(State.STOPPED)
+
+    def bar(self) -> None:
+        """Stop for good, whatever is called later: see :data:`PROTECTED`."""
+        self.is_barred = True
+        self.stop()
 
     def replace(self, now: float, jitter: float) -> None:
         """There is a new token. An attempt with the old one is cancelled."""
@@ -171,8 +189,7 @@ class TunnelPlan:
         return delay
 
     def _enter(self, state: State, deadline: float | None = None) -> None:
-        self.state = state
-        self.deadline = deadline
+        self.state, self.deadline = (State.STOPPED, None) if self.is_barred else (state, deadline)
 
     @staticmethod
     def _is_shared(node: str, others: Collection[str]) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar, cast, runtime_checkable
 from typing import Protocol as TypingProtocol
 from urllib.parse import quote
 
@@ -46,7 +46,7 @@ from pico.config.addresses import UPSTREAM_PORT, NodeURL, parse_node_url
 from pico.config.agent import Connect, NodeConnection
 from pico.config.sections import ClientTLS
 from pico.errors import ConfigError, PicoError, describe_error
-from pico.names import ACCESS, NO_REQUESTS, UDP
+from pico.names import ACCESS, NO_REQUESTS, UDP, UNPROTECTED
 from pico.net.deadlines import Deadlines
 from pico.net.find_proxy import Proxy, find_proxy
 from pico.net.first_message import FirstReply
@@ -97,7 +97,8 @@ class DialSettings:
     :ivar proxy: through which to connect; see :func:`pico.net.find_proxy.parse_proxy`.
     :ivar trust: for an ``https`` URL; ``None`` trusts the authorities that the system trusts.
     :ivar tls: instead of ``trust``, what :func:`twisted.internet.ssl.optionsForClientTLS` returns.
-    :ivar access: whether the endpoints have access rules.
+    :ivar access: whether the endpoints have access rules, or need to know their clients for another reason.
+    :ivar unprotected: with ``access``, whether the endpoints let everyone in nevertheless.
     """
 
     url: NodeURL
@@ -112,11 +113,13 @@ class DialSettings:
     proxy: Proxy | None = None
     tls: IOpenSSLClientConnectionCreator | None = None
     access: bool = False
+    unprotected: bool = False
 
     @property
     def offered(self) -> frozenset[str]:
         """The capabilities that are offered to the node."""
-        return OFFERED | ({self.protocol} - {""}) | ({ACCESS} if self.access else frozenset())
+        access = {ACCESS, UNPROTECTED} if self.unprotected else {ACCESS}
+        return OFFERED | ({self.protocol} - {""}) | (access if self.access else frozenset())
 
 
 def make_dial_settings(
@@ -182,6 +185,14 @@ class TunnelUser(TypingProtocol):
 
     def tunnel_closed(self, reason: Failure) -> None:
         """The tunnel is closed. Its streams are told next."""
+
+
+@runtime_checkable
+class ProtectionObserver(TypingProtocol):
+    """A :class:`TunnelUser` that is also told when its endpoint turns out to be protected."""
+
+    def endpoint_protected(self) -> None:
+        """The node sends no requests, because other agents of the endpoint have access rules and this one has none."""
 
 
 @attrs.frozen
@@ -489,7 +500,9 @@ class Dialer:
 
         def report_notice(text: bytes) -> None:
             notice = text.decode("utf-8", "replace")
-            if self._notices.is_new(endpoint, notice):
+            if notice.startswith(NO_REQUESTS) and isinstance(user, ProtectionObserver):
+                user.endpoint_protected()
+            elif self._notices.is_new(endpoint, notice):
                 self._report(endpoint, shown(notice))
 
         carrier.on_notice = report_notice
@@ -506,12 +519,13 @@ def make_dialers(
     reactor: IReactorTCP,
     deadlines: Deadlines,
     access: bool = False,
+    unprotected: bool = False,
     node: LocalNode | None = None,
 ) -> list[Dialer]:
     """Make a dialer for each node.
 
     :param environment: see :func:`make_dial_settings`.
-    :param protocol: see :class:`DialSettings`, like ``machine`` and ``access``.
+    :param protocol: see :class:`DialSettings`, like ``machine``, ``access`` and ``unprotected``.
     :param node: see :class:`Dialer`.
     :raises ConfigError: a setting cannot be used.
     """
@@ -519,7 +533,9 @@ def make_dialers(
     tunnel = TunnelSettings(keepalive_interval=connect.keepalive_interval, keepalive_timeout=connect.keepalive_timeout)
     return [
         Dialer(
-            attrs.evolve(settings, protocol=protocol, machine=machine, tunnel=tunnel, access=access),
+            attrs.evolve(
+                settings, protocol=protocol, machine=machine, tunnel=tunnel, access=access, unprotected=unprotected
+            ),
             reactor=reactor,
             clock=deadlines.clock,
             turn=deadlines.turn,

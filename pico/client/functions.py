@@ -27,6 +27,7 @@ from twisted.internet.interfaces import (
 from twisted.logger import Logger
 from zope.interface import implementer
 
+from pico.client.core import PROTECTED
 from pico.client.dialer import NodeClient, RoundRobinDialer, make_dial_settings, make_dialers
 from pico.client.endpoint import link_to, machine_name
 from pico.client.forwarding import ClientEndpoint
@@ -140,7 +141,8 @@ class ServedEndpoint:
     def refused(self, endpoint: str, reason: str) -> None:
         """Give up if it was never connected."""
         if not self.give_up(DialError(f"{endpoint}: {reason}")):
-            _log.error("{endpoint}: {reason}; retrying once a minute", endpoint=endpoint, reason=reason)
+            retry = "" if reason == PROTECTED else "; retrying once a minute"
+            _log.error("{endpoint}: {reason}{retry}", endpoint=endpoint, reason=reason, retry=retry)
 
     def lost(self, endpoint: str, reason: str, retry_in: float) -> None:
         """Log it."""

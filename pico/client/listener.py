@@ -13,7 +13,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
-from pico.client.core import OVERLAP, Placement, Serving, State, TunnelPlan
+from pico.client.core import OVERLAP, PROTECTED, PROTECTED_GRACE, Placement, Serving, State, TunnelPlan
 from pico.client.dialer import Tunnel, TunnelDialer
 from pico.client.handshake import DialError
 from pico.client.renamed import accept_former_arguments
@@ -34,7 +34,10 @@ class Watcher(Protocol):
         """A tunnel is connected."""
 
     def refused(self, endpoint: str, reason: str) -> None:
-        """A node refused a tunnel for a reason that needs an operator. Attempts go on, but are rare."""
+        """A node refused a tunnel for a reason that needs an operator. Attempts go on, but are rare.
+
+        If the reason is :data:`~pico.client.core.PROTECTED`, there are no further attempts.
+        """
 
     def lost(self, endpoint: str, reason: str, retry_in: float) -> None:
         """A tunnel was lost, or could not be connected. The next attempt is in ``retry_in`` seconds."""
@@ -42,10 +45,14 @@ class Watcher(Protocol):
 
 @attrs.define(eq=False)
 class _Link:
-    """An attempt to connect, and its tunnel once that has succeeded."""
+    """An attempt to connect, and its tunnel once that has succeeded.
+
+    :ivar is_protected: whether the node has said that the endpoint is protected. That may arrive with its response.
+    """
 
     owner: ReconnectingTunnel
     tunnel: Tunnel | None = None
+    is_protected: bool = False
 
     def stream_opened(self, stream: TunnelStream) -> None:
         self.owner._stream_opened(stream)
@@ -55,6 +62,11 @@ class _Link:
 
     def tunnel_closed(self, reason: Failure) -> None:
         self.owner._closed(self, reason)
+
+    def endpoint_protected(self) -> None:
+        self.is_protected = True
+        if self.tunnel is not None:
+            self.owner._listener._bar()
 
 
 class ReconnectingTunnel:
@@ -126,6 +138,11 @@ class ReconnectingTunnel:
         self._check_stopped()
         return stopped
 
+    def bar(self) -> None:
+        """Close the tunnel, and never connect another one."""
+        self._plan.bar()
+        self.stop(PROTECTED_GRACE)
+
     def _now(self) -> tuple[float, float]:
         """Return the time and a random number, for the plan."""
         return self._clock.seconds(), self._listener._rng.random()
@@ -147,6 +164,7 @@ class ReconnectingTunnel:
             link = _Link(self)
             attempt = self._attempt = self._listener._dialer.dial(self._listener.endpoint, link)
             attempt.addCallbacks(self._connected, self._failed, (attempt, link), errbackArgs=(attempt,))
+            attempt.addCallback(lambda _: self._listener._bar() if link.is_protected else None)
 
     def _timed(self) -> None:
         self._timer = None
@@ -201,6 +219,9 @@ class ReconnectingTunnel:
     # The tunnels' events
 
     def _stream_opened(self, stream: TunnelStream) -> None:
+        if self._plan.is_barred:
+            stream.abortConnection()
+            return
         try:
             self._listener._on_stream(stream)
         except Exception:
@@ -332,6 +353,12 @@ class Listener:
     def _connected(self, tunnel: Tunnel) -> None:
         self._refusal = ""
         self._notify(self._watcher.connected, tunnel)
+
+    def _bar(self) -> None:
+        """Serve nothing any more, because the endpoint is protected and this listener has no access rules."""
+        for each in self._tunnels:
+            each.bar()
+        self._refused(PROTECTED)
 
     def _refused(self, reason: str) -> None:
         """Report a refusal once, not for each tunnel."""

@@ -40,7 +40,7 @@ class EndpointLocation:
     :ivar leaving: the node is about to stop, so others are preferred.
     :ivar machine: on which an agent of the endpoint runs; may be empty.
     :ivar protocol: what its service speaks, see :class:`~pico.cluster.published.Served`, as for ``public_port`` and
-        ``owner`` and ``rules``.
+        ``owner``, ``rules`` and ``addresses``.
     """
 
     peer: NodeInstance
@@ -54,6 +54,7 @@ class EndpointLocation:
     public_port: int = 0
     owner: str = ""
     rules: bool = False
+    addresses: bool = False
 
 
 class Members(Protocol):
@@ -91,6 +92,8 @@ class EndpointChanges:
     :ivar lost: endpoints that a node stopped serving; others may still serve them.
     :ivar tls: those of ``served`` whose services speak TLS, if that was not known before.
     :ivar rules: those of ``served`` whose agents have access rules.
+    :ivar addresses: those of ``served`` whose agents have no access rules, but need the addresses of clients.
+    :ivar nodes: nodes that have joined, or whose status has changed.
     :ivar facts: what nodes have published for all to remember.
     """
 
@@ -98,6 +101,8 @@ class EndpointChanges:
     lost: list[EndpointKey] = attrs.field(factory=list)
     tls: list[EndpointKey] = attrs.field(factory=list)
     rules: list[EndpointKey] = attrs.field(factory=list)
+    addresses: list[EndpointKey] = attrs.field(factory=list)
+    nodes: list[NodeId] = attrs.field(factory=list)
     facts: dict[FactKey, Period] = attrs.field(factory=dict)
 
 
@@ -152,6 +157,7 @@ class Entry:
             served.public_port,
             served.owner,
             served.rules,
+            served.addresses,
         )
 
 
@@ -242,6 +248,7 @@ class MemberTable:
         former = self._entries.pop(node, None)
         if former is not None:
             self._drop_all(former, changes)
+        changes.nodes.append(node)
         host, port = member.address
         self._entries[node] = Entry(NodeInstance(node, member.generation), host, port)
 
@@ -251,9 +258,11 @@ class MemberTable:
         if entry.serves:
             changes.lost.extend(entry.served)
         entry.reach = reach
+        changes.nodes.append(entry.peer.id)
         if entry.serves:
             changes.served.extend(entry.served)
             changes.rules.extend(key for key, served in entry.served.items() if served.rules)
+            changes.addresses.extend(key for key, served in entry.served.items() if served.addresses)
         self._forget_locations(entry)
 
     def _change(self, entry: Entry, keys: Iterable[Change], changes: EndpointChanges) -> None:
@@ -262,6 +271,7 @@ class MemberTable:
                 key = read_key(name)
                 if isinstance(key, Fact):
                     self._set_fact(entry, key, read_fact(value) if value is not None else None)
+                    changes.nodes.append(entry.peer.id)
                 elif isinstance(key, DownEndpoint):
                     (entry.down.add if value is not None else entry.down.discard)(key.key)
                 elif isinstance(key, FactKey):
@@ -301,6 +311,8 @@ class MemberTable:
                 changes.served.append(key)
                 if served.rules:
                     changes.rules.append(key)
+                elif served.addresses:
+                    changes.addresses.append(key)
             elif former is not None:
                 changes.lost.append(key)
         if former == served:

@@ -231,6 +231,27 @@ class Membership:
         else:
             _log.warn("{reason}; running standalone, still trying to join", reason=self._describe_failure(timeout))
 
+    async def rejoin(self, addresses: Sequence[tuple[str, int]]) -> bool:
+        """Join through nodes that were known before a restart, unless other nodes are known already.
+
+        :return: whether another node is known now.
+        """
+        if addresses and not self.gossip.member.peers.up:
+            attempts = [Deferred.fromCoroutine(self.push_pulls.fetch_from(address)) for address in addresses]
+
+            def give_up() -> None:
+                for attempt in attempts:
+                    attempt.cancel()
+
+            timeout = self._clock.callLater(ALONE_AFTER, give_up)
+            try:
+                await defer.DeferredList(attempts, fireOnOneCallback=True, consumeErrors=True)
+            finally:
+                if timeout.active():
+                    timeout.cancel()
+                give_up()
+        return bool(self.gossip.member.peers.up)
+
     async def follow(self, port: int) -> None:
         """Join the cluster through another process of this node.
 

@@ -13,7 +13,8 @@ key                        value
                            and the process's own ports for the others, TCP and UDP
 ``/`` tenant NUL endpoint  the endpoint's number of tunnels, their load, the machine of an agent, what its
                            service speaks, if that is not HTTP, the port that it got for clients, the owner of an
-                           endpoint without a tenant, and ``rules`` if its agents have access rules
+                           endpoint without a tenant, and ``rules`` if its agents have access rules. If they only need
+                           the addresses of clients, ``rules open``: earlier versions send addresses only for ``rules``
 ``!`` tenant NUL endpoint  ``down`` if an agent of the endpoint keeps a tunnel to say that its service is down
 ``=`` tenant NUL session   when the session was ended and when it would have expired, in seconds since the epoch
 ``#`` tenant NUL endpoint  when the endpoint last had access rules and until when it stays protected
@@ -104,6 +105,7 @@ class Served:
     :ivar public_port: at which all nodes accept clients of the endpoint; 0 if its agents got none.
     :ivar owner: see :attr:`pico.interfaces.Identity.owner`; empty if the endpoint has a tenant.
     :ivar rules: whether its agents decide who may use it. Others, without access rules, are not counted.
+    :ivar addresses: whether an agent without access rules needs the addresses of clients.
     """
 
     tunnels: int
@@ -113,6 +115,7 @@ class Served:
     public_port: int = 0
     owner: str = ""
     rules: bool = False
+    addresses: bool = False
 
 
 @attrs.frozen
@@ -163,7 +166,7 @@ def read_key(data: bytes) -> Fact | EndpointKey | FactKey | DownEndpoint:
 
 def write_served(served: Served) -> bytes:
     """Encode the value of an endpoint's key."""
-    port, rules = served.public_port or "", "rules" if served.rules else ""
+    port, rules = served.public_port or "", "rules" if served.rules else "rules open" if served.addresses else ""
     words = [served.tunnels, served.load, served.machine, served.protocol, port, served.owner, rules]
     return " ".join(map(str, words)).rstrip().encode()
 
@@ -174,7 +177,7 @@ def read_served(value: bytes) -> Served:
     :raises UnknownKey: it is invalid.
     """
     # Values are short: gossip limits them.
-    tunnels, load, machine, protocol, port, owner, rules, *_ = [*value.split(b" "), b"", b"", b"", b"", b"", b""]
+    tunnels, load, machine, protocol, port, owner, rules, is_open, *_ = [*value.split(b" "), *[b""] * 7]
     if not (tunnels.isdigit() and load.isdigit()) or not 0 < int(tunnels) <= _MAX_NUMBER or int(load) > _MAX_NUMBER:
         raise UnknownKey
     return Served(
@@ -184,7 +187,8 @@ def read_served(value: bytes) -> Served:
         _PROTOCOLS.get(protocol, ""),
         int(port) if port.isdigit() and int(port) < 65_536 else 0,
         owner.decode("ascii") if _OWNER.fullmatch(owner) else "",
-        rules == b"rules",
+        rules == b"rules" and is_open != b"open",
+        rules == b"rules" and is_open == b"open",
     )
 
 

@@ -9,6 +9,7 @@ from pico.config.access import AccessRule
 from pico.config.addresses import parse_local, parse_service_of, protocol_in
 from pico.config.fields import Traits
 from pico.config.kinds import (
+    EVERYONE,
     Bool,
     Count,
     Duration,
@@ -194,6 +195,19 @@ class ListenerConfig(msgspec.Struct, frozen=True, kw_only=True):
     def rules(self) -> tuple[AccessRule, ...]:
         """The access rules. To count addresses takes one, too, which lets all clients in that have one."""
         return self.access or ((_ANY_ADDRESS,) if self.counts_addresses else ())
+
+    @property
+    def is_protected(self) -> bool:
+        """Whether the access rules decide who may use the endpoint, so that nodes count this agent as protected.
+
+        That includes a single ``allow: everyone``, by which an owner makes an endpoint public on purpose. It does not
+        include limits, a dry run, or rules that never apply because the first one allows everything.
+        """
+        if not self.access or self.access_dry_run:
+            return False
+        first = self.access[0]
+        allows_everything = first.allow == (EVERYONE,) and not (first.path or first.method or first.address)
+        return not allows_everything or len(self.access) == 1
 
 
 def parse_listener(text: str) -> ListenerConfig:

@@ -74,9 +74,10 @@ class Login(Rule):
         if session is None:
             return lines
         self._sessions.used[exchange] = session
+        lines = [line for line in lines if line[:7].lower() != b"remote-"]
         if with_rules:
             return [*lines, USER_HEADER + b": " + write_person(session.person)]
-        return [*(line for line in lines if line[:7].lower() != b"remote-"), *session.person.header_lines]
+        return [*lines, *session.person.header_lines]
 
     def response(self, exchange: Exchange, head: ResponseHead, lines: list[bytes]) -> list[bytes] | Response:
         if head.status == 401 and exchange.endpoint in self._with_rules and header_value(head.headers, LOGIN_HEADER):

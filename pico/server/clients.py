@@ -34,7 +34,8 @@ from pico.server.agents import Agents
 from pico.server.base import Node, Part, http_limits, make_domains
 from pico.server.cluster import Cluster
 from pico.server.tokens import AllowAll, PortVerifiers
-from pico.upstream.sharing import Protection, SharingNotices
+from pico.upstream.protection import Protection
+from pico.upstream.sharing import SharingNotices
 from pico.wire.link_streams import Preamble
 
 if TYPE_CHECKING:
@@ -92,8 +93,10 @@ class Clients(Part):
         # Agents show how clients reach them.
         self._agents.access_lines = self.access_lines
         self._sharing_notices = SharingNotices(node.registry, node.members, node.deadlines.turn)
-        self._protection = Protection(node.registry, node.members, node.deadlines)
-        self.port.with_rules = node.registry.protected
+        self._protection = Protection(node.registry, node.members, node.facts, node.deadlines, node.time_of_day)
+        self.port.with_rules = self._protection.with_clients
+        self._agents.check_without_rules = self._protection.check_agent_without_rules
+        node.registry.on_unguarded = lambda key: self._protection.update(EndpointChanges(lost=[key]))
         self.port.is_down = lambda key: key in node.registry.down or node.table.is_down(key)
         node.endpoint_changed.observers.append(self._endpoint_changed)
         node.others_changed.observers.append(self._others_changed)
@@ -200,7 +203,8 @@ class Clients(Part):
         if served is None:
             self._others_changed(EndpointChanges(lost=[key]))
         else:
-            self._others_changed(EndpointChanges([key], rules=[key] if served.rules else []))
+            rules, addresses = [key] if served.rules else [], [key] if served.addresses else []
+            self._others_changed(EndpointChanges([key], rules=rules, addresses=addresses))
 
     def _others_changed(self, changes: EndpointChanges) -> None:
         self._protection.update(changes)
@@ -209,6 +213,9 @@ class Clients(Part):
         self.pending.lost(changes.lost)
 
     # Part
+
+    def open(self) -> None:
+        self._protection.start()
 
     def prepare(self, config: ServerConfig) -> Callable[[], None]:
         # A reload cannot turn TLS on or off.

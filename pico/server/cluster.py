@@ -18,9 +18,10 @@ from pico.cluster.facts import FactKey, Period
 from pico.cluster.handshake import Credentials, NodeDialer, NodeEndpoint
 from pico.cluster.link_client import LinkSettings
 from pico.cluster.link_server import LinkServer
-from pico.cluster.member_table import EndpointChanges, Members
+from pico.cluster.member_table import EndpointChanges, Members, Status
 from pico.cluster.membership import GOSSIP_BIND_SETTING, JoinFailed, Membership
 from pico.cluster.metrics import watch_gossip, watch_links
+from pico.cluster.neighbours import Neighbours
 from pico.cluster.processes import NodeUpstreams, Processes
 from pico.cluster.published import Fact, Served
 from pico.cluster.remote import RemoteUpstreams
@@ -98,7 +99,9 @@ class Cluster(Part):
             node.registry, self.remotes, clock=node.clock, local_preference=config.local_preference
         )
         self.membership = self._make_membership() if static is None else None
-        self.joined = self.membership is None or not self.membership.seeks
+        self._neighbours = Neighbours(node.config.state_dir, config)
+        self.joined = self.membership is None or not (self.membership.seeks or self._neighbours.addresses)
+        node.others_changed.observers.append(self._remember_neighbours)
         self.processes: Processes | None = None
         if briefing is not None and self.membership is not None:
             node.table.own_tag = sha256(briefing.secret.encode()).hexdigest()[:16]
@@ -212,7 +215,22 @@ class Cluster(Part):
     async def start(self) -> None:
         if self.membership is not None and not await self._follow(self.membership):
             await self.membership.join()
+            if not await self.membership.rejoin(self._neighbours.addresses):
+                self._neighbours.store([])
         self.joined = True
+
+    def _remember_neighbours(self, changes: EndpointChanges) -> None:
+        if changes.nodes:
+            self._neighbours.update(self._node.table)
+
+    @property
+    def replaces_drained_process(self) -> bool:
+        """Whether the process that has served until now is drained."""
+        briefing = self._briefing
+        if briefing is None or not briefing.replaces:
+            return False
+        previous = (entry for entry in self._node.table.entries if entry.udp_port and str(entry.port) == briefing.join)
+        return any(entry.status is Status.LEAVING for entry in previous)
 
     async def _follow(self, membership: Membership) -> bool:
         """Join through another process of this node. Return whether there is one."""

@@ -38,7 +38,7 @@ _FULL: Final = {
 
 
 class SharedFacts(Part):
-    """Connects :attr:`pico.server.base.Node.facts` to files and gossip. The files are read when this part is made."""
+    """Connects the facts of a node to files and gossip. The files are read when this part is made."""
 
     def __init__(self, node: Node, cluster: Cluster) -> None:
         self._node = node
@@ -67,6 +67,8 @@ class SharedFacts(Part):
             now = ceil(self._node.time_of_day())
             # Earlier versions do not say when they recorded a fact.
             self._facts.learn({key: Period(each.recorded or now, each.expires) for key, each in changes.facts.items()})
+        if changes.nodes and self._is_running:
+            self._publish_for_others()
 
     def _changed(self, keys: Sequence[FactKey]) -> None:
         for key in keys:
@@ -93,6 +95,9 @@ class SharedFacts(Part):
         self._write()
         for key in [key for key in self._published if self._facts.get(key) is None]:
             self._withdraw(key)
+        self._publish_for_others()
+
+    def _publish_for_others(self) -> None:
         others = [entry for entry in self._node.table.entries if entry.status is Status.ACTIVE]
         if all(self._node.id < entry.peer.id for entry in others):
             self._publish_missing([entry.remembered for entry in others])

@@ -70,16 +70,16 @@ class DrainManager:
         :param retires: whether another process of the same node has taken over.
         :return: ``False`` if the node is draining already.
         """
-        if self._node.view.leaving:
-            return False
-        self.drained_at = self._node.clock.seconds()
-        self._node.view.leaving = True
+        begins = not self._node.view.leaving
+        if begins:
+            self.drained_at = self._node.clock.seconds()
+            self._node.view.leaving = True
         for part in self._parts:
             if retires:
                 part.retire()
-            else:
+            elif begins:
                 part.drain()
-        return True
+        return begins
 
     def undrain(self) -> bool:
         """Cancel a drain.
@@ -313,7 +313,9 @@ class NodeService(Service):
         self._stopping.append(stopped)
         if self._shutdown is None:
             self._state = _State.STOPPED
-            self.reloader.stop()
+            if not self._is_retired:
+                # A process that was replaced runs for hours, and has to follow the configuration meanwhile.
+                self.reloader.stop()
             if self._starting is not None:
                 self._starting.cancel()
             config = self.reloader.in_use
@@ -327,6 +329,9 @@ class NodeService(Service):
 
     def take_over(self) -> None:
         """Serve in place of another process. Agents are about to connect, and requests may wait for them."""
+        if self._parts.cluster.replaces_drained_process:
+            _log.info("the node stays drained; 'pico undrain' lets it accept agents again")
+            self.drain_manager.drain()
         self._parts.cluster.serve()
         self._parts.clients.pending.expect_agents()
 
@@ -347,6 +352,7 @@ class NodeService(Service):
         self._node.clock.callLater(self.reloader.in_use.grace_period, skip_waiting)
 
     def _stopped(self, result: Failure | None) -> None:
+        self.reloader.stop()
         stopping, self._stopping = self._stopping, []
         for stopped in stopping:
             stopped.callback(result)  # a failure becomes an errback

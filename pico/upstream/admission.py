@@ -10,7 +10,16 @@ import attrs
 
 from pico.errors import RemoteProtocolError
 from pico.interfaces import Identity
-from pico.names import CAPABILITIES_HEADER, MAX_MACHINE, MAX_NAME, TUNNEL_PATHS, EndpointKey, TenantId
+from pico.names import (
+    ACCESS,
+    CAPABILITIES_HEADER,
+    MAX_MACHINE,
+    MAX_NAME,
+    TUNNEL_PATHS,
+    UNPROTECTED,
+    EndpointKey,
+    TenantId,
+)
 from pico.net.http.headers import header_value
 from pico.wire.http1.events import RequestHead
 
@@ -37,6 +46,11 @@ class Agent:
     is_piko: bool = False
     may_get_port: bool = False
     owner: str = ""
+
+    @property
+    def has_rules(self) -> bool:
+        """Whether the agent decides who may use its endpoint."""
+        return ACCESS in self.capabilities and UNPROTECTED not in self.capabilities
 
 
 def endpoint_of(head: RequestHead) -> str:

@@ -34,6 +34,7 @@ from pico.names import (
     PROTOCOLS,
     SERVICE_DOWN,
     TLS,
+    UNPROTECTED,
     EndpointKey,
     TenantId,
 )
@@ -62,7 +63,7 @@ from pico.wire.yamux.session import Role
 from pico.wire.yamux.stream import GoAwayCode
 
 #: The capabilities that this node implements.
-CAPABILITIES = frozenset({ACCESS, GO_AWAY, CLIENTS, *PROTOCOLS})
+CAPABILITIES = frozenset({ACCESS, UNPROTECTED, GO_AWAY, CLIENTS, *PROTOCOLS})
 
 #: Bytes of a notice that are read.
 MAX_NOTICE = 300
@@ -120,6 +121,7 @@ class UpstreamPort(Application):
     :ivar tls_port: where clients reach services that use TLS themselves; 0 if nowhere.
     :ivar access_lines: makes header lines that tell agents how clients reach their endpoint. It raises
         RemoteProtocolError if they cannot.
+    :ivar check_without_rules: raises RemoteProtocolError if an agent without access rules cannot be accepted for now.
     """
 
     def __init__(
@@ -159,6 +161,7 @@ class UpstreamPort(Application):
         self.tls_port = 0
         self.access_lines: Callable[[EndpointKey], Sequence[bytes]] = lambda key: ()
         self.port_for: Callable[[TunnelUpstream], int] = lambda tunnel: 0
+        self.check_without_rules: Callable[[EndpointKey], None] = lambda key: None
         self._next_number = 1
         self._refusals = metrics.counters(
             "pico_upstreams_refused",
@@ -257,6 +260,9 @@ class UpstreamPort(Application):
             lines = [b"Upgrade: websocket", b"Connection: Upgrade", *response_lines(check_request(head))]
             step = self._stage.value
             self._check_room(key)
+            agent = read_agent(head, format_address(server.transport.getPeer()), identity, CAPABILITIES)
+            if not agent.has_rules:
+                self.check_without_rules(key)
         except RemoteProtocolError as error:
             if step in ("authorization", "endpoint"):
                 log_refusal(
@@ -270,7 +276,6 @@ class UpstreamPort(Application):
             more = (b"Retry-After: 1",) if step == self._stage.value else refusal_lines(error.code)
             self._refuse(server, error_response(error.code, error.reason, error.detail, lines=more), step)
             return None
-        agent = read_agent(head, format_address(server.transport.getPeer()), identity, CAPABILITIES)
         upstream = self._accept(server, agent, key, lines, access)
         log_connection(endpoint, upstream.address, identity)
         if upstream in self._upstreams:
@@ -509,6 +514,7 @@ class UpstreamPort(Application):
     def _closed(self, upstream: TunnelUpstream, server: HTTPServerProtocol, reason: Failure) -> None:
         self._traffic.closed(upstream, reason)
         self._unregister(upstream)
+        self._registry.closed(upstream)
         self._upstreams.pop(upstream, None)
         if upstream.problem:
             self._registry.count_down(upstream.key, -1)

@@ -14,7 +14,7 @@ from pico.cluster.member_table import EndpointLocation
 from pico.cluster.published import Served
 from pico.cluster.remote import RemoteUpstream, RemoteUpstreams
 from pico.interfaces import ISelector
-from pico.names import GO_AWAY, EndpointKey
+from pico.names import ACCESS, GO_AWAY, EndpointKey
 from pico.tunnel.stream_pool import StreamPool
 from pico.upstream.tunnel import TunnelUpstream
 
@@ -117,7 +117,10 @@ class Registry:
     A tunnel is registered from its 101 until its agent sends GOAWAY or it closes.
 
     :ivar protected: endpoints that agents without access rules must not serve, because others have some, here or at
-        another node, or had some until recently: see :class:`~pico.upstream.sharing.Protection`.
+        another node, or had some until recently: see :class:`~pico.upstream.protection.Protection`.
+    :ivar guards: how many tunnels of agents with access rules each endpoint has, including tunnels that get no requests
+        because they are leaving or their service is down.
+    :ivar on_unguarded: called when the last of these tunnels of an endpoint has closed.
     :ivar down: how many agents of an endpoint keep a tunnel only to say that their service is down.
     :ivar on_down: called when the first of them appears, and when the last one is gone.
     """
@@ -129,6 +132,8 @@ class Registry:
         self._on_change = on_change
         self._count = 0
         self.protected: set[EndpointKey] = set()
+        self.guards: Counter[EndpointKey] = Counter()
+        self.on_unguarded: Callable[[EndpointKey], object] = lambda key: None
         self.down: Counter[EndpointKey] = Counter()
         self.on_down: Callable[[EndpointKey, bool], object] = lambda key, down: None
 
@@ -148,6 +153,7 @@ class Registry:
             return
         group.add(upstream, upstream.key in self.protected)
         if upstream.has_rules:
+            self.guards[upstream.key] += 1
             self.protected.add(upstream.key)
             group.protect()
         self._count += 1
@@ -162,6 +168,14 @@ class Registry:
             del self._groups[upstream.key]
         self._count -= 1
         self._on_change(upstream.key)
+
+    def closed(self, upstream: TunnelUpstream) -> None:
+        """Forget a tunnel that was removed and has now closed."""
+        if upstream.has_rules:
+            self.guards[upstream.key] -= 1
+            if self.guards[upstream.key] <= 0:
+                del self.guards[upstream.key]
+                self.on_unguarded(upstream.key)
 
     def count_down(self, key: EndpointKey, change: int) -> None:
         """Count an agent that says that its service is down (1), or that does not say so any more (-1)."""
@@ -183,7 +197,7 @@ class Registry:
         """Let agents without access rules serve an endpoint again: no others are left."""
         self.protected.discard(key)
         group = self._groups.get(key)
-        if group is None:
+        if group is None or not group.without_rules:
             return
         group.release()
         _log.warn(
@@ -242,6 +256,10 @@ class Registry:
         group = self._groups.get(key)
         return group is not None and bool(group.upstreams) and group.upstreams[0].has_rules
 
+    def needs_addresses(self, key: EndpointKey) -> bool:
+        """Whether an agent here that gets requests for an endpoint has to be told who each client is."""
+        return any(ACCESS in each.capabilities for each in self.tunnels(key))
+
     def count(self, key: EndpointKey) -> int:
         """The number of tunnels of an endpoint."""
         return len(self.tunnels(key))
@@ -260,6 +278,7 @@ class Registry:
             oldest.protocol,
             owner="" if key.tenant else oldest.owner,
             rules=oldest.has_rules,
+            addresses=not oldest.has_rules and self.needs_addresses(key),
         )
 
     def load(self, key: EndpointKey) -> int:

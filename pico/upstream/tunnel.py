@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pico.errors import TunnelError
-from pico.names import ACCESS, CLIENTS, GO_AWAY, PROTOCOLS, UDP, EndpointKey
+from pico.names import CLIENTS, GO_AWAY, PROTOCOLS, UDP, EndpointKey
 from pico.net.deadlines import Deadlines
 from pico.net.http.client import FailureKind, HTTPClientProtocol
 from pico.net.websocket import WebSocketTransport
@@ -85,7 +85,7 @@ class TunnelUpstream(StreamPool):
     @property
     def has_rules(self) -> bool:
         """Whether the agent decides who may use the endpoint."""
-        return ACCESS in self.capabilities
+        return self.agent.has_rules
 
     @property
     def movable(self) -> bool:

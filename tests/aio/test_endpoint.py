@@ -14,6 +14,7 @@ from pico.client.core import PATIENCE
 from pico.client.handshake import DialError
 from pico.config.addresses import parse_node_url
 from pico.errors import ConfigError
+from pico.names import NO_REQUESTS
 from tests.aio.support import AsyncTestCase, open_stream, turns
 from tests.client.support import refusal
 from tests.client.test_token import NOW, token
@@ -53,6 +54,27 @@ class ListenerTests(AsyncTestCase):
             (head,) = node.requests
             self.assertEqual(head.path, b"/piko/v1/upstream/e")
             self.assertEqual(head.fields.value(b"authorization"), b"Bearer secret")
+
+        self.run_async(run())
+
+    def test_start_fails_if_the_listener_is_closed_meanwhile(self) -> None:
+        async def run() -> None:
+            listener = Listener("e", settings())
+            starting = asyncio.create_task(listener.start())
+            await turns()
+            await listener.close()
+            with self.assertRaisesRegex(DialError, "closed before it was connected"):
+                await asyncio.wait_for(starting, 5)
+
+        self.run_async(run())
+
+    def test_listener_never_connects_again_after_its_endpoint_was_protected(self) -> None:
+        async def run() -> None:
+            node = self.node()
+            async with Listener("e", settings()):
+                node.tunnels[0].carrier.notify(NO_REQUESTS.encode())
+                await asyncio.sleep(600)
+                self.assertEqual((node.live, len(node.requests)), ([], 1))
 
         self.run_async(run())
 

@@ -50,6 +50,7 @@ class NodeTunnel:
     request: RequestHead
     went_away: bool = False
     closed: bool = False
+    carrier: WebSocketTransport | None = None
 
 
 class Node:
@@ -105,7 +106,8 @@ class Node:
         )
         tunnel = NodeTunnel(session, head)
         self.tunnels.append(tunnel)
-        return WebSocketTransport(session, ByteStream(Side.SERVER))
+        tunnel.carrier = WebSocketTransport(session, ByteStream(Side.SERVER))
+        return tunnel.carrier
 
 
 class _Port(ServerFactory):

@@ -6,16 +6,25 @@ import random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from pico.agent.endpoints import AgentRefused
 from pico.agent.service import AgentService, make_agent
+from pico.client.core import PROTECTED
 from pico.config.access import AccessRule
 from pico.config.agent import AgentConfig, Connect, ListenerConfig
+from pico.config.load import load
 from pico.config.server import Proxy
-from pico.upstream.sharing import AWAY
+from pico.upstream.protection import HOLD
 from tests.log_events import keep_log_events
 from tests.server.clusters import GossipCluster
 from tests.server.support import GET, UPSTREAM, Service, request_bytes
 
 NO_UPSTREAM = (502, b"")
+
+LIMITS = (
+    load(AgentConfig, yaml_text="listeners: [{endpoint_id: e, addr: '4000', limits: {requests: 1000/m}}]")
+    .config.listeners[0]
+    .limits
+)
 
 
 class AgentRuleTests(SynchronousTestCase):
@@ -29,12 +38,12 @@ class AgentRuleTests(SynchronousTestCase):
         for name, service in self.services.items():
             self.net.host(name).listenTCP(4000, service)
 
-    def serve(self, machine: str, node: str, *rules: AccessRule) -> AgentService:
+    def serve(self, machine: str, node: str, *rules: AccessRule, **settings: object) -> AgentService:
         host = self.net.host(machine)
         agent = make_agent(
             AgentConfig(
                 connect=Connect(url=(f"http://{node}:{UPSTREAM}",)),
-                listeners=(ListenerConfig(endpoint_id="e", addr="4000", access=rules),),
+                listeners=(ListenerConfig(endpoint_id="e", addr="4000", access=rules, **settings),),
             ),
             host,
             clock=host,
@@ -66,12 +75,11 @@ class AgentRuleTests(SynchronousTestCase):
                 self.assertEqual(self.answers(), {(200, b"one")})
                 closed_agent = self.serve("two", node, self.allow(all_clients=False))
                 self.assertEqual(self.answers(), {(403, b"")})
-                (said,) = self.said("client", "this agent gets no requests")
-                self.assertTrue(said.startswith("warn: "), said)
-                self.assertTrue(said.endswith("use them here, or --allow everyone"), said)
+                self.assertEqual(self.net.events.count(AgentRefused("e", PROTECTED, 0)), 1)
+                self.net.events.clear()
                 closed_agent.stopService()
                 open_agent.stopService()
-                self.net.advance(AWAY + 3)
+                self.net.advance(HOLD + 3)
                 self.log.events.clear()
 
     def test_agents_without_rules_get_nothing_while_those_with_some_restart(self) -> None:
@@ -82,16 +90,18 @@ class AgentRuleTests(SynchronousTestCase):
                     closed_agent = self.serve("two", node, self.allow(all_clients=False))
                     self.assertEqual(self.answers(), {(403, b"")})
                     closed_agent.stopService()
-                    self.net.advance(AWAY - 60)
+                    self.net.advance(HOLD - 60)
                     self.assertEqual(self.answers(), {NO_UPSTREAM})
                 # Neither does one that connects only now, wherever it does.
                 open_agent.stopService()
                 open_agent = self.serve("one", "b")
                 self.assertEqual(self.answers(), {NO_UPSTREAM})
-                self.assertEqual(self.said("upstream", "serve it now"), [])
-                self.net.advance(60)
+                # After the hold, only an agent that was never told about the rules serves.
+                self.net.advance(120)
+                self.assertEqual(self.answers(), {NO_UPSTREAM})
+                open_agent.stopService()
+                open_agent = self.serve("one", "b")
                 self.assertEqual(self.answers(), {(200, b"one")})
-                self.assertEqual(len(self.said("upstream", "e: agents without access rules serve it now")), 1)
                 open_agent.stopService()
                 self.net.advance(3)
                 self.log.events.clear()
@@ -105,11 +115,50 @@ class AgentRuleTests(SynchronousTestCase):
         self.serve("one", "a")
         self.serve("two", "b", self.allow(all_clients=False))
         self.net.kill("b")
-        for passed, expected in ((1, NO_UPSTREAM), (AWAY - 60, NO_UPSTREAM), (120, (200, b"one"))):
+        for passed, expected in ((1, NO_UPSTREAM), (HOLD - 60, NO_UPSTREAM), (120, NO_UPSTREAM)):
             self.net.advance(passed)
             client = self.net.request(GET, node="a")
             self.net.advance(3)
             self.assertEqual((client.status, client.body if client.status == 200 else b""), expected, passed)
+
+    def test_dry_run_and_hidden_rules_do_not_count_as_rules(self) -> None:
+        deny = self.allow(all_clients=False)
+        self.serve("two", "b", deny)
+        for node in "ab":
+            self.serve("one", node, deny, access_dry_run=True)
+            self.serve("one", node, AccessRule(allow=("everyone",)), deny)
+            self.assertEqual(self.answers(), {(403, b"")})
+
+    def test_agent_with_only_limits_gets_addresses_but_does_not_count_as_protected(self) -> None:
+        self.serve("one", "a", limits=LIMITS)
+        self.assertEqual(self.answers(), {(200, b"one")})
+        self.serve("two", "b", self.allow(all_clients=False))
+        self.assertEqual(self.answers(), {(403, b"")})
+
+    def test_hold_survives_a_restart_by_the_state_directory_or_by_a_neighbour(self) -> None:
+        self.serve("two", "b", self.allow(all_clients=False)).stopService()
+        self.net.advance(3)
+        state_dir = self.mktemp()
+        self.net.start("c", "a", state_dir=state_dir, epoch=0.001)
+        self.net.advance(3)
+        self.serve("one", "c")
+        self.assertEqual(self.net.events.count(AgentRefused("e", PROTECTED, 0)), 1)
+        for name in "abc":
+            self.net.kill(name)
+        self.net.start("d", state_dir=state_dir, epoch=0.001)
+        self.serve("one", "d")
+        self.assertEqual(self.net.events.count(AgentRefused("e", PROTECTED, 0)), 2)
+
+    def test_first_node_asks_its_former_neighbours_before_it_accepts_agents(self) -> None:
+        state_dir = self.mktemp()
+        self.net.start("first", state_dir=state_dir)
+        self.net.start("second", "first")
+        self.net.advance(3)
+        self.net.stop("first")
+        self.net.advance(70)
+        self.serve("two", "second", self.allow(all_clients=False))
+        self.assertTrue(self.net.start("first", state_dir=state_dir).ready)
+        self.assertEqual([each.rules for each in self.net.locations("first", "e")], [True])
 
     def test_rules_get_the_clients_address_from_every_node(self) -> None:
         self.serve("two", "b", self.allow(all_clients=True))

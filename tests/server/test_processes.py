@@ -62,6 +62,15 @@ class ProcessesTests(ClusterTestCase):
         self.net.advance(1)
         self.assertEqual(self.net.locations("b", "e"), ())
 
+    def test_new_process_is_drained_only_if_the_previous_one_was(self) -> None:
+        second = self.start_second().service
+        second.take_over()
+        self.assertTrue(second.view.ready)
+        self.first.service.drain_manager.drain()
+        self.net.advance(1)
+        second.take_over()
+        self.assertFalse(second.view.ready)
+
     def test_process_with_another_secret_starts_only_if_no_other_serves(self) -> None:
         another = ("another secret, long and random",)
         second = self.start_second(secret_keys=another)

@@ -11,7 +11,7 @@ from pico.config.access import AccessRule
 from pico.config.agent import ListenerConfig
 from pico.config.server import ClientPort, Proxy, ServerConfig, Tenant, TunnelAuth, Upstream
 from pico.errors import ConfigError, ListenError
-from pico.upstream.sharing import AWAY
+from pico.upstream.protection import HOLD
 from tests.auth.support import SECRET, sign
 from tests.log_events import keep_log_events
 from tests.server.clusters import GossipCluster
@@ -254,8 +254,9 @@ class RangeTests(SynchronousTestCase):
                 agent, port = self.serve(node, "a", "", AccessRule(allow=("everyone",)))
                 self.assertEqual(self.serve(node, node)[1], port)
                 agent.stopService()
-                self.net.advance(AWAY - 60)
+                self.net.advance(HOLD - 60)
                 self.assertEqual(self.reached(port), [""] * 2)
+                self.assertEqual(self.serve(node, node, "", AccessRule(allow=("everyone",)))[1], port)
                 self.net.advance(120)
                 self.assertEqual(self.reached(port), [node] * 2)
 
