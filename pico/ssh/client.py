@@ -35,6 +35,7 @@ from pico.agent.endpoints import (
     VisitorRang,
 )
 from pico.agent.service import AgentService
+from pico.client.core import PROTECTED
 from pico.client.endpoint import name_for_browsers
 from pico.config.kinds import parse_endpoint
 from pico.config.text import quoted
@@ -390,6 +391,9 @@ class Client(ConnectionUser):
                 forward.reply.accept(forward.assigned)
                 self._begin_hold()
                 self._show(self._describe_link(event, forward, password))
+        elif isinstance(event, AgentRefused) and event.reason == PROTECTED:
+            # The client stays connected: a script would connect again, and serve once the hold has ended.
+            self._show(f"{forward.endpoint}: {event.reason}")
         elif isinstance(event, AgentRefused):
             if forward.connected:
                 self._end(f"{forward.endpoint}: {event.reason}")
