@@ -91,6 +91,7 @@ class TunnelStatus:
     :ivar requests: all requests so far, each attempt counted.
     :ivar rtt: round-trip time in seconds; ``None`` if not measured yet.
     :ivar problem: why the agent's service is down; empty if it is not.
+    :ivar agent: the same in all tunnels of one agent process; empty if it is unknown.
     """
 
     number: int
@@ -108,6 +109,7 @@ class TunnelStatus:
     bytes_sent: int
     rtt: float | None
     problem: str = ""
+    agent: str = ""
 
 
 class ITunnels(Interface):

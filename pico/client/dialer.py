@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
+from functools import cache
 from typing import Any, TypeVar, cast, runtime_checkable
 from typing import Protocol as TypingProtocol
 from urllib.parse import quote
@@ -120,6 +121,12 @@ class DialSettings:
         """The capabilities that are offered to the node."""
         access = {ACCESS, UNPROTECTED} if self.unprotected else {ACCESS}
         return OFFERED | ({self.protocol} - {""}) | (access if self.access else frozenset())
+
+
+@cache
+def _agent_id(process: int) -> str:
+    """Return the random ID by which nodes recognize the tunnels of one process. A forked process gets a new ID."""
+    return os.urandom(8).hex()
 
 
 def make_dial_settings(
@@ -331,6 +338,7 @@ class NodeClient:
                 tenant=settings.tenant_id,
                 version=settings.version,
                 machine=settings.machine,
+                agent=_agent_id(os.getpid()),
             )
             all_lines += lines
             key = make_key(self._random_bytes(KEY_SIZE))

@@ -62,7 +62,7 @@ def fits_header(text: str) -> bool:
 
 
 def head_lines(
-    url: NodeURL, offered: frozenset[str], *, token: str, tenant: str, version: str, machine: str
+    url: NodeURL, offered: frozenset[str], *, token: str, tenant: str, version: str, machine: str, agent: str = ""
 ) -> list[bytes]:
     """The header lines of a request, without those of the WebSocket. Empty values are not sent."""
     lines = [b"Host: " + url.authority, offer(offered)]
@@ -73,6 +73,8 @@ def head_lines(
     if version:
         lines.append(b"User-Agent: pico/" + version.encode("ascii"))
         lines.append(b"x-pico-version: " + version.encode("ascii"))
+    if agent:
+        lines.append(b"x-pico-agent: " + agent.encode("ascii"))
     if machine:
         lines.append(b"x-pico-machine: " + machine.encode("ascii"))
     return lines

@@ -40,7 +40,7 @@ from pico.wire.link_handshake import Purpose
 #: Derives the keys of cookies from the cluster's secrets, so that every node accepts them.
 _COOKIES = b"pico dashboard 1"
 
-#: Tunnels among which to look for services that are down.
+#: Tunnels among which to look for agents, and for services that are down.
 _MAX_TUNNELS = 10_000
 
 
@@ -177,9 +177,11 @@ class Reports:
         """
         node, now, traffic = self._node, self._node.time_of_day(), self._traffic
         endpoints, last_errors = traffic.endpoints(tenant), traffic.errors(tenant)
-        down = self._down(tenant)
+        down, agents = self._down(tenant), self._agent_ids(tenant)
         if tenant:
-            return Report(node.id, now, self._since, endpoints=endpoints, last_errors=last_errors, down=down)
+            return Report(
+                node.id, now, self._since, endpoints=endpoints, last_errors=last_errors, down=down, agents=agents
+            )
         return Report(
             node.id,
             now,
@@ -190,8 +192,17 @@ class Reports:
             endpoints=endpoints,
             last_errors=last_errors,
             down=down,
+            agents=agents,
             certificates=self._certificates.listed(),
         )
+
+    def _agent_ids(self, tenant: str) -> dict[str, list[str]]:
+        tunnels, _ = self._agents.tunnels(None, 0, _MAX_TUNNELS, TenantId(tenant) if tenant else None)
+        agents: dict[str, list[str]] = {}
+        for each in tunnels:
+            if each.agent and not each.problem:
+                agents.setdefault(each.key.name, []).append(each.agent)
+        return agents
 
     def _down(self, tenant: str) -> Sequence[DownService]:
         if not self._node.registry.down:

@@ -26,6 +26,9 @@ from pico.wire.http1.events import RequestHead
 #: Characters of an agent's version that are kept.
 MAX_VERSION = 64
 
+#: Characters of an agent's ID that are kept.
+MAX_AGENT_ID = 32
+
 
 @attrs.frozen
 class Agent:
@@ -37,6 +40,7 @@ class Agent:
     :ivar is_piko: whether it is an agent of Piko's, which must get exactly Piko's response.
     :ivar may_get_port: whether it may get a port for clients of its endpoint.
     :ivar owner: of the endpoint, see :attr:`pico.interfaces.Identity.owner`.
+    :ivar id: the same in all tunnels of one agent process; empty if the agent sends no ID.
     """
 
     address: str
@@ -46,6 +50,7 @@ class Agent:
     is_piko: bool = False
     may_get_port: bool = False
     owner: str = ""
+    id: str = ""
 
     @property
     def has_rules(self) -> bool:
@@ -96,6 +101,7 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
         is_piko=not offers,
         may_get_port=identity.ports,
         owner=identity.owner,
+        id=header_value(head.headers, b"x-pico-agent")[:MAX_AGENT_ID].decode("latin-1"),
     )
 
 

@@ -568,4 +568,5 @@ def _status_of(upstream: TunnelUpstream, now: float) -> TunnelStatus:
         bytes_sent=upstream.bytes_sent,
         rtt=session.rtt if session is not None else None,
         problem=upstream.problem,
+        agent=upstream.agent.id,
     )

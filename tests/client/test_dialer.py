@@ -102,6 +102,7 @@ class DialerTests(SynchronousTestCase):
         self.assertEqual(head.target, b"/base/piko/v1/upstream/my%2Fendpoint%20%C3%BC?k=v")
         headers = {header.name: header.value for header in head.headers}
         self.assertEqual(len(headers.pop(b"sec-websocket-key")), 24)
+        self.assertEqual(len(headers.pop(b"x-pico-agent")), 16)
         self.assertEqual(
             headers,
             {

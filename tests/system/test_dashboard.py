@@ -141,6 +141,14 @@ class AccessTests(SystemTestCase):
         visitor.problems.clear()
 
 
+class AgentCountTests(SystemTestCase):
+    def test_agent_with_two_tunnels_is_one_agent(self) -> None:
+        node = self.testbed.node()
+        self.testbed.agent(node, "shop", self.testbed.run(HTTPService("s")).port, {"connections": 2}, connected=None)
+        page = visit(self, f"http://localhost:{node.admin}/").page
+        page.get_by_text("1 agent, 2 tunnels").wait_for(timeout=PATIENCE)
+
+
 class LostNodeTests(SystemTestCase):
     def test_page_says_that_it_is_out_of_date_until_its_node_is_back(self) -> None:
         node = self.testbed.node()
