@@ -44,11 +44,13 @@ class Exposed:
             if option == word:
                 words.append(word)
             elif option in _RULES and (value := next(remaining, "")):
-                rules[option] = value
+                if option == "password" and option in rules:
+                    return "--password is given twice; keep one of them"
+                rules[option] = f"{rules[option]},{value}" if option in rules else value
             else:
                 return f"{word} is unknown, or has no value; use --allow, --login or --password with one"
-        if not 1 <= len(words) <= 2:
-            return "write %expose 3000 for a port, or %expose app for an application; a name may follow"
+        if not 1 <= len(words) <= 2 or any(word.lstrip("-\u2013\u2014").partition("=")[0] in _RULES for word in words):
+            return "write %expose 3000 for a port, or %expose app for an application; a name and flags may follow"
         target, name = (*words, "")[:2]
         # A cell that runs again replaces what it exposed before.
         former = self._open.get(line)

@@ -183,6 +183,15 @@ NO_REQUESTS = "this agent gets no requests"
 #: The header with the address of a client, for such agents.
 CLIENT_HEADER = b"x-pico-client"
 
+#: The header with a host that really routes to the endpoint, for such agents. Its value is ``-`` if no host does.
+HOST_HEADER = b"x-pico-host"
+
+#: The header that repeats one identity header from the node's ``check`` rule. Such agents remove the original header.
+IDENTITY_HEADER = b"x-pico-identity"
+
+#: The header in which such an agent answers a logout with the sessions that the node has to end.
+ENDED_HEADER = b"x-pico-ended"
+
 #: The header with the account of a visitor who has logged in, for such agents, as :mod:`pico.access.people` writes it.
 USER_HEADER = b"x-pico-user"
 

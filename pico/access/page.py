@@ -82,12 +82,16 @@ WAITING_LINES: Final = (
 #: The form's hidden field, by which it is told from those of the service.
 MARK: Final = "pico-access"
 
+#: Tells a visitor that an upload or a form has not reached the service.
+NOT_RECEIVED: Final = '<p class="warn">What you have just sent was not received. Continue, and then send it again.</p>'
+
 # The hidden user name keeps password managers from offering the visitor's other accounts.
-_FORM: Final = """<form method="post"><{level}><label for="p">{heading}</label></{level}>
+_FORM: Final = """<form method="post"><{level}>{heading}</{level}>
 <p id="whose">Its owner gave it to you. This is not the password of your email or any other account.</p>{problem}
 <input name="username" autocomplete="username" value="{host}" hidden><input name="{mark}" value="1" hidden>
-<div class="row"><input id="p" name="password" type="password" autocomplete="current-password"
- aria-describedby="{described}" required{focus}{invalid}><button>Continue</button></div></form>"""
+<label for="p">Password</label><div class="row"><input id="p" name="password" type="password"
+ autocomplete="current-password" aria-describedby="{described}" required{focus}{invalid}>
+<button>Continue</button></div></form>"""
 
 
 def password_form(host: str, problem: str = "", *, wrong: bool = False, first: bool = True) -> str:

@@ -1,4 +1,4 @@
-"""Checks passwords of the configuration, slowly enough to make guessing expensive, and limits attempts."""
+"""Checks passwords slowly enough to make guessing expensive, and limits how many guesses a client can make."""
 
 from __future__ import annotations
 
@@ -7,51 +7,62 @@ from collections import OrderedDict
 from ipaddress import IPv6Address
 from math import ceil
 from typing import Final
+from unicodedata import normalize
 
 from cryptography.exceptions import InvalidKey
 from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
-from pico.config.access import HASHED
+from pico.config.passwords import HASHED, MAX_PASSWORD, normalize_password
+from pico.config.text import encode_secret
 
 SALT_SIZE: Final = 16
 
-#: Longer passwords are wrong.
-MAX_PASSWORD: Final = 1024
+
+def hash_password(password: str, salt: bytes) -> str:
+    """Return the Argon2id hash of a password in the PHC string format, with the parameters that OWASP recommends.
+
+    :param salt: :data:`SALT_SIZE` random bytes.
+    """
+    hasher = Argon2id(salt=salt, length=32, iterations=2, lanes=1, memory_cost=19_456)
+    return hasher.derive_phc_encoded(encode_secret(normalize_password(password)))
 
 
 class PasswordCheck:
-    """Compares hashes. It may be used in several threads."""
+    """Compares passwords by their hashes. Several threads may use one instance."""
 
     def __init__(self, salt: bytes) -> None:
         """:param salt: :data:`SALT_SIZE` random bytes."""
         self._salt = salt
-        #: The hashes of passwords that are plain in the configuration.
-        self._known: dict[str, bytes] = {}
+        #: The hashes of the passwords that are configured as plain text.
+        self._hashes: dict[str, str] = {}
 
     def is_right(self, password: str, given: str) -> bool:
-        """Whether a visitor has given the password. This takes about 30 ms, and 19 MiB of memory.
+        """Return whether a visitor has given the right password. This takes about 30 ms and 19 MiB of memory.
 
-        :param password: of the configuration: plain, or hashed with Argon2id in PHC's format.
+        :param password: as configured: plain text, or an Argon2id hash.
         """
         if len(given) > MAX_PASSWORD:
             return False
-        if password.startswith(HASHED):
-            try:
-                Argon2id.verify_phc_encoded(_encode(given), password)
-            except InvalidKey:
-                return False
-            return True
-        if password not in self._known:
-            self._known[password] = self._hash(password)
-        return hmac.compare_digest(self._known[password], self._hash(given))
+        expected = normalize_password(password)
+        if expected.startswith(HASHED):
+            # Another program may have hashed the password without normalizing it.
+            spellings = dict.fromkeys((normalize_password(given), given, normalize("NFD", given)))
+            return any(_has_hash(spelling, expected) for spelling in spellings)
+        if password not in self._hashes:
+            self._hashes[password] = hash_password(password, self._salt)
+        return hmac.compare_digest(self._hashes[password], hash_password(given, self._salt))
 
-    def _hash(self, text: str) -> bytes:
-        # The parameters that OWASP recommends.
-        return Argon2id(salt=self._salt, length=32, iterations=2, lanes=1, memory_cost=19_456).derive(_encode(text))
+    def fingerprint(self, given: str) -> bytes:
+        """Return a fast, keyed digest by which a password can be recognized without keeping it in memory."""
+        return hmac.digest(self._salt, encode_secret(normalize_password(given[: MAX_PASSWORD + 1])), "sha256")
 
 
-def _encode(text: str) -> bytes:
-    return text.encode("utf-8", "surrogateescape")
+def _has_hash(text: str, hashed: str) -> bool:
+    try:
+        Argon2id.verify_phc_encoded(encode_secret(text), hashed)
+    except InvalidKey:
+        return False
+    return True
 
 
 #: Attempts of a client in a minute.
@@ -66,38 +77,54 @@ MAX_CLIENTS: Final = 10_000
 
 
 class Attempts:
-    """Counts the wrong passwords of each client, and those that are still being checked."""
+    """Counts each client's wrong guesses, and the guesses that are still being checked.
+
+    Callers must ask :meth:`wait` before they compare a guess with anything, even with a cached result. Otherwise a
+    client that is over its limit could still tell a right guess from a wrong one.
+    """
 
     def __init__(self, max_clients: int = MAX_CLIENTS) -> None:
-        #: When the first attempt was made, and how many there were since, the oldest first.
-        self._clients: OrderedDict[str, tuple[float, int]] = OrderedDict()
+        #: The time of each client's first attempt, and the guesses since then. The oldest client comes first.
+        self._clients: OrderedDict[str, tuple[float, list[bytes]]] = OrderedDict()
         self._max_clients = max_clients
 
-    def begin(self, client: str, now: float) -> int:
-        """Count an attempt.
+    def wait(self, client: str, now: float) -> int:
+        """Return how many seconds a client has to wait before its next attempt, or 0 if it may try now.
 
         :param client: its address; empty if unknown.
-        :return: seconds to wait before the next one; 0 if this one may be made.
+        """
+        network = network_of(client) if self._clients else ""
+        since, guesses = self._clients.get(network, (now, ()))
+        return max(0, ceil(since + INTERVAL - now)) if len(guesses) >= (LIMIT if network else SHARED_LIMIT) else 0
+
+    def count(self, client: str, guess: bytes, now: float, *, once: bool = False) -> None:
+        """Count an attempt that :meth:`wait` has permitted.
+
+        :param once: whether repeating the same guess is free.
         """
         network = network_of(client)
-        since, count = self._clients.get(network, (now, 0))
-        if now - since >= INTERVAL:
-            self._clients.pop(network)
-            since, count = now, 0
-        if count >= (LIMIT if network else SHARED_LIMIT):
-            return ceil(since + INTERVAL - now)
-        self._clients[network] = since, count + 1
+        if network in self._clients and now - self._clients[network][0] >= INTERVAL:
+            del self._clients[network]
+        _, guesses = self._clients.setdefault(network, (now, []))
+        if not (once and guess in guesses):
+            guesses.append(guess)
         if len(self._clients) > self._max_clients:
             self._clients.popitem(last=False)
-        return 0
 
-    def succeeded(self, client: str) -> None:
-        """Take back an attempt: the password was right."""
+    def begin(self, client: str, now: float) -> int:
+        """Count an attempt if the client may make one, and return the result of :meth:`wait`."""
+        wait = self.wait(client, now)
+        if not wait:
+            self.count(client, b"", now)
+        return wait
+
+    def succeeded(self, client: str, guess: bytes = b"") -> None:
+        """Take back an attempt whose guess turned out to be right."""
         network = network_of(client)
-        since, count = self._clients.get(network, (0.0, 0))
-        if count > 1:
-            self._clients[network] = since, count - 1
-        else:
+        _, guesses = self._clients.get(network, (0.0, []))
+        if guess in guesses:
+            guesses.remove(guess)
+        if not guesses:
             self._clients.pop(network, None)
 
 

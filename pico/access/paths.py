@@ -1,100 +1,156 @@
-"""How services may read a path. They differ in what ``%2F``, ``..``, ``//``, ``;`` and letter case mean to them, so a
-rule that reads a path in one way only does not protect a service that reads it in another.
+"""Decides whether a request's path matches a rule's path in every service, in some services, or in none.
+
+Services read paths in too many ways to list, so this module defines what they all agree on instead. A path is *plain*
+if its segments are ordinary names: letters, digits and a few punctuation marks, with dots, colons and spaces only
+inside a name. Services differ about a plain path only in percent-decoding, letter case, Unicode normalization and the
+trailing slash, and :func:`_fold` removes those differences.
+
+Of any other path, only the plain prefix is certain. A service may read the rest as anything that continues the prefix.
+If the rest could contain a ``..`` segment, or cannot be decoded, even the prefix is uncertain.
 """
 
 from __future__ import annotations
 
+import enum
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from typing import Final
-from urllib.parse import quote, unquote_to_bytes
+from unicodedata import category, normalize
+from urllib.parse import quote, unquote
 
 import attrs
 
-#: Characters that browsers leave as they are (https://url.spec.whatwg.org/#path-percent-encode-set).
-_UNCHANGED: Final = "/%!$&'()*+,;=:@[]|^\\"
+#: Characters that browsers do not percent-encode (https://url.spec.whatwg.org/#path-percent-encode-set).
+_NOT_ENCODED: Final = "/%!$&'()*+,;=:@[]|^\\"
 
-_ESCAPE: Final = re.compile(rb"%[0-9A-Fa-f]{2}")
+_ESCAPE: Final = re.compile(r"%[0-9A-Fa-f]{2}")
 
-#: A service may end a path there, once it is decoded.
-_END: Final = re.compile(rb"[?#\x00]")
+#: The characters of a plain name, including emoji. A tilde before a digit marks a short file name of Windows.
+_NAME: Final = r"(?:[\w\-@,=!$&'\[\]\U0001f300-\U0001faff]|~(?!\d))"
+
+#: A plain segment may begin with one dot, as in ``.well-known``.
+_SEGMENT: Final = rf"\.?{_NAME}+(?:(?:[. ]+|:){_NAME}+)*"
+_PLAIN_PREFIX: Final = re.compile(rf"(?:/{_SEGMENT})*/?")
+
+#: Two or more dots that are not part of a name, with anything but a name between them, or that end a segment.
+_PARENT: Final = re.compile(r"(?<![\w.])\.[^\w/]*\.(?![\w.])|\.\.[/\\]")
+
+#: Control characters, bytes that are not UTF-8, and the nonstandard escapes of IIS.
+_UNDECODABLE: Final = re.compile(r"[\x00-\x1f\x7f\udc80-\udcff]|%u[0-9a-f]{4}")
+
+#: How many more times a path may be percent-decoded, for example by a proxy in front of the service.
+_MAX_DECODINGS: Final = 2
+
+
+class Match(enum.IntEnum):
+    """In which services a request's path matches a pattern."""
+
+    NEVER = 0
+    SOMETIMES = 1
+    ALWAYS = 2
 
 
 @attrs.frozen
-class Reading:
-    """One way to read a path, without a slash at its end.
+class RequestPath:
+    """The path of a request, and how much of it all services read alike.
 
-    :ivar folded: whether the path has no empty segments and parameters, and is in lower case.
+    :ivar literal: the path as it was sent, without its trailing slash.
+    :ivar prefix: the plain prefix, folded; empty if the path could lead anywhere.
+    :ivar is_plain: whether the prefix is the whole path.
     """
 
-    path: str
-    folded: bool
+    literal: str
+    prefix: str
+    is_plain: bool
 
-    @property
-    def leads_up(self) -> bool:
-        """Whether it has ``..``. Where that leads depends on what a service takes for a segment."""
-        return ".." in self.path.split("/")
+    @classmethod
+    def parse(cls, target: bytes) -> RequestPath:
+        """Read the target of a request line. The query string is ignored, and ``*`` counts as the root."""
+        path = target.partition(b"?")[0].decode("latin-1") if target.startswith(b"/") else "/"
+        folded = _fold(path)
+        plain = _PLAIN_PREFIX.match(folded)
+        prefix = plain[0] if plain is not None else ""
+        if prefix == folded:
+            return cls(_literal(path), prefix, True)
+        if _may_leave_prefix(folded):
+            prefix = ""
+        elif folded[len(prefix)] == "~":
+            # A short file name does not have to begin like the name that it stands for.
+            prefix = prefix[: prefix.rindex("/") + 1]
+        return cls(_literal(path), prefix, False)
 
 
 @attrs.frozen
 class PathPattern:
-    """A path of a rule, in the forms that are compared with each reading.
+    """The path of a rule: ``/path``, or ``/path/*`` for the path and everything below it.
 
-    :ivar folded: encoded and decoded.
-    :ivar below: whether it covers everything below it, too.
+    :ivar literal: the path as browsers send it, without a trailing slash; empty for the root.
+    :ivar spellings: the literal paths that certainly match. Editors may save accents as separate characters.
+    :ivar below: whether everything below the path matches, too.
+    :ivar trailing_slash: whether the path was written with a trailing slash, which does not change what it matches.
     """
 
     literal: str
-    folded: Collection[str]
+    spellings: Collection[str]
+    folded: str
     below: bool
+    trailing_slash: bool
 
     @classmethod
     def parse(cls, text: str) -> PathPattern:
-        """Read ``/path`` or ``/path/*``."""
+        """Read a path as people write it, with or without percent-encoding."""
         path = text.removesuffix("/*")
-        encoded = quote(path, safe=_UNCHANGED).encode("ascii")
-        return cls(_literal(encoded), {_folded(encoded), _folded(unquote_to_bytes(encoded))}, path != text)
+        composed, written = (_literal(quote(each, safe=_NOT_ENCODED)) for each in (normalize("NFC", path), path))
+        # A rule has to encode the colon at the start of a segment, which browsers do not encode.
+        spellings = {composed, written, composed.replace("/%3A", "/:")}
+        return cls(composed, spellings, _fold(composed), path != text, text.endswith("/"))
 
     def __str__(self) -> str:
-        return f"{self.literal.rstrip('/')}/*" if self.below else self.literal
+        return f"{self.literal}/*" if self.below else self.literal or "/"
 
-    def fits(self, reading: Reading) -> bool:
-        path = reading.path
-        for own in self.folded if reading.folded else (self.literal,):
-            if path == own or (self.below and path.startswith(own.rstrip("/") + "/")):
-                return True
-        return False
+    def match(self, path: RequestPath) -> Match:
+        """Return in which services a request's path matches this pattern."""
+        if not path.prefix:
+            return Match.ALWAYS if self.below and not self.literal else Match.SOMETIMES
+        if self.matches_literally(path.literal):
+            return Match.ALWAYS
+        if self._contains(self.folded, path.prefix.removesuffix("/")):
+            return Match.SOMETIMES
+        return Match.SOMETIMES if not path.is_plain and self.folded.startswith(path.prefix) else Match.NEVER
+
+    def matches_literally(self, path: str) -> bool:
+        """Return whether a :attr:`RequestPath.literal` matches, without regard to how services read it."""
+        return any(self._contains(spelling, path) for spelling in self.spellings)
 
     def covers(self, other: PathPattern) -> bool:
-        """Whether it fits whatever the other one fits."""
-        forms = [Reading(other.literal, False), *(Reading(path, True) for path in other.folded)]
-        return (self.below or not other.below) and all(map(self.fits, forms))
+        """Return whether this pattern matches every path that the other pattern matches."""
+        return (self.below or not other.below) and self.matches_literally(other.literal)
+
+    def _contains(self, own: str, path: str) -> bool:
+        return path == own or (self.below and path.startswith(own + "/"))
 
 
-def readings(target: bytes) -> Iterator[Reading]:
-    """Read the path of a request as it is, and then in all other ways.
-
-    :param target: of the request line. Its query counts for no rule, because services ignore parameters that they do
-        not know. ``*`` stands for the whole server.
-    """
-    path = target.partition(b"?")[0]
-    if not path.startswith(b"/"):
-        path = b"/"
-    yield Reading(_literal(path), False)
-    once = unquote_to_bytes(path)
-    # A proxy in front of the service may decode a path that the service decodes again.
-    yield from (Reading(each, True) for each in dict.fromkeys(map(_folded, (path, once, unquote_to_bytes(once)))))
+def _literal(path: str) -> str:
+    """Remove the trailing slash, and write escapes in upper case (RFC 3986 section 6.2.2.1)."""
+    return _ESCAPE.sub(lambda escape: escape[0].upper(), path).removesuffix("/")
 
 
-def _literal(path: bytes) -> str:
-    """Programs may write escapes in lower case (RFC 3986 section 6.2.2.1)."""
-    return _ESCAPE.sub(lambda escape: escape[0].upper(), path).decode("latin-1").rstrip("/") or "/"
+def _fold(path: str) -> str:
+    """Percent-decode a path, and remove differences of case, accents and width. Some decoders read ``+`` as a space."""
+    decoded = unquote(path, errors="surrogateescape")
+    if not decoded.isascii():
+        # Upper case comes first, because it maps the dotless i to the ASCII letter.
+        letters = normalize("NFKD", decoded).upper().casefold()
+        decoded = "".join(each for each in normalize("NFKD", letters) if not category(each).startswith("M"))
+    return decoded.lower().replace("+", " ")
 
 
-def _folded(path: bytes) -> str:
-    segments: list[bytes] = []
-    for segment in _END.split(path, maxsplit=1)[0].replace(b"\\", b"/").split(b"/"):
-        name = segment.partition(b";")[0]
-        if name not in (b"", b"."):
-            segments.append(name)
-    return "/" + b"/".join(segments).decode("utf-8", "replace").lower()
+def _may_leave_prefix(folded: str) -> bool:
+    """Return whether a service could find a ``..`` segment in a folded path, even after decoding it again."""
+    for _ in range(_MAX_DECODINGS + 1):
+        if _PARENT.search(folded) or _UNDECODABLE.search(folded):
+            return True
+        if not _ESCAPE.search(folded):
+            return False
+        folded = _fold(folded)
+    return True

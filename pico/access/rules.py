@@ -1,8 +1,8 @@
-"""The rules of an endpoint, and what they decide about a request.
+"""The access rules of an endpoint, and what they decide about a request.
 
-The first rule that fits decides; if none fits, the request is refused. A rule fits if all its conditions do: path,
-method and address. Services may read a path in several ways (:mod:`pico.access.paths`). If that would change the
-decision, the request is ambiguous, and refused as such.
+Rules are checked in order, and the first match wins. A request that matches no rule is denied. A rule matches if its
+path, method and address all match. If the result depends on how the service reads the path
+(:mod:`pico.access.paths`), the request is ambiguous and gets status 400.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Final
 
 import attrs
 
-from pico.access.paths import PathPattern, Reading, readings
+from pico.access.paths import Match, PathPattern, RequestPath
 from pico.access.ways import CheckWay, Way, ways_of
 from pico.config.access import AccessRule
 from pico.config.kinds import EVERYONE
@@ -63,16 +63,13 @@ class Rule:
             text += f" on {', '.join(map(str, self.paths))}"
         return f"{text} ({', '.join(sorted(self.methods))})" if self.methods else text
 
-    def fits(self, reading: Reading | None, method: str, client: IPv4Address | IPv6Address | None) -> bool:
-        """Whether it decides about a request.
-
-        :param reading: of its path; ``None`` to find out whether some path would fit.
-        """
+    def match(self, path: RequestPath, method: str, client: IPv4Address | IPv6Address | None) -> Match:
+        """Return for which services this rule matches a request."""
         if self.methods and method not in self.methods:
-            return False
+            return Match.NEVER
         if self.networks is not None and (client is None or not any(client in network for network in self.networks)):
-            return False
-        return not self.paths or reading is None or any(path.fits(reading) for path in self.paths)
+            return Match.NEVER
+        return max((pattern.match(path) for pattern in self.paths), default=Match.ALWAYS)
 
     def hides(self, later: Rule) -> bool:
         """Whether it fits all requests that a later rule fits, which then never decides."""
@@ -160,13 +157,8 @@ class Rules:
             return _NO_ADDRESS
         # Some services accept methods in any case.
         name = method.decode("latin-1").upper()
-        literal, *others = readings(path)
-        decision = self._first(literal, name, address)
-        if any(reading.leads_up for reading in others):
-            possible = self._possible(name, address)
-        else:
-            possible = (self._first(reading, name, address) for reading in others)
-        return decision if all(_agree(decision, other) for other in possible) else _AMBIGUOUS
+        decision, *others = self._possible(RequestPath.parse(path), name, address)
+        return decision if all(_agree(decision, other) for other in others) else _AMBIGUOUS
 
     def decide_stream(self, client: str) -> Decision:
         """Decide about a connection that does not carry HTTP. A rule that needs HTTP refuses it."""
@@ -174,31 +166,15 @@ class Rules:
             Decision(Verdict.DENY, self.needs_http) if self.needs_http is not None else self.decide(b"", b"/", client)
         )
 
-    def _first(self, reading: Reading, method: str, client: IPv4Address | IPv6Address | None) -> Decision:
+    def _possible(self, path: RequestPath, method: str, client: IPv4Address | IPv6Address | None) -> Iterator[Decision]:
+        """Yield each decision that some way of reading the path leads to."""
         for rule in self.rules:
-            if rule.fits(reading, method, client):
-                return Decision(rule.verdict, rule)
-        return _NO_RULE
-
-    def _possible(self, method: str, client: IPv4Address | IPv6Address | None) -> Iterator[Decision]:
-        """Return what is decided about any path."""
-        for rule in self.rules:
-            if rule.fits(None, method, client):
+            match = rule.match(path, method, client)
+            if match is not Match.NEVER:
                 yield Decision(rule.verdict, rule)
-                if not rule.paths:
-                    return
+            if match is Match.ALWAYS:
+                return
         yield _NO_RULE
-
-
-def hidden_rules(rules: Sequence[Rule]) -> Iterator[str]:
-    """Return a warning for each rule that never decides, because an earlier one fits all its requests."""
-    for number, rule in enumerate(rules):
-        hiding = next((earlier for earlier in rules[:number] if earlier.hides(rule)), None)
-        if hiding is not None:
-            yield (
-                f"{rule.origin}: this access rule never applies, because the one in {hiding.origin} comes first and "
-                "covers it; move it up, or remove it"
-            )
 
 
 def _is_within(network: IPv4Network | IPv6Network, others: Networks) -> bool:
@@ -206,14 +182,15 @@ def _is_within(network: IPv4Network | IPv6Network, others: Networks) -> bool:
 
 
 def _agree(one: Decision, other: Decision) -> bool:
-    """Whether two decisions have the same effect. Different rules may have made them."""
-    if one.verdict is not other.verdict:
-        return False
-    return one.rule is other.rule or one.verdict is not Verdict.ASK or _ways(one) == _ways(other)
+    """Whether two decisions have the same effect. Rules that ask for credentials differ in the links they accept."""
+    return one.verdict is other.verdict and (one.verdict is not Verdict.ASK or one.rule is other.rule)
 
 
-def _ways(decision: Decision) -> Sequence[Way]:
-    return decision.rule.ways if decision.rule is not None else ()
+def _network(text: str) -> IPv4Network | IPv6Network:
+    """Read a network. Clients with IPv4-mapped addresses count as IPv4 clients, so such a network is converted, too."""
+    network = ip_network(text, strict=False)
+    mapped = network.network_address.ipv4_mapped if isinstance(network, IPv6Network) else None
+    return network if mapped is None else IPv4Network((mapped, network.prefixlen - 96))
 
 
 def _parse(client: str) -> IPv4Address | IPv6Address | None:
@@ -237,7 +214,7 @@ def make_rule(line: AccessRule) -> Rule:
     return Rule(
         Verdict.ALLOW if line.allow else Verdict.DENY if line.deny else Verdict.ASK,
         line.origin,
-        [ip_network(network, strict=False) for network in networks] if networks else None,
+        list(map(_network, networks)) if networks else None,
         [PathPattern.parse(path) for path in line.path],
         methods | {"HEAD"} if "GET" in methods else methods,
         ways_of(line),

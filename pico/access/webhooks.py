@@ -23,8 +23,9 @@ LEEWAY: Final = 60
 #: Signatures of one request that are compared. Senders sign with a few secrets while one replaces another.
 MAX_SIGNATURES: Final = 16
 
-#: Bytes of a form. Its fields are sorted, which takes longer than hashing.
-MAX_FORM: Final = 65_536
+#: The bytes and the fields of a form. Decoding and sorting the fields takes longer than hashing.
+MAX_FORM: Final = 262_144
+MAX_FIELDS: Final = 4096
 
 #: How secrets of Standard Webhooks begin, before their base64.
 _PREFIX: Final = "whsec_"
@@ -85,30 +86,33 @@ def _whole(delivery: Delivery) -> Iterator[bytes]:
 
 
 def _url_and_fields(delivery: Delivery) -> Iterator[bytes]:
-    """Twilio signs the URL and the sorted fields of a form; of other bodies, the URL has the hash."""
+    """Yield what Twilio may have signed: the URL and the sorted fields of a form, or a URL with the body's hash."""
     fields = b""
-    if delivery.header(b"content-type").partition(b";")[0].strip().lower() == _FORM:
-        if len(delivery.body) > MAX_FORM:
+    hashes = [value for name, value in parse_qsl(delivery.url.partition("?")[2], True) if name == "bodySHA256"]
+    if hashes:
+        if hashes != [sha256(delivery.body).hexdigest()]:
+            return
+    elif delivery.header(b"content-type").partition(b";")[0].strip().lower() == _FORM:
+        if len(delivery.body) > MAX_FORM or delivery.body.count(b"&") >= MAX_FIELDS:
             return
         pairs = parse_qsl(delivery.body.decode("utf-8", "surrogateescape"), True, errors="surrogateescape")
         fields = "".join(name + value for name, value in sorted(set(pairs))).encode("utf-8", "surrogateescape")
     elif delivery.body:
-        hashes = [value for name, value in parse_qsl(delivery.url.partition("?")[2]) if name == "bodySHA256"]
-        if hashes != [sha256(delivery.body).hexdigest()]:
-            return
-    for url in _spellings(delivery.url):
+        return
+    for url in _spellings(delivery.url, is_websocket=delivery.header(b"upgrade").lower() == b"websocket"):
         yield url.encode("utf-8", "surrogateescape") + fields
 
 
-def _spellings(url: str) -> Iterator[str]:
-    """Return a URL, and the same with other schemes and ports. Twilio signs it with or without the usual port, and
-    behind a proxy, the scheme may be unknown.
+def _spellings(url: str, *, is_websocket: bool) -> Iterator[str]:
+    """Yield a URL with each scheme and port that the sender may have used.
+
+    Twilio signs a URL with or without the default port, and behind a proxy the scheme may be unknown.
     """
     scheme, _, rest = url.partition("://")
     authority, slash, path = rest.partition("/")
     host, _, port = authority.rpartition(":")
     host = host if port.isdigit() else authority
-    ports = {"https": "443", "http": "80"}
+    ports = {"https": "443", "http": "80", **({"wss": "443", "ws": "80"} if is_websocket else {})}
     spellings = [
         f"{each}://{name}{slash}{path}"
         for each in sorted(ports, key=scheme.__ne__)
@@ -252,11 +256,8 @@ class Answer:
     lines: Sequence[bytes] = ()
 
 
-def answer(name: str, delivery: Delivery, secrets: Sequence[str]) -> Answer | None:
-    """Answer a signed request by which a sender checks a new URL; ``None`` if it is an ordinary one.
-
-    :param secrets: the newest first.
-    """
+def answer(name: str, delivery: Delivery) -> Answer | None:
+    """Answer the signed request by which Slack verifies a new URL, or return ``None`` for any other request."""
     if name == "slack" and len(delivery.body) <= _MAX_QUESTION and b"url_verification" in delivery.body:
         try:
             event = msgspec.json.decode(delivery.body, type=_SlackEvent)
@@ -264,8 +265,18 @@ def answer(name: str, delivery: Delivery, secrets: Sequence[str]) -> Answer | No
             return None
         if event.type == "url_verification":
             return Answer(event.challenge.encode(), (b"Content-Type: text/plain", b"X-Content-Type-Options: nosniff"))
-    challenge = delivery.header(b"webhook-challenge") if name == "standard" else b""
-    if challenge:
-        key = hmac.digest(_decoded(secrets[0]), b"wev-v1", "sha256")
-        return Answer(lines=(b"webhook-challenge-response: v1," + b64encode(hmac.digest(key, challenge, "sha256")),))
     return None
+
+
+def answer_challenge(name: str, header: Callable[[bytes], bytes], secrets: Sequence[str]) -> Answer | None:
+    """Answer the endpoint verification of Standard Webhooks, or return ``None`` for any other request.
+
+    The challenge does not have to be signed. Its answer uses a derived key, so it is never a valid signature.
+
+    :param secrets: the newest first.
+    """
+    challenge = header(b"webhook-challenge") if name == "standard" else b""
+    if not challenge:
+        return None
+    key = hmac.digest(_decoded(secrets[0]), b"wev-v1", "sha256")
+    return Answer(lines=(b"webhook-challenge-response: v1," + b64encode(hmac.digest(key, challenge, "sha256")),))

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import time
 from collections.abc import Callable, Collection, Container, Sequence
 from functools import lru_cache, partial
 from typing import Final
 from urllib.parse import urlsplit
 
+import attrs
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTCP
 from twisted.logger import Logger
 
 from pico.access.limits import HeldBodies
+from pico.access.links import LinkTargets
 from pico.access.people import Person, read_person
 from pico.access.rings import Ring
 from pico.access.rules import Rules, make_rule
@@ -37,11 +40,24 @@ from pico.client.token import RenewingToken
 from pico.config.addresses import is_own_name
 from pico.config.agent import AgentConfig, ListenerConfig
 from pico.errors import ConfigError
-from pico.names import ACCESS, AGENT_COOKIE, CLIENT_HEADER, GROUPS_HEADER, LOGIN_HEADER, MAX_HOST, USER_HEADER
+from pico.names import (
+    ACCESS,
+    AGENT_COOKIE,
+    CLIENT_HEADER,
+    GROUPS_HEADER,
+    HOST_HEADER,
+    IDENTITY_HEADER,
+    IDENTITY_HEADERS,
+    LOGIN_HEADER,
+    MAX_HOST,
+    USER_HEADER,
+    split_private_host,
+)
 from pico.net.deadlines import Deadlines
 from pico.net.http.exchange import Exchange
 from pico.net.http.headers import client_scheme
 from pico.net.http.responses import Response
+from pico.wire.http1.events import RequestHead
 
 _log: Final = Logger(namespace="access")
 
@@ -50,6 +66,8 @@ _NOT_SUPPORTED: Final = 501
 
 #: Characters of a host with its port.
 _MAX: Final = MAX_HOST + len(":65535")
+
+_IDENTITY_LINE: Final = re.compile(rb"[A-Za-z0-9_-]+:")
 
 
 class AccessTools:
@@ -126,10 +144,11 @@ class AccessTools:
         if config.access_dry_run:
             _log.warn("{endpoint}: access_dry_run lets everyone in, and only logs it", endpoint=endpoint)
 
+        own_host = OwnHost(endpoint)
         origins = frozenset(origin.encode("ascii") for origin in config.cors)
         gate = Gate(
             GateSettings(rules, tenant, endpoint, config.access_dry_run, origins=origins),
-            visitor_of=visitor_of,
+            visitor_of=partial(visitor_of, own_host=own_host),
             authenticators=self._authenticators,
             sessions=self._sessions,
             deadlines=self._deadlines,
@@ -139,10 +158,12 @@ class AccessTools:
         )
 
         def connected(tunnel: Tunnel) -> None:
+            own_host.announced = tunnel.proxy.host
             # For pico link.
             link = link_to(endpoint, tunnel.url, tunnel.proxy, tenant)
             if rules.ask_for(FOR_PEOPLE) and not link.problem and "x-pico-endpoint" not in link.headers:
-                self._store.note(tenant, endpoint, url=link.url, key=self._key, private=tunnel.proxy.private)
+                paths, private = LinkTargets(rules.rules).for_new_links, tunnel.proxy.private
+                self._store.note(tenant, endpoint, url=link.url, key=self._key, private=private, link_paths=paths)
 
         return gate, [CheckedDialer(dialer, rules, connected) for dialer in dialers]
 
@@ -163,14 +184,17 @@ def person_of(exchange: Exchange) -> Person | None:
 
 
 def identity_of(exchange: Exchange, origins: Container[bytes] = ()) -> Sequence[bytes]:
-    """Return what the service gets to know about a visitor: nothing if a page of another host has sent the request.
+    """Return the header lines that tell the service who a visitor is, according to the node's login or ``check`` rule.
 
-    :param origins: whose pages may do that.
+    :param origins: whose pages may use a visitor's login. Requests from other pages are anonymous.
     """
     value = _said_by_node(exchange, USER_HEADER)
-    if not value or is_foreign(exchange.head, visitor_of(exchange).host, origins):
+    if value and not is_foreign(exchange.head, _url_of(exchange.head)[0], origins):
+        return _read_user(value)[1]
+    if not _said_by_node(exchange, IDENTITY_HEADER):
         return ()
-    return _read_user(value)[1]
+    lines = (header.value for header in exchange.head.headers if header.name == IDENTITY_HEADER)
+    return [line for line in lines if _IDENTITY_LINE.match(line) and line.lower().startswith(IDENTITY_HEADERS)]
 
 
 @lru_cache(maxsize=1024)
@@ -186,11 +210,36 @@ def ask_for_login(exchange: Exchange, groups: Sequence[str]) -> Response:
     return login_required(exchange, "the server cannot log visitors in; its operator has to set login", lines)
 
 
-def visitor_of(exchange: Exchange) -> Visitor:
+@attrs.define
+class OwnHost:
+    """What an agent knows about the hosts of an endpoint, for nodes that do not verify the host of each request.
+
+    :ivar announced: the host that a node has named when the tunnel was opened; empty if it has named none.
+    """
+
+    endpoint: str
+    announced: str = ""
+
+    def routed(self, host: str, origin: str) -> str:
+        """Return a host that routes to the endpoint, with the port of the client's URL; empty if none is known."""
+        port = origin.rpartition(":")[2]
+        # A node names no host if it routes by the first label, or if the endpoint has a wildcard.
+        named = re.escape(self.endpoint).replace(r"\*", "[a-z0-9_.-]+") + r"(?:\.[a-z0-9_-]+)+"
+        plain = split_private_host(host)[0]
+        name = self.announced or next((each for each in (host, plain) if re.fullmatch(named, each)), "")
+        return f"{name}:{port}" if name and name in (host, plain) and port.isascii() and port.isdigit() else name
+
+
+def visitor_of(exchange: Exchange, own_host: OwnHost) -> Visitor:
     """Return who has sent a request."""
-    head = exchange.head
-    host, secure, origin = _describe_url(client_scheme(head.headers) or b"https", client_host(head)[:_MAX])
-    return Visitor(_said_by_node(exchange, CLIENT_HEADER).decode("ascii", "replace"), host, secure, origin)
+    host, secure, origin = _url_of(exchange.head)
+    client = _said_by_node(exchange, CLIENT_HEADER).decode("ascii", "replace")
+    routed = _said_by_node(exchange, HOST_HEADER).decode("ascii", "replace") or own_host.routed(host, origin)
+    return Visitor(client, host, secure, origin, "" if routed == "-" else routed)
+
+
+def _url_of(head: RequestHead) -> tuple[str, bool, str]:
+    return _describe_url(client_scheme(head.headers) or b"https", client_host(head)[:_MAX])
 
 
 @lru_cache(maxsize=256)

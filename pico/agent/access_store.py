@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 from twisted.logger import Logger
 
+from pico.access.links import split_device_entry
 from pico.access.sealed import SECRET_SIZE, Sealer
 from pico.client.endpoint import readable_name
 from pico.names import PRIVATE_KEY_LENGTH, READABLE
@@ -38,8 +39,9 @@ class EndpointNotes(msgspec.Struct, frozen=True, kw_only=True):
     :ivar links_ended: when its last links were ended, in seconds since the epoch.
     :ivar replies: to visitors who rang, see :data:`pico.access.rings.Replies`.
     :ivar private: see :class:`pico.client.handshake.ProxyAddress`.
-    :ivar devices: the keys in the private addresses of devices, by their names.
+    :ivar devices: the entry of each device by its name, see :func:`pico.access.links.device_entry`.
     :ivar devices_ended: how often some were ended. Later keys differ.
+    :ivar link_paths: the paths that a new link can have, see :class:`pico.access.links.LinkTargets`.
     """
 
     tenant: str
@@ -51,6 +53,7 @@ class EndpointNotes(msgspec.Struct, frozen=True, kw_only=True):
     private: str = ""
     devices: Mapping[str, str] = {}
     devices_ended: int = 0
+    link_paths: tuple[str, ...] = ("",)
 
 
 class AccessStore:
@@ -133,7 +136,7 @@ class AccessStore:
         """Return the key of a device. It is the same on all machines whose agents share a key."""
         known = notes.devices.get(device)
         if known is not None:
-            return known
+            return split_device_entry(known)[0]
         digest = self.sealer(notes.key).digest("device", notes.tenant, notes.endpoint, device, str(notes.devices_ended))
         return "".join(READABLE[byte % len(READABLE)] for byte in digest[:PRIVATE_KEY_LENGTH])
 

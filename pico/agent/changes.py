@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, Literal
 import attrs
 
 from pico.access.limits import RequestRate
-from pico.access.paths import PathPattern, readings
+from pico.access.paths import PathPattern, RequestPath
 from pico.auth.gate_responses import id_of
 from pico.config.agent import HeaderChanges, ListenerConfig, Redirect
 from pico.config.kinds import parse_rate
@@ -27,6 +27,9 @@ if TYPE_CHECKING:
     from pico.auth.gate import Gate
 
 _VARY: Final = b"Vary: Origin"
+
+#: Browsers do not accept the wildcard for requests with credentials, so the headers of Pico's own responses are named.
+_EXPOSED: Final = b"Access-Control-Expose-Headers: Retry-After, WWW-Authenticate, X-Request-Id, Mcp-Session-Id, *"
 
 #: With these, a service would say which pages may use it.
 _SHARING: Final = HeaderChanges(remove=("Access-Control-Allow-Origin", "Access-Control-Allow-Credentials"))
@@ -71,7 +74,7 @@ class _Move:
 
     def location(self, target: bytes) -> bytes:
         """Return where a request with this target should go instead; empty if nowhere."""
-        if not self.old.fits(next(readings(target))):
+        if not self.old.matches_literally(RequestPath.parse(target).literal):
             return b""
         path, mark, query = target.partition(b"?")
         # Browsers take what follows two slashes at the start for a host.
@@ -122,7 +125,12 @@ class Changes:
         """Return what lets the page that has sent a request read the response; nothing if it may not."""
         origin = head.fields.value(b"origin")
         if origin in self._origins and origin != b"*":
-            return (b"Access-Control-Allow-Origin: " + origin, b"Access-Control-Allow-Credentials: true", _VARY)
+            return (
+                b"Access-Control-Allow-Origin: " + origin,
+                b"Access-Control-Allow-Credentials: true",
+                _EXPOSED,
+                _VARY,
+            )
         return SHARED_LINES if b"*" in self._origins else ()
 
 

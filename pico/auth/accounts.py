@@ -40,7 +40,7 @@ class Accounts(Authenticator[LoginWay]):
         person = self._person(visit)
         return _ADMITTED if person is not None and _people(way).fits(person) else None
 
-    async def verify(self, visit: Visit, way: LoginWay, body: bytes) -> Response | None:
+    async def verify(self, visit: Visit, way: LoginWay, body: bytes | None) -> Response | None:
         person, people = self._person(visit), _people(way)
         alone = len(visit.ways) == 1
         if LOGIN_PARAMETER in visit.exchange.head.path or (alone and (person is None or people.asks_more(person))):

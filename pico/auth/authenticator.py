@@ -36,12 +36,15 @@ class Visitor:
     :ivar host: in its URL, without a port.
     :ivar secure: whether passwords are encrypted on their way, and browsers keep our cookies.
     :ivar origin: the start of its URL, up to the path.
+    :ivar routed_host: a host that really routes to the endpoint, possibly with a port; empty if there is none. The
+        client can choose ``host`` freely, but not this one.
     """
 
     client: str
     host: str
     secure: bool
     origin: str = ""
+    routed_host: str = ""
 
 
 @attrs.frozen
@@ -92,11 +95,13 @@ class Device:
     :ivar admission: to what people have to ask for.
     :ivar host: with the key of the device.
     :ivar plain: the host that the service knows.
+    :ivar path: names the rule that the address stands in for, see :mod:`pico.access.links`.
     """
 
     admission: Admission
     host: str
     plain: str
+    path: str = ""
 
     def to_service(self, lines: Sequence[bytes]) -> list[bytes]:
         """Return the header lines of a request with the plain host."""
@@ -146,16 +151,21 @@ class Authenticator(ABC, Generic[W]):
         """Let a request in that has what it needs. This is called for each request, and must be fast."""
         return None
 
+    def session_secrets(self, way: W) -> Sequence[str]:
+        """Return the secrets for which this authenticator issues sessions, so that a logout can end those sessions."""
+        return ()
+
     def body_size(self, visit: Visit, way: W) -> int:
         """Return how many bytes the body may have that :meth:`verify` needs; 0 if it needs none."""
         return 0
 
-    async def verify(self, visit: Visit, way: W, body: bytes) -> Admission | Response | Offer | None:
+    async def verify(self, visit: Visit, way: W, body: bytes | None) -> Admission | Response | Offer | None:
         """Find out whether to let a request in.
 
         It must end by itself in :data:`pico.auth.gate.PATIENCE`, even if the client has gone.
 
-        :param body: empty if no way needs it, or if it is larger than each permits.
+        :param body: exactly the bytes that would be forwarded; ``None`` if the request has a body that was not read,
+            because no authenticator needs it or because it is too large.
         :return: a response ends the request. An offer replaces that of :meth:`offer`, if no other way lets it in.
         """
         return None

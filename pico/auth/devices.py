@@ -10,11 +10,12 @@ from hmac import compare_digest
 
 import attrs
 
+from pico.access.links import split_device_entry
 from pico.access.page import notice_page
 from pico.access.passwords import Attempts
 from pico.access.sealed import Place
 from pico.auth.authenticator import Admission, Device, Visitor
-from pico.auth.gate_responses import make_answer, make_error
+from pico.auth.gate_responses import is_from_browser, make_answer, make_error
 from pico.names import split_private_host
 from pico.net.http.exchange import Exchange
 from pico.net.http.responses import Response
@@ -29,11 +30,10 @@ class Devices:
         on_used: Callable[[Place, str], None],
         now: Callable[[], float],
     ) -> None:
-        """:param keys_of: returns the keys of an endpoint's devices, by their names.
+        """:param keys_of: returns the entries of an endpoint's devices by their names, see :mod:`pico.access.links`.
         :param on_used: called with the name of a device for each of its requests.
         :param now: the time in seconds, which is never set back.
         """
-        # Apart from those for passwords: an app whose address has ended may go on for long.
         self._attempts = Attempts()
         self._keys_of = keys_of
         self._now = now
@@ -44,21 +44,26 @@ class Devices:
         plain, given = split_private_host(visitor.host)
         if not given or visitor.host.partition(".")[0] == place.endpoint.partition(".")[0].lower():
             return None
-        if any(header.name.startswith(b"sec-fetch-") for header in exchange.head.headers):
+        if is_from_browser(exchange.head) or exchange.head.fields.value(b"sec-fetch-mode") == b"navigate":
             page = notice_page(plain, "This address is for an app", f"Open https://{plain} in a browser instead.")
             return make_answer(exchange, 403, "not for browsers", "this address is only for apps", page)
-        name = self._name_of(place, given)
-        if name:
-            self._on_used(place, name)
-            return Device(Admission(is_valid=lambda: self._name_of(place, given) == name), visitor.host, plain)
-        wait = self._attempts.begin(visitor.client, self._now())
+        wait = self._attempts.wait(visitor.client, self._now())
         if wait:
             response = make_error(exchange, 429, "too many attempts", f"try again in {wait} s")
             return attrs.evolve(response, lines=[*response.lines, b"Retry-After: %d" % wait])
-        return make_error(exchange, 403, "unknown device", "this address has ended; ask the owner for a new one")
+        found = self._device_with(place, given)
+        if found is None:
+            # An app whose address was revoked keeps trying, and must not lock out the other devices in its network.
+            self._attempts.count(visitor.client, given.encode(), self._now(), once=True)
+            return make_error(exchange, 403, "unknown device", "this address has ended; ask the owner for a new one")
+        name, path = found
+        self._on_used(place, name)
+        admission = Admission(is_valid=lambda: self._device_with(place, given) == found)
+        return Device(admission, visitor.host, plain, path)
 
-    def _name_of(self, place: Place, given: str) -> str:
-        """Return the name of the device with a key; empty if there is none."""
-        # All are compared, so that the time says nothing.
-        names = [name for name, key in self._keys_of(place).items() if compare_digest(key, given)]
-        return names[0] if names else ""
+    def _device_with(self, place: Place, given: str) -> tuple[str, str] | None:
+        """Return the name and the link path of the device that has a key, or ``None`` if no device has the key."""
+        entries = [(name, *split_device_entry(entry)) for name, entry in self._keys_of(place).items()]
+        # All keys are compared, so that the time reveals nothing.
+        found = [(name, path) for name, key, path in entries if compare_digest(key, given)]
+        return found[0] if found else None

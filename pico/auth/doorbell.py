@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from base64 import urlsafe_b64encode
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from pico.access.page import WAITING_LINES, again_part, notice_page, ring_part, waiting_page
@@ -11,18 +12,13 @@ from pico.access.sealed import Place
 from pico.access.ways import AskWay
 from pico.auth.authenticator import Admission, Authenticator, Offer, Visit
 from pico.auth.gate_responses import MAX_FORM, id_of, make_answer, may_be_form, navigates, own_form
-from pico.auth.sessions import SESSION_TIME, Sessions
+from pico.auth.session_cookies import make_nonce
+from pico.auth.sessions import MAX_COOKIE_AGE, SESSION_TIME, Sessions
 from pico.net.http.headers import REQUEST_ID_LINE
 from pico.net.http.responses import Response
 
 #: Stands for the permission in a session. No password has such a character.
 _PERMISSION: Final = "\0ask"
-
-#: How long browsers keep a cookie at most, in seconds.
-ALWAYS: Final = 400 * 86_400.0
-
-#: How the cookie of a visitor begins who waits.
-_WAITING: Final = "ring."
 
 
 class Doorbell(Authenticator[AskWay]):
@@ -48,12 +44,15 @@ class Doorbell(Authenticator[AskWay]):
     def recognize(self, visit: Visit, way: AskWay) -> Admission | None:
         return self._sessions.find(visit, _PERMISSION)
 
+    def session_secrets(self, way: AskWay) -> Sequence[str]:
+        return (_PERMISSION,)
+
     def body_size(self, visit: Visit, way: AskWay) -> int:
         return MAX_FORM if may_be_form(visit) else 0
 
-    async def verify(self, visit: Visit, way: AskWay, body: bytes) -> Response | Offer | None:
+    async def verify(self, visit: Visit, way: AskWay, body: bytes | None) -> Response | Offer | None:
         ring, now = self._ring_of(visit), self._time_of_day()
-        name = readable_text(own_form(body).get("name", "")) if body else ""
+        name = readable_text(own_form(visit, body).get("name", ""))
         if name and (ring is None or now >= ring.began + WAIT):
             return self._ring(visit, way, name)
         head = visit.exchange.head
@@ -65,7 +64,7 @@ class Doorbell(Authenticator[AskWay]):
             page = notice_page(visit.place.host, "You were not let in", text)
             return make_answer(visit.exchange, 403, "not let in", "the owner has refused this visitor", page)
         if reply is not None:
-            lasts = ALWAYS if reply is Reply.ALWAYS else SESSION_TIME
+            lasts = MAX_COOKIE_AGE if reply is Reply.ALWAYS else SESSION_TIME
             return self._sessions.begin(visit, _PERMISSION, lasts, revocable=True)
         if now >= ring.began + WAIT:
             return _offer(visit, way, again_part(ring.name))
@@ -77,18 +76,19 @@ class Doorbell(Authenticator[AskWay]):
         return _offer(visit, way, ring_part(first=visit.ways[0] is way))
 
     def _ring(self, visit: Visit, way: AskWay, name: str) -> Response | Offer:
-        key = self._random_bytes(16).hex()
+        # The key begins like a session, so that nodes can tell how old it is.
+        key = urlsafe_b64encode(make_nonce(self._time_of_day(), self._random_bytes) + self._random_bytes(15)).decode()
         browser = describe_browser(visit.exchange.head.fields.value(b"user-agent").decode("latin-1"))
         ring = self._rings.ring(key, visit.place, name, browser, visit.visitor.client, self._time_of_day())
         if ring is None:
             problem = "Too many visitors wait, or one with your network address. Try again in a few minutes."
             return _offer(visit, way, ring_part(problem, first=visit.ways[0] is way), status=429)
         self._on_ring(ring)
-        return self._sessions.remember(_WAITING + key, visit.exchange.head.path, WAIT * 2)
+        return self._sessions.remember(key, visit.exchange.head, WAIT * 2)
 
     def _ring_of(self, visit: Visit) -> Ring | None:
-        text = self._sessions.text_of(visit)
-        return self._rings.find(text.removeprefix(_WAITING), visit.place) if text.startswith(_WAITING) else None
+        text = next(iter(self._sessions.texts_of(visit)), "")
+        return self._rings.find(text, visit.place) if text else None
 
 
 def _offer(visit: Visit, way: AskWay, part: str, status: int = 401) -> Offer:

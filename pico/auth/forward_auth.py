@@ -44,7 +44,10 @@ class ForwardAuth(Authenticator[CheckWay]):
         #: By URL, so that a slow service holds up only its own endpoints.
         self._rooms: defaultdict[str, DeferredSemaphore] = defaultdict(lambda: DeferredSemaphore(MAX_ASKED))
 
-    async def verify(self, visit: Visit, way: CheckWay, body: bytes) -> Admission | Response | Offer | None:
+    async def verify(self, visit: Visit, way: CheckWay, body: bytes | None) -> Admission | Response | Offer | None:
+        if not visit.visitor.routed_host:
+            detail = "access to this endpoint is decided by its host; use a host that routes to it, not x-pico-endpoint"
+            return make_error(visit.exchange, 421, "unknown host", detail)
         try:
             document = await self._rooms[way.url].run(self._ask, visit, way).addTimeout(TIMEOUT, self._clock)
         except (PicoError, DeferredTimeoutError) as error:
@@ -63,9 +66,7 @@ class ForwardAuth(Authenticator[CheckWay]):
 
     def _ask(self, visit: Visit, way: CheckWay) -> Deferred[Document]:
         head, visitor = visit.exchange.head, visit.visitor
-        origin = visitor.origin.encode("latin-1")
-        if visit.device is not None:
-            (origin,) = visit.device.to_service([origin])
+        origin = f"{visitor.origin.partition('://')[0]}://{visitor.routed_host}".encode("latin-1")
         asked = Headers()
         for name, value in question(
             head.method,

@@ -18,6 +18,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from pico.access.limits import HeldBodies
+from pico.access.links import LinkTargets, link_secret
 from pico.access.rules import Decision, Rule, Rules, Verdict
 from pico.access.sealed import LINK_PARAMETER, Place
 from pico.access.ways import FOR_PEOPLE, Way
@@ -29,15 +30,17 @@ from pico.auth.gate_responses import (
     is_foreign,
     is_from_elsewhere,
     make_error,
+    own_form,
     private_lines,
     refusal,
     take_parameter,
 )
+from pico.auth.session_cookies import expired_cookie, write_ended
 from pico.auth.sessions import Sessions
-from pico.names import EndpointKey
+from pico.names import ENDED_HEADER, LOGOUT_PATH, EndpointKey
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.http.exchange import Exchange, Stage
-from pico.net.http.responses import Response
+from pico.net.http.responses import Response, page_response
 from pico.wire.http1.events import Framing
 from pico.wire.http1.headers import Fields
 
@@ -50,6 +53,7 @@ PATIENCE: Final = 30.0
 CHECK_INTERVAL: Final = 5.0
 
 _NOTHING: Final = Admission()
+_LOGOUT: Final = LOGOUT_PATH.encode("ascii")
 
 #: Responses that another one follows. Caches and cookies do not depend on them.
 _INTERIM: Final = (100, 102, 103)
@@ -69,7 +73,7 @@ class GateSettings:
 
     :ivar endpoint: that has the rules; empty if several do, and each request names its own.
     :ivar dry_run: whether to let everything pass, and only log what would have happened.
-    :ivar links: whether links exist that open what the rules protect.
+    :ivar links: whether this is the gate of an agent, which accepts links and answers logouts.
     :ivar origins: whose pages may use what lets a visitor in.
     """
 
@@ -130,7 +134,7 @@ class Gate:
         self._settings = settings
         self._identity_of = identity_of
         self._hinted: set[bytes] = set()
-        self._has_links = settings.links and settings.rules.ask_for(FOR_PEOPLE) and not settings.dry_run
+        self._links = LinkTargets(settings.rules.rules if settings.links else ())
         self._visitor_of = visitor_of
         self._visits: dict[Exchange, Visit] = {}
         self._check: Deadline = deadlines.watch(self._end_invalid)
@@ -141,6 +145,8 @@ class Gate:
     def request(self, exchange: Exchange) -> Response | Literal[Stage.PENDING] | None:
         """Decide about a request; ``None`` lets it pass."""
         head, rules = exchange.head, self._settings.rules
+        if head.path == _LOGOUT and self._settings.links:
+            return self._log_out(exchange)
         # For bytes, "in" is slow.
         has_link = head.path.find(LINK_PARAMETER) > 0
         known = None if has_link else self._known(exchange, head.fields)
@@ -176,15 +182,15 @@ class Gate:
                 exchange.rule = "device, dry run" if settings.dry_run else "device"
                 return None if settings.dry_run else found
             device = found
-        if link and self._has_links and visitor.secure and head.method in (b"GET", b"HEAD"):
+        if link and self._links.paths and not settings.dry_run and visitor.secure and head.method in (b"GET", b"HEAD"):
             # The page that it leads to may ask for nothing, but others do.
-            return self._sessions.follow_link(exchange, link, place)
+            return self._sessions.follow_link(exchange, link, place, map(link_secret, self._links.paths))
         if decision.verdict is Verdict.ALLOW and device is None:
             return None
         visit = self._visits[exchange] = Visit(exchange, visitor, decision, place, device=device)
         if not self._checks:
             self._begin_checks()
-        if device is not None and (decision.verdict is Verdict.ALLOW or (visitor.secure and _asks_people(decision))):
+        if device is not None and (decision.verdict is Verdict.ALLOW or device.path in self._link_paths(visit)):
             visit.admission = device.admission
         if settings.dry_run or visit.admission is not None:
             return None
@@ -223,6 +229,22 @@ class Gate:
         if not self._checks:
             self._begin_checks()
         return False
+
+    def _log_out(self, exchange: Exchange) -> Response:
+        """Tell the node which sessions to end. A Piko server passes this response on, so it also removes the cookie."""
+        if is_from_elsewhere(exchange.head):
+            return make_error(exchange, 403, "foreign web page", "pages of other sites cannot log visitors out")
+        ended = ENDED_HEADER + b": " + write_ended(self.sessions_held(exchange, exchange.endpoint))
+        page = page_response("You are logged out", "You can close this page.")
+        return attrs.evolve(page, lines=[*page.lines, expired_cookie(self._sessions.cookie), ended])
+
+    def sessions_held(self, exchange: Exchange, key: EndpointKey) -> Mapping[str, float]:
+        """Return the ids of the valid sessions that a request holds for an endpoint, and when each session expires."""
+        settings = self._settings
+        place = Place(settings.tenant or key.tenant, settings.endpoint or key.endpoint, self._visitor_of(exchange).host)
+        ways = [way for rule in settings.rules.rules for way in rule.ways]
+        secrets = {secret for way in ways for secret in self._authenticators[type(way)].session_secrets(way)}
+        return self._sessions.held(exchange.head, place, secrets.union(map(link_secret, self._links.paths)))
 
     def _known(self, exchange: Exchange, fields: Fields) -> _Known | None:
         """Return what has let the last request on this connection in, if this one has the same headers."""
@@ -268,14 +290,17 @@ class Gate:
                 fields = head.fields.rest or head.fields
                 exchange.server.known = _Known(self, fields, exchange.endpoint, visit, rule, is_valid)
             return None
+        if head.framing is Framing.NONE or head.fields.content_length == 0:
+            return self._verify(visit, b"")
+        # The length of a body is unknown if it is chunked, or if it comes by HTTP/2 without Content-Length.
         size = max(self._authenticators[type(way)].body_size(visit, way) for way in visit.ways)
-        if 0 < head.fields.content_length <= size or (size and head.framing is Framing.CHUNKED):
-            if exchange.read_body(partial(self._grow, exchange, size)):
-                return self._verify(visit, exchange.held)
-            self._waiting[exchange] = True
-            exchange.set_deadline(PATIENCE)
-            return Stage.PENDING
-        return self._verify(visit, b"")
+        if not size or head.fields.content_length > size:
+            return self._verify(visit, None)
+        if exchange.read_body(partial(self._grow, exchange, size)):
+            return self._verify(visit, exchange.held)
+        self._waiting[exchange] = True
+        exchange.set_deadline(PATIENCE)
+        return Stage.PENDING
 
     def _prepare(self, visit: Visit, rule: Rule) -> None:
         """Find out which ways a visitor can use, and whether one lets them in at once."""
@@ -288,8 +313,12 @@ class Gate:
             admission: Admission | None = self._authenticators[type(way)].recognize(visit, way)
             if admission is not None:
                 return admission
-        by_link = self._has_links and visit.visitor.secure and _asks_people(visit.decision)
-        return self._sessions.find(visit, "") if by_link else None
+        by_link = (self._sessions.find(visit, link_secret(path)) for path in self._link_paths(visit))
+        return next(filter(None, by_link), None)
+
+    def _link_paths(self, visit: Visit) -> Sequence[str]:
+        """Return the paths of the links and device addresses that stand in for the rule of a request."""
+        return self._links.paths_of(visit.decision.rule) if visit.visitor.secure else ()
 
     # Requests that wait
 
@@ -324,7 +353,7 @@ class Gate:
             response = make_error(exchange, 503, "request not verified", "try again; this took too long")
         self.decided(exchange, response)
 
-    def _verify(self, visit: Visit, body: bytes) -> Response | Literal[Stage.PENDING] | None:
+    def _verify(self, visit: Visit, body: bytes | None) -> Response | Literal[Stage.PENDING] | None:
         """Ask all ways that need time. The result is pending unless none did."""
         results: list[Admission | Response] = []
         found = Deferred.fromCoroutine(self._find_way(visit, body))
@@ -347,7 +376,7 @@ class Gate:
         visit.exchange.set_deadline(PATIENCE)
         return Stage.PENDING
 
-    async def _find_way(self, visit: Visit, body: bytes) -> Admission | Response:
+    async def _find_way(self, visit: Visit, body: bytes | None) -> Admission | Response:
         offers: dict[Way, Offer] = {}
         for way in visit.ways:
             found = await self._authenticators[type(way)].verify(visit, way, body)
@@ -363,7 +392,8 @@ class Gate:
         if visit.foreign and exchange.head.upgrade is not None:
             return make_error(exchange, 403, "foreign web page", "pages of other sites cannot open connections here")
         every = [offers.get(way) or self._authenticators[type(way)].offer(visit, way) for way in visit.ways]
-        return challenge(exchange, host, every, next(iter(offers.values()), every[0]))
+        lost = exchange.head.method not in (b"GET", b"HEAD") and not own_form(visit, body)
+        return challenge(exchange, host, every, next(iter(offers.values()), every[0]), lost=lost)
 
     def _hint(self, visit: Visit) -> None:
         """Name the rule that lets browsers get a file that they request without cookies."""
@@ -401,7 +431,8 @@ class Gate:
             if visit.device is not None:
                 lines = visit.device.to_service(lines)
             admission = visit.admission or admission
-        added = [*admission.added, *self._identity_of(exchange)]
+        # Two sources of identity must not be mixed.
+        added = admission.added or self._identity_of(exchange)
         if not (admission.removed or added):
             if visit is not None:
                 visit.leaves_lines = visit.device is None
@@ -450,11 +481,6 @@ class Gate:
         self._checks = bool(self._visits)
         if self._checks:
             self._check.set(CHECK_INTERVAL)
-
-
-def _asks_people(decision: Decision) -> bool:
-    """Whether a link or a private address opens what a rule protects."""
-    return decision.rule is not None and any(isinstance(way, FOR_PEOPLE) for way in decision.rule.ways)
 
 
 def _plain_name(line: bytes) -> bytes:

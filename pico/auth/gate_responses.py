@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 import attrs
 
-from pico.access.page import MARK, PAGE_LINES, entry_page, notice_page
+from pico.access.page import MARK, NOT_RECEIVED, PAGE_LINES, entry_page, notice_page
 from pico.auth.authenticator import Offer, Visit
 from pico.names import AGENT_COOKIE
 from pico.net.http.exchange import Exchange
@@ -23,6 +23,9 @@ MAX_FORM: Final = 4096
 
 #: How the names of our cookies begin.
 OWN_COOKIES: Final = b"__Host-pico"
+
+#: How the User-Agent of a browser begins. Some programs, such as Java's HttpURLConnection, also accept HTML.
+_BROWSERS: Final = (b"Mozilla/", b"Opera/", b"Lynx/", b"Links", b"ELinks", b"w3m/")
 
 #: Directives that would let shared caches answer others (RFC 9111 section 5.2.2).
 _SHARING: Final = re.compile(rb"(?i)\s*(?:public|s-maxage\s*=.*)\s*")
@@ -85,9 +88,13 @@ def basic_password(head: RequestHead) -> str | None:
     if scheme.lower() != b"basic":
         return None
     try:
-        return b64decode(encoded.strip()).decode("utf-8").partition(":")[2]
+        password = b64decode(encoded.strip()).partition(b":")[2]
     except ValueError:
         return ""
+    try:
+        return password.decode("utf-8")
+    except UnicodeDecodeError:
+        return password.decode("latin-1")  # as Python's requests and older programs send it
 
 
 def is_from_elsewhere(head: RequestHead) -> bool:
@@ -135,24 +142,34 @@ def may_be_form(visit: Visit) -> bool:
 def navigates(head: RequestHead) -> bool:
     """Whether a person sees the response. Programs, and scripts of pages, must not get a form."""
     mode = head.fields.value(b"sec-fetch-mode")
-    return mode == b"navigate" if mode else head.method in (b"GET", b"HEAD", b"POST") and wants_page(head.headers)
+    if mode:
+        return mode == b"navigate"
+    agent = head.fields.value(b"user-agent")
+    is_program = bool(agent) and not agent.startswith(_BROWSERS)
+    return head.method in (b"GET", b"HEAD", b"POST") and not is_program and wants_page(head.headers)
 
 
-def own_form(body: bytes) -> Mapping[str, str]:
-    """Return the fields of a form of ours; nothing for any other one.
+def is_from_browser(head: RequestHead) -> bool:
+    """Whether a request has the fetch metadata of a browser. The ``fetch`` of Node.js sends only Sec-Fetch-Mode."""
+    return bool(head.fields.value(b"sec-fetch-site") or head.fields.value(b"sec-fetch-dest"))
 
-    :param body: may be large if another way in needs it. Reading its fields would take seconds then.
+
+def own_form(visit: Visit, body: bytes | None) -> Mapping[str, str]:
+    """Return the fields of one of Pico's own forms, or nothing for any other request.
+
+    :param body: may have been read for another authentication method, whatever its size and origin.
     """
-    if len(body) > MAX_FORM:
+    if body is None or not may_be_form(visit):
         return {}
     fields = dict(parse_qsl(body.decode("utf-8", "replace"), keep_blank_values=True))
     return fields if MARK in fields else {}
 
 
-def challenge(exchange: Exchange, host: str, offers: Sequence[Offer], first: Offer) -> Response:
-    """Say how to get in.
+def challenge(exchange: Exchange, host: str, offers: Sequence[Offer], first: Offer, *, lost: bool = False) -> Response:
+    """Tell a client how to authenticate.
 
-    :param first: what programs get. People see all.
+    :param first: what programs get. People see all offers.
+    :param lost: whether the visitor has submitted something to the service, and has to send it again afterwards.
     """
     head = exchange.head
     if len(offers) == 1 and first.location and navigates(head):
@@ -161,12 +178,12 @@ def challenge(exchange: Exchange, host: str, offers: Sequence[Offer], first: Off
     if not parts:
         response = refusal(exchange, host, first.status, first.error, first.detail)
     else:
-        page = entry_page(host, first.title, parts)
+        page = entry_page(host, first.title, [parts[0], NOT_RECEIVED, *parts[1:]] if lost else parts)
         response = make_answer(exchange, first.status, first.error, first.detail, page)
     lines = [line for line in response.lines if not line.startswith(b"WWW-Authenticate:")]
     if first.status == 401:
         # Browsers would show a dialog of their own for Basic, and ignore schemes that they do not know.
-        person = navigates(head) or head.fields.value(b"sec-fetch-mode")
+        person = navigates(head) or is_from_browser(head)
         schemes = dict.fromkeys(offer.scheme for offer in offers if offer.scheme)
         lines += [b"WWW-Authenticate: " + scheme for scheme in ([b"Form"] if person or not schemes else schemes)]
     return attrs.evolve(response, lines=[*lines, *(line for offer in offers for line in offer.lines)])
@@ -187,7 +204,7 @@ def refusal(exchange: Exchange, host: str, status: int, error: str, detail: str)
 
 
 def ambiguous(exchange: Exchange) -> Response:
-    detail = "services read this path in different ways; write it without .., // and encoded slashes"
+    detail = "services read this path in different ways; check its letter case, and remove .., //, ; and extra escapes"
     return make_error(exchange, 400, "ambiguous path", detail)
 
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from hmac import compare_digest
 from typing import Final
 
+import attrs
 from twisted.internet.defer import Deferred, DeferredSemaphore
 from twisted.python.failure import Failure
 
@@ -23,80 +25,116 @@ MAX_WAITING: Final = 20
 _BY_BASIC: Final = Admission(removed=(b"authorization",))
 
 
+class TooManyAttempts(Exception):
+    """A password was not checked, because its client or the whole program has reached a limit."""
+
+    def __init__(self, seconds: int) -> None:
+        super().__init__(f"try again in {seconds} s")
+        self.seconds = seconds
+
+
+@attrs.frozen
+class _Check:
+    """A guess that is being hashed, the clients that have made it, and the requests that wait for the result."""
+
+    clients: set[str] = attrs.field(factory=set)
+    waiting: list[Deferred[bool]] = attrs.field(factory=list)
+
+
 class PasswordThreads:
-    """Checks passwords in threads, a few at once, and limits how many a client may try."""
+    """Checks passwords in threads, a few at a time, and limits how many guesses a client can make.
+
+    Programs send their password with every request, so a password that was right once is recognized without hashing.
+    That cache is only read for clients within their limit, and every miss counts as an attempt.
+    """
 
     def __init__(
         self, check: PasswordCheck, in_thread: Callable[[Callable[[], bool]], Deferred[bool]], now: Callable[[], float]
     ) -> None:
         """:param in_thread: calls a function in a thread. The result never comes at once.
-        :param now: the time in seconds, which is never set back.
+        :param now: returns monotonic time, in seconds.
         """
         self._attempts = Attempts()
         self._check = check
         self._in_thread = in_thread
         self._now = now
         self._room = DeferredSemaphore(CHECKED)
-        self._waiting = 0
+        #: The fingerprint of the right guess for each configured password.
+        self._right: dict[str, bytes] = {}
+        self._running: dict[tuple[str, bytes], _Check] = {}
 
-    def wait(self, client: str) -> int:
-        """Count an attempt; return the seconds to wait for the next one, or 0 if this one may be made."""
-        if self._waiting >= CHECKED + MAX_WAITING:
-            return 1
-        return self._attempts.begin(client, self._now())
+    async def is_right(self, password: str, given: str, client: str) -> bool:
+        """Return whether a client has given the right password. Simultaneous equal guesses count as one attempt.
 
-    def check(self, password: str, given: str, client: str) -> Deferred[bool]:
-        """Find out whether the password is right. First ask :meth:`wait`."""
-        self._waiting += 1
-        found = self._room.run(self._in_thread, lambda: self._check.is_right(password, given))
+        :raises TooManyAttempts: if the guess was not checked.
+        """
+        guess, now = self._check.fingerprint(given), self._now()
+        running = self._running.get((password, guess))
+        if running is None or client not in running.clients:
+            wait = self._attempts.wait(client, now)
+            if wait:
+                raise TooManyAttempts(wait)
+            if password in self._right:
+                right = compare_digest(self._right[password], guess)
+                if not right:
+                    self._attempts.count(client, guess, now)
+                return right
+            running = running or self._start(password, given, guess)
+            running.clients.add(client)
+            self._attempts.count(client, guess, now)
+        result: Deferred[bool] = Deferred()
+        running.waiting.append(result)
+        return await result
 
-        def checked(result: bool | Failure) -> bool | Failure:
-            self._waiting -= 1
+    def _start(self, password: str, given: str, guess: bytes) -> _Check:
+        if len(self._running) >= CHECKED + MAX_WAITING:
+            raise TooManyAttempts(1)
+        running = self._running[password, guess] = _Check()
+
+        def checked(result: bool | Failure) -> None:
+            del self._running[password, guess]
             if result is True:
-                self._attempts.succeeded(client)
-            return result
+                self._right[password] = guess
+                for client in running.clients:
+                    self._attempts.succeeded(client, guess)
+            for waiting in running.waiting:
+                waiting.callback(result)
 
-        return found.addBoth(checked)
+        self._room.run(self._in_thread, lambda: self._check.is_right(password, given)).addBoth(checked)
+        return running
 
 
 class Passwords(Authenticator[PasswordWay]):
-    """Lets clients in that know a password."""
+    """Allows clients that know a password."""
 
     def __init__(self, sessions: Sessions, threads: PasswordThreads) -> None:
-        #: What programs have sent by HTTP basic authentication, as digests, by the password that it fits.
-        self._known: dict[str, bytes] = {}
         self._sessions = sessions
         self._threads = threads
 
     def recognize(self, visit: Visit, way: PasswordWay) -> Admission | None:
-        admission = self._sessions.find(visit, way.password)
-        if admission is not None or way.password not in self._known:
-            return admission
-        given = self._basic(visit)
-        known = given is not None and self._known[way.password] == self._sessions.sealer.digest(way.password, given)
-        return _BY_BASIC if known else None
+        return self._sessions.find(visit, way.password)
+
+    def session_secrets(self, way: PasswordWay) -> Sequence[str]:
+        return (way.password,)
 
     def body_size(self, visit: Visit, way: PasswordWay) -> int:
         return MAX_FORM if self._basic(visit) is None and may_be_form(visit) else 0
 
-    async def verify(self, visit: Visit, way: PasswordWay, body: bytes) -> Admission | Response | Offer | None:
+    async def verify(self, visit: Visit, way: PasswordWay, body: bytes | None) -> Admission | Response | Offer | None:
         by_basic = self._basic(visit)
-        given = own_form(body).get("password") if by_basic is None else by_basic
+        given = own_form(visit, body).get("password") if by_basic is None else by_basic
         if given is None:
             return None
-        client = visit.visitor.client
-        wait = self._threads.wait(client)
-        if wait:
-            text = f"Too many attempts. Try again in {wait} s."
-            lines = (b"Retry-After: %d" % wait,)
-            return _offer(visit, way, "too many attempts", f"try again in {wait} s", text, status=429, lines=lines)
-        if not await self._threads.check(way.password, given, client):
+        try:
+            right = await self._threads.is_right(way.password, given, visit.visitor.client)
+        except TooManyAttempts as error:
+            text = f"Too many attempts. Try again in {error.seconds} s."
+            lines = (b"Retry-After: %d" % error.seconds,)
+            return _offer(visit, way, "too many attempts", str(error), text, status=429, lines=lines)
+        if not right:
             text = "This password is wrong." if by_basic is None else ""
             return _offer(visit, way, "wrong password", "ask the owner for the current one", text)
-        if by_basic is None:
-            return self._sessions.begin(visit, way.password)
-        self._known[way.password] = self._sessions.sealer.digest(way.password, given)
-        return _BY_BASIC
+        return self._sessions.begin(visit, way.password) if by_basic is None else _BY_BASIC
 
     def offer(self, visit: Visit, way: PasswordWay) -> Offer:
         return _offer(visit, way, "password required", "send it by HTTP basic authentication, with any user")

@@ -1,27 +1,35 @@
-"""Cookies that let browsers in for a while, and the links that give them."""
+"""The sessions of visitors who have given a password, followed a link or been approved by the owner."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from math import ceil
 from typing import Final
 
 from pico.access.page import PAGE_LINES, notice_page
-from pico.access.sealed import LINK, NONCE_SIZE, SESSION, Grant, Place, Sealer
+from pico.access.sealed import LINK, SESSION, Grant, Place, Sealer
 from pico.auth.authenticator import Admission, Visit
-from pico.auth.gate_responses import cookies_in, make_answer
+from pico.auth.gate_responses import make_answer
+from pico.auth.session_cookies import MAX_SESSIONS, make_nonce, session_id, session_texts
 from pico.net.http.exchange import Exchange
 from pico.net.http.responses import Response
+from pico.wire.http1.events import RequestHead
 
-#: Seconds for which a browser is let in.
+#: Seconds for which a password session lasts.
 SESSION_TIME: Final = 86_400
+
+#: The longest time for which browsers keep a cookie, in seconds.
+MAX_COOKIE_AGE: Final = 400 * 86_400.0
+
+#: Shorter texts in a cookie are not sessions, but the keys of visitors who have waited for approval.
+_MIN_SEALED: Final = 40
 
 
 class Sessions:
-    """Gives cookies, and finds them again.
+    """Issues sessions, and finds them again in the cookies of requests.
 
-    :ivar cookie: its name.
-    :ivar sealer: of their content.
+    :ivar cookie: the name of the cookie.
+    :ivar sealer: encrypts the sessions.
     """
 
     def __init__(
@@ -41,57 +49,71 @@ class Sessions:
         self._time_of_day = time_of_day
 
     def find(self, visit: Visit, secret: str) -> Admission | None:
-        """Let a browser in that has a cookie for a secret; an empty one stands for a link."""
-        text = self.text_of(visit)
-        if not text:
-            return None
+        """Allow a browser that holds a session for a secret, such as a password."""
         place, sealer = visit.place, self.sealer
-        grant = sealer.open(SESSION, text, place, secret, self._time_of_day())
-        if grant is None or not self._is_valid(grant, place):
+        grant = next((grant for _, grant in self._open(self.texts_of(visit), place, secret)), None)
+        if grant is None:
             return None
 
         def is_valid() -> bool:
-            # A reload may have removed the key that it was sealed with.
+            # A reload may have removed the key that the session was sealed with.
             return self._is_valid(grant, place) if self.sealer is sealer else self.find(visit, secret) is not None
 
         return Admission(is_valid=is_valid)
 
-    def text_of(self, visit: Visit) -> str:
-        """Return what is in the cookie of a browser; empty without one that counts."""
-        return next(iter(cookies_in(visit.exchange.head, self.cookie)), "") if not visit.foreign else ""
+    def held(self, head: RequestHead, place: Place, secrets: Iterable[str]) -> dict[str, float]:
+        """Return the ids of a request's valid sessions for any of the secrets, and when each session expires."""
+        texts = session_texts(head, self.cookie)
+        return {session_id(text): grant.ends for secret in secrets for text, grant in self._open(texts, place, secret)}
+
+    def texts_of(self, visit: Visit) -> Sequence[str]:
+        """Return the texts in a browser's cookie, or none if a page of another host may have caused the request."""
+        return () if visit.foreign else session_texts(visit.exchange.head, self.cookie)
 
     def begin(self, visit: Visit, secret: str, lasts: float = SESSION_TIME, *, revocable: bool = False) -> Response:
-        """Give a browser a cookie, and let it load the page that it has asked for.
+        """Give a browser a session, and redirect it to the page that it has asked for.
 
-        :param secret: which the visitor has given; other ones need another cookie.
-        :param revocable: whether the session ends when the links do.
+        :param secret: what the visitor has proven to know. The session is valid only for this secret.
+        :param revocable: whether revoking the endpoint's links also ends the session.
         """
         now = round(self._time_of_day(), 3)
-        return self._enter(Grant(now, now + lasts, revocable), visit.place, secret, visit.exchange.head.path)
+        return self._enter(Grant(now, now + lasts, revocable), visit.place, secret, visit.exchange.head)
 
-    def follow_link(self, exchange: Exchange, link: bytes, place: Place) -> Response:
-        """Give a browser a cookie for the link that it has followed."""
-        grant = self.sealer.open(LINK, link.decode("latin-1"), place, "", self._time_of_day())
-        if grant is None or not self._is_valid(grant, place):
-            page = notice_page(place.host, "This link has expired", "Ask the person who sent it for a new one.")
-            return make_answer(exchange, 403, "link expired", "ask the person who sent it for a new one", page)
-        return self._enter(grant, place, "", exchange.head.path)
+    def follow_link(self, exchange: Exchange, link: bytes, place: Place, secrets: Iterable[str]) -> Response:
+        """Give a browser a session for the link that it has followed.
+
+        :param secrets: those for which links are accepted, see :func:`pico.access.links.link_secret`.
+        """
+        for secret in secrets:
+            grant = self.sealer.open(LINK, link.decode("latin-1"), place, secret, self._time_of_day())
+            if grant is not None and self._is_valid(grant, place):
+                return self._enter(grant, place, secret, exchange.head)
+        page = notice_page(place.host, "This link has expired", "Ask the person who sent it for a new one.")
+        return make_answer(exchange, 403, "link expired", "ask the person who sent it for a new one", page)
+
+    def _open(self, texts: Sequence[str], place: Place, secret: str) -> Iterator[tuple[str, Grant]]:
+        for text in texts:
+            grant = self.sealer.open(SESSION, text, place, secret, self._time_of_day())
+            if grant is not None and self._is_valid(grant, place):
+                yield text, grant
 
     def _is_valid(self, grant: Grant, place: Place) -> bool:
         return self._time_of_day() < grant.ends and not (grant.by_link and grant.began <= self._links_ended(place))
 
-    def _enter(self, grant: Grant, place: Place, secret: str, target: bytes) -> Response:
-        sealed = self.sealer.seal(SESSION, grant, place, secret, self._random_bytes(NONCE_SIZE))
-        lasts = grant.ends - self._time_of_day()
-        return self.remember(sealed, target, lasts)
+    def _enter(self, grant: Grant, place: Place, secret: str, head: RequestHead) -> Response:
+        sealed = self.sealer.seal(SESSION, grant, place, secret, make_nonce(self._time_of_day(), self._random_bytes))
+        return self.remember(sealed, head, grant.ends - self._time_of_day())
 
-    def remember(self, text: str, target: bytes, lasts: float) -> Response:
-        """Let a browser keep a text, and load a page.
+    def remember(self, text: str, head: RequestHead, lasts: float) -> Response:
+        """Add a text to a browser's cookie, and redirect the browser to the page of the request.
 
-        :param lasts: seconds for which it keeps the text.
+        :param lasts: seconds for which the browser has to keep the text.
         """
-        cookie = f"{self.cookie}={text}; Path=/; Max-Age={ceil(lasts)}; Secure; HttpOnly; SameSite=Lax"
+        others = [each for each in session_texts(head, self.cookie) if len(each) >= _MIN_SEALED][: MAX_SESSIONS - 1]
+        # Each session carries its own expiry, and the other sessions may outlast this one.
+        value, age = ".".join([text, *others]), MAX_COOKIE_AGE if others else lasts
+        cookie = f"{self.cookie}={value}; Path=/; Max-Age={ceil(age)}; Secure; HttpOnly; SameSite=Lax"
         # Browsers take what follows two slashes for a host.
-        location = b"/" + target.lstrip(b"/\\")
+        location = b"/" + head.path.lstrip(b"/\\")
         lines = (b"Location: " + location, b"Set-Cookie: " + cookie.encode("ascii"), *PAGE_LINES[2:4])
         return Response(303, b"", lines)

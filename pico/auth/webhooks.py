@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from pico.access.ways import WebhookWay
-from pico.access.webhooks import Delivery, answer, scheme_of
+from pico.access.webhooks import MAX_FIELDS, MAX_FORM, Delivery, answer, answer_challenge, scheme_of
 from pico.auth.authenticator import Admission, Authenticator, Offer, Visit
 from pico.auth.gate_responses import make_error
 from pico.net.http.responses import Response
@@ -28,20 +28,29 @@ class Webhooks(Authenticator[WebhookWay]):
         # What cannot be valid is not held.
         return 0 if self._problem(visit, way) else MAX_BODY
 
-    async def verify(self, visit: Visit, way: WebhookWay, body: bytes) -> Admission | Response | Offer | None:
+    async def verify(self, visit: Visit, way: WebhookWay, body: bytes | None) -> Admission | Response | Offer | None:
         exchange = visit.exchange
         header = exchange.head.fields.value
+        reply = answer_challenge(way.scheme, header, way.secrets)
+        if reply is not None:
+            return Response(204, b"", reply.lines)
         problem = self._problem(visit, way)
         if problem:
             return _refused(way, problem)
         if exchange.head.fields.content_length > MAX_BODY:
             error = f"request body larger than {MAX_BODY} bytes"
             return make_error(exchange, 413, error, "its signature cannot be checked", close=True)
+        if body is None:
+            return _refused(way, "the signature was not valid yet when the request arrived; compare the clocks")
         delivery = Delivery(visit.visitor.origin + exchange.head.path.decode("latin-1"), header, body)
-        if not scheme_of(way.scheme, header).is_signed(delivery, way.secrets):
+        scheme = scheme_of(way.scheme, header)
+        if not scheme.is_signed(delivery, way.secrets):
+            if next(scheme.contents(delivery), None) is None:
+                limit = f"{MAX_FORM // 1024} KiB and {MAX_FIELDS} fields"
+                return _refused(way, f"the body must match bodySHA256 in the URL, or be a form of at most {limit}")
             return _refused(way, "the signature was made with another secret, or for another body or URL")
-        reply = answer(way.scheme, delivery, way.secrets)
-        return Response(200 if reply.body else 204, reply.body, reply.lines) if reply is not None else _ADMITTED
+        reply = answer(way.scheme, delivery)
+        return Response(200, reply.body, reply.lines) if reply is not None else _ADMITTED
 
     def offer(self, visit: Visit, way: WebhookWay) -> Offer:
         return _refused(way, self._problem(visit, way))

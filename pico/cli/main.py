@@ -58,7 +58,6 @@ _COMMANDS = {
 
 #: Modules of the commands that have none of their own name. ``pico.cli.run`` runs services.
 _MODULES = {
-    "link": "access",
     "replay": "requests",
     "run": "run_app",
     "health": "admin",

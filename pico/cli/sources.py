@@ -59,7 +59,7 @@ class Sources:
             find_file=find,
             exists=os.path.exists,
         )
-        loaded.warnings.extend(_hidden_access(loaded))
+        loaded.warnings.extend(_access_warnings(loaded))
         return loaded
 
     @property
@@ -84,8 +84,8 @@ class Sources:
         )
 
 
-def _hidden_access(loaded: Loaded[msgspec.Struct]) -> Iterator[str]:
-    """Return a warning for each access rule that can never apply."""
+def _access_warnings(loaded: Loaded[msgspec.Struct]) -> Iterator[str]:
+    """Return a warning for each access rule that probably does not do what its author meant."""
     config = loaded.config
     lists = [each.access for each in config.listeners] if isinstance(config, AgentConfig) else []
     if isinstance(config, ServerConfig):
@@ -93,16 +93,17 @@ def _hidden_access(loaded: Loaded[msgspec.Struct]) -> Iterator[str]:
         tables |= {f"tenants[{number}].access": tenant.access for number, tenant in enumerate(config.tenants)}
         for path, sections in tables.items():
             if sections:
-                from pico.proxy.access import hidden_endpoints
+                from pico.proxy.access import endpoint_warnings
 
                 origins = [loaded.origins[f"{path}[{number}].endpoint_id"] for number in range(len(sections))]
-                yield from hidden_endpoints(sections, origins)
+                yield from endpoint_warnings(config, sections, origins)
                 lists += [each.rules for each in sections]
     if any(lists):
-        from pico.access.rules import hidden_rules, make_rule
+        from pico.access.mistakes import probable_mistakes
+        from pico.access.rules import make_rule
 
         for rules in lists:
-            yield from hidden_rules(list(map(make_rule, rules)))
+            yield from probable_mistakes(list(map(make_rule, rules)))
 
 
 def gather(flags: Mapping[str, str], environment: Mapping[str, str] | None = None) -> Sources:

@@ -1,23 +1,23 @@
-"""Who may use an endpoint: a line of ``access`` as people write it."""
+"""The access rules of an endpoint as people write them, in files, flags and the arguments of functions."""
 
 # No postponed annotations: msgspec would have to compile hundreds of them whenever a command starts.
-import re
 from base64 import b64decode
 from collections.abc import Mapping
 from typing import Annotated
 
 import msgspec
 
-from pico.config.fields import Traits
-from pico.config.kinds import EVERYONE, Bool, Endpoint, Kind, Networks, Words
+from pico.config.fields import Leaf, Traits, leaves, parse_value
+from pico.config.kinds import EVERYONE, Bool, Endpoint, Kind, Networks
 from pico.errors import ConfigError
-
-#: How a hashed password begins, and its whole form.
-HASHED = "$argon2id$"
-_HASH = re.compile(r"\$argon2id\$v=19\$m=\d{1,7},t=\d{1,3},p=\d{1,3}\$[A-Za-z0-9+/]{11,}\$[A-Za-z0-9+/]{16,}")
 
 #: What a rule can ask for. Several in one rule are alternatives.
 _ASKING = ("login", "password", "ask", "check", "token", "webhook")
+
+#: An empty condition would match every request.
+_CONDITION = Traits(filled=True)
+
+_EMPTY = "it is empty; leave it out to let everyone in"
 
 
 def _is_base64(secret: str) -> bool:
@@ -28,7 +28,7 @@ def _is_base64(secret: str) -> bool:
 
 
 class AccessRule(msgspec.Struct, frozen=True, kw_only=True):
-    """The first rule that fits a request decides about it. If none fits, it is refused.
+    """Rules are checked in order, and the first match wins. A request that matches no rule is denied.
 
     :ivar origin: file and line, or the flag, for messages.
     """
@@ -42,8 +42,8 @@ class AccessRule(msgspec.Struct, frozen=True, kw_only=True):
     ] = ()
     password: Annotated[
         str,
-        Kind.SECRET,
-        "Let clients in that know this password: plain text, or its hash ($argon2id$...). Needs HTTPS.",
+        Kind.PASSWORD,
+        "Allow clients that know this password: plain text, or a hash from pico access hash. Requires HTTPS.",
     ] = ""
     ask: Annotated[Bool, "Let visitors ring, and the owner decide."] = False
     check: Annotated[str, Kind.CHECK, "Let clients in if the service at this URL does, such as Authelia."] = ""
@@ -54,9 +54,11 @@ class AccessRule(msgspec.Struct, frozen=True, kw_only=True):
     secret: Annotated[
         tuple[str, ...], Kind.SIGNING_SECRETS, "With which webhooks are signed. Several can be valid, the newest first."
     ] = ()
-    path: Annotated[tuple[str, ...], Kind.URL_PATHS, "Only for these paths, such as /health or /static/*."] = ()
-    method: Annotated[Words, "Only for these methods, such as GET."] = ()
-    address: Annotated[Networks, "Only for clients with these addresses."] = ()
+    path: Annotated[
+        tuple[str, ...], Kind.URL_PATHS, "Match only these paths, such as /health or /static/*.", _CONDITION
+    ] = ()
+    method: Annotated[tuple[str, ...], Kind.METHODS, "Match only these methods, such as GET.", _CONDITION] = ()
+    address: Annotated[Networks, "Match only clients with these addresses.", _CONDITION] = ()
     origin: str = ""
 
     @property
@@ -68,7 +70,18 @@ class AccessRule(msgspec.Struct, frozen=True, kw_only=True):
             return f"must have one of {', '.join(known[:-1])} and {known[-1]}, which is not empty"
         if len(verbs) > 1 and (self.allow or self.deny):
             return f"{verbs[0]} and {verbs[1]} need rules of their own"
-        return self._problem_with_clients(verbs[0]) or self._problem_with_secrets()
+        return self._problem_with_values() or self._problem_with_clients(verbs[0]) or self._problem_with_secrets()
+
+    def _problem_with_values(self) -> str:
+        """Parse the values again, because a program can construct a rule without going through a file."""
+        for name in ("password", "path", "method"):
+            value = getattr(self, name)
+            try:
+                for text in (value,) if isinstance(value, str) else value:
+                    _SETTINGS[name].setting.kind.parse(text)
+            except ValueError as error:
+                return f"{name}: {error}"
+        return ""
 
     def _problem_with_clients(self, verb: str) -> str:
         clients = self.allow or self.deny
@@ -79,13 +92,14 @@ class AccessRule(msgspec.Struct, frozen=True, kw_only=True):
         return ""
 
     def _problem_with_secrets(self) -> str:
-        if self.password.startswith(HASHED) and _HASH.fullmatch(self.password) is None:
-            return "password: the hash must be complete, in the format of PHC"
         if bool(self.webhook) != bool(self.secret):
             return "webhook needs a secret" if self.webhook else "secret is only for webhook"
         if self.webhook == "standard" and not all(map(_is_base64, self.secret)):
             return "secret: must be base64, after whsec_ if the sender shows it so"
         return ""
+
+
+_SETTINGS: Mapping[str, Leaf] = {leaf.dotted: leaf for leaf in leaves(AccessRule)}
 
 
 class EndpointRules(msgspec.Struct, frozen=True, kw_only=True):
@@ -95,38 +109,53 @@ class EndpointRules(msgspec.Struct, frozen=True, kw_only=True):
     rules: Annotated[
         tuple[AccessRule, ...],
         Kind.TENANTS,
-        "The rules, of which the first decides that fits a request.",
+        "The access rules. They are checked in order, and the first match wins.",
         Traits(items=AccessRule, filled=True),
     ] = ()
 
 
 def given_rules(**rules: str | None) -> Mapping[str, str]:
-    """Return what a program has given for :func:`simple_rules`.
+    """Return the arguments for :func:`simple_rules` that a program has given, without those that are ``None``.
 
-    :raises ConfigError: a text is empty, as from a variable that is not set. Without the rule, everyone could come in.
+    :raises ConfigError: if an argument is not text, or is empty, as it is when a variable is not set.
     """
     for name, text in rules.items():
+        if not isinstance(text, str | None):
+            raise ConfigError(f"{name}: must be a string, not {type(text).__name__}")
         if text is not None and not text.strip():
-            raise ConfigError(f"{name}: it is empty; leave it out to let everyone in")
+            raise ConfigError(f"{name}: {_EMPTY}")
     return {name: text for name, text in rules.items() if text is not None}
 
 
 def simple_rules(
     allow: str = "", password: str = "", login: str = "", *, ask: bool = False, origin: str = ""
 ) -> tuple[AccessRule, ...]:
-    """Make the rules that flags and functions stand for: who is allowed needs neither password nor login.
+    """Create the rules that flags and function arguments stand for. Allowed addresses need no password or login.
 
     :param allow: addresses and networks, separated by commas, or ``everyone``.
     :param login: accounts, separated by commas.
-    :param ask: whether the owner may let others in.
-    :raises ValueError: ``allow`` or ``login`` is something else.
+    :param ask: whether visitors can request access from the owner.
+    :param origin: what precedes the name of an argument in messages, such as ``--``.
+    :raises ValueError: if a configuration file would reject the value. The message begins with the argument's name.
     """
-    clients = Kind.VISITORS.parse(allow) if allow else ()
-    accounts = Kind.ACCOUNTS.parse(login) if login else ()
-    assert isinstance(clients, tuple) and isinstance(accounts, tuple)
+    clients, accounts = _parse("allow", allow, origin), _parse("login", login, origin)
+    _parse("password", password, origin)
+    if clients == (EVERYONE,) and (password or login or ask):
+        raise ValueError(f"{origin}allow: {EVERYONE} would get in without credentials; remove it, or list addresses")
     name = "login" if login else "password" if password else "ask"
     asked = AccessRule(login=accounts, password=password, ask=ask, origin=f"{origin}{name}")
     return (
         *((AccessRule(allow=clients, origin=f"{origin}allow"),) if clients else ()),
         *((asked,) if password or accounts or ask else ()),
     )
+
+
+def _parse(name: str, text: str, origin: str) -> tuple[str, ...]:
+    """Parse an argument like the key of the same name in a file. Return its items if the value is a list."""
+    try:
+        value = parse_value(_SETTINGS[name], text)
+        if text and not value:
+            raise ValueError(_EMPTY)
+    except ValueError as error:
+        raise ValueError(f"{origin}{name}: {error}") from None
+    return value if isinstance(value, tuple) else ()

@@ -19,7 +19,9 @@ from pico.config.addresses import (
     protocol_in,
     without_secrets,
 )
+from pico.config.conditions import parse_method, parse_rule_path, parse_url_path
 from pico.config.faults import did_you_mean
+from pico.config.passwords import parse_password
 from pico.config.text import bare, in_curly_quotes, is_blank, is_text, parse_duration, parse_size, quoted
 from pico.names import MAX_NAME, PROTOCOLS
 
@@ -277,13 +279,6 @@ def _parse_checked_path(text: str) -> str:
     return text
 
 
-def _parse_url_path(word: str) -> str:
-    """Read ``/path``, or ``/path/*`` for everything below it."""
-    if not word.startswith("/") or set(word.removesuffix("/*")) & set("*?#") or ".." in word.split("/"):
-        raise ValueError(f"{quoted(word)} is not a path such as /health, or /static/* for everything below /static")
-    return word
-
-
 def _parse_header_name(word: str) -> str:
     name = word.strip()
     if not _HEADER_NAME.fullmatch(name):
@@ -438,6 +433,7 @@ class Kind(enum.Enum):
     NAME = "name", _parse_name
     HEADER = "visible ASCII", _parse_header
     SECRET = "secret", _parse_secret
+    PASSWORD = "secret, or its Argon2id hash", parse_password
     SECRETS = "list of secrets", _parse_secrets
     SIGNING_SECRETS = "secrets", _parse_signing_secrets
     TOKEN = "secret, visible ASCII", _parse_token
@@ -478,8 +474,9 @@ class Kind(enum.Enum):
     ACCOUNTS = "email addresses, *@DOMAIN, group:NAME", _each(_parse_account)
     CHECK = "URL", _optional(_parse_check)
     WEBHOOK = _one_of("github", "shopify", "slack", "standard", "stripe", "twilio")
-    URL_PATHS = "paths; /static/* for all below", _each(_parse_url_path)
-    URL_PATH = "path; /static/* for all below", _parse_url_path
+    URL_PATHS = "paths; /static/* for all below", _each(parse_rule_path)
+    URL_PATH = "path; /static/* for all below", parse_url_path
+    METHODS = "HTTP methods", _each(parse_method)
     CHECKED_PATH = "path", _optional(_parse_checked_path)
     TARGET = "path or URL", _parse_target
     HEADERS = "list of NAME: VALUE", _parse_header_line
@@ -501,7 +498,7 @@ class Kind(enum.Enum):
     @property
     def secret(self) -> bool:
         """Whether values must never be shown."""
-        return self in (Kind.SECRET, Kind.SECRETS, Kind.SIGNING_SECRETS, Kind.TOKEN, Kind.PROXY)
+        return self in (Kind.SECRET, Kind.PASSWORD, Kind.SECRETS, Kind.SIGNING_SECRETS, Kind.TOKEN, Kind.PROXY)
 
     @property
     def in_file(self) -> bool:
@@ -511,14 +508,14 @@ class Kind(enum.Enum):
     @property
     def protects(self) -> bool:
         """Whether a value protects a port or the cluster, which an empty one would open."""
-        return self in (Kind.SECRET, Kind.PUBLIC_KEY, Kind.KEY_SET, Kind.SECRETS, Kind.SIGNING_SECRETS)
+        return self in (Kind.SECRET, Kind.PASSWORD, Kind.PUBLIC_KEY, Kind.KEY_SET, Kind.SECRETS, Kind.SIGNING_SECRETS)
 
     @property
     def several(self) -> bool:
         """Whether a value is a list of words."""
         lists = (Kind.WORDS, Kind.PATHS, Kind.NETWORKS, Kind.DOMAINS, Kind.SEEDS, Kind.SECRETS, Kind.URLS)
         others = (Kind.PUBLIC_KEY_HASHES, Kind.CLIENTS, Kind.VISITORS, Kind.ACCOUNTS, Kind.URL_PATHS)
-        more = (Kind.HEADERS, Kind.HEADER_NAMES, Kind.ORIGINS, Kind.SIGNING_SECRETS)
+        more = (Kind.HEADERS, Kind.HEADER_NAMES, Kind.ORIGINS, Kind.SIGNING_SECRETS, Kind.METHODS)
         return self in lists or self in others or self in more
 
 

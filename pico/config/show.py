@@ -72,6 +72,8 @@ def _section(loaded: Loaded[msgspec.Struct], config: msgspec.Struct, above: str,
             found = [_section(loaded, each, f"{dotted}[{n}].", origin) for n, each in enumerate(items)]
             if found or not leaf.setting.filled:
                 _put(shown, leaf.path, found or EffectiveValue([], origin))
+        elif leaf.setting.filled and not leaf.value_in(config):
+            continue  # A file must not set it to an empty value.
         elif not (leaf.setting.kind.in_file and f"{dotted}_file" in loaded.files):
             _put(shown, leaf.path, EffectiveValue(format_value(leaf, leaf.value_in(config)), origin))
     return shown

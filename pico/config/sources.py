@@ -16,7 +16,7 @@ from pico.config.faults import Fault
 from pico.config.fields import Leaf, Path, Tree, parse_value, sections
 from pico.config.keys import OPTIONAL_SETTINGS, Keys, SourcedValue, Values, keys_of
 from pico.config.kinds import Kind
-from pico.config.text import bare, is_text, quoted
+from pico.config.text import bare, is_blank, is_text, quoted
 from pico.errors import ConfigError
 
 
@@ -146,6 +146,11 @@ Config = TypeVar("Config", bound=msgspec.Struct)
 #: The fault of a key that protects a port.
 EMPTY_KEY = "must not be empty; set a key, or remove the setting"
 
+_RULES_WITHOUT_ENDPOINT = (
+    "these rules name no endpoint; in the file of an agent, indent access under its listener; in the file of a node, "
+    "put the rules under the name of an endpoint"
+)
+
 
 def conflicts(leaves: Iterable[Leaf], values: Values) -> Iterator[Fault]:
     """Find settings that cannot be combined.
@@ -270,6 +275,19 @@ def _is_empty(node: Node) -> bool:
     return all(map(_is_empty, node.items if isinstance(node, Listing) else [each for _, each in node.items.values()]))
 
 
+def _has_empty_value(node: Node) -> bool:
+    """Whether a value is empty, or is a list that is empty or has an empty item, as an unset variable leaves it."""
+    if isinstance(node, Listing):
+        return not node.items or any(map(_has_empty_value, node.items))
+    return isinstance(node, Scalar) and not node.faulty and is_blank(node.text.replace(",", "").strip("[]"))
+
+
+def _lists_bare_rules(node: Node) -> bool:
+    """Whether ``access`` at the top of a file lists rules directly, as only the ``access`` of a listener does."""
+    first = node.items[0] if isinstance(node, Listing) and node.items else None
+    return isinstance(first, Section) and not first.items.keys() & {"endpoint_id", "rules"}
+
+
 def _patterns_of(node: Section) -> Listing:
     """Convert ``{"*.test": [rule]}`` into a list of sections with ``endpoint_id`` and ``rules``."""
     return Listing(
@@ -342,8 +360,9 @@ class _FileReader:
         if isinstance(node, Scalar) and node.unset and leaf.setting.kind.protects:
             self._fault(line, path, EMPTY_KEY)
             return
-        if leaf.setting.filled and (node.items == [] if isinstance(node, Listing) else getattr(node, "empty", False)):
-            self._fault(line, path, "must not be empty; add a rule, or remove the setting")
+        if leaf.setting.filled and _has_empty_value(node):
+            what = "a rule" if leaf.setting.items is not None else "a value"
+            self._fault(line, path, f"must not be empty; add {what}, or remove the setting")
             return
         if isinstance(node, Scalar) and node.empty:
             return
@@ -360,6 +379,9 @@ class _FileReader:
             node = _words_of(node, "/")
         elif kind is Kind.HEADERS and isinstance(node, Section):
             node = _words_of(node, ": ")
+        elif items is EndpointRules and _lists_bare_rules(node):
+            self._fault(line, path, _RULES_WITHOUT_ENDPOINT)
+            return
         elif items is EndpointRules and isinstance(node, Section):
             node = _patterns_of(node)
         if items is not None and isinstance(node, Listing):

@@ -173,6 +173,11 @@ def bare(text: str) -> str:
     return text
 
 
+def strip_around(text: str) -> str:
+    """Remove whitespace and byte order marks around a text. Unlike :func:`bare`, this keeps quotes."""
+    return text.strip(_AROUND)
+
+
 def is_blank(text: str) -> bool:
     """Whether a text has nothing but what is around others."""
     return not text.strip(_AROUND + "".join(_QUOTES))

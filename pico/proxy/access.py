@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from itertools import product
 from typing import TYPE_CHECKING, Final, Literal, TypeVar
 
 from pico.access.rules import Rules, make_rule
-from pico.auth.gate_responses import without_node_cookies
+from pico.auth.gate_responses import is_from_elsewhere, without_node_cookies
 from pico.auth.tokens import Endpoints
 from pico.config.access import EndpointRules
+from pico.config.exposure import with_domain
 from pico.config.server import ServerConfig
-from pico.names import EndpointKey, TenantId
+from pico.names import IDENTITY_HEADER, IDENTITY_HEADERS, EndpointKey, TenantId
 from pico.net.http.exchange import Exchange, Stage
 from pico.net.http.headers import is_misleading
 from pico.net.http.responses import Response
 from pico.proxy.domains import HostRoute, key_of
+from pico.proxy.logout import LOGOUT_TARGET
 from pico.proxy.rules import ErrorResponses, Rule
 from pico.wire.http1.events import ResponseHead
 from pico.wire.link_streams import Preamble, split_client
@@ -55,23 +59,42 @@ def find_rules(tables: Tables[Found], key: EndpointKey) -> list[Found]:
     return found
 
 
-def hidden_endpoints(sections: Sequence[EndpointRules], origins: Sequence[str]) -> Iterator[str]:
-    """Return a warning for each name or pattern whose rules never apply, because an earlier one covers it.
+def endpoint_warnings(config: ServerConfig, sections: Sequence[EndpointRules], origins: Sequence[str]) -> Iterator[str]:
+    """Return a warning for each endpoint name or pattern whose rules probably never apply.
 
-    :param origins: file and line of each section.
+    :param origins: the file and line of each section.
     """
+    domains = [*with_domain(config).proxy.domains, *(each for tenant in config.tenants for each in tenant.domains)]
     earlier: list[tuple[Endpoints, str, str]] = []
     for section, origin in zip(sections, origins, strict=True):
         name = section.endpoint_id
         # Only a star covers a star.
         hiding = next((each for each in earlier if name in each[0]), None)
+        meant = _endpoint_meant(name, domains)
         if hiding is not None:
             yield (
                 f"{origin}: the access rules of {name!r} never apply, because {hiding[1]!r} in {hiding[2]} comes first "
                 "and covers it; move them up, or remove them"
             )
-        else:
+        elif meant != name:
+            yield (
+                f"{origin}: these access rules apply only to endpoints that are literally named {name!r}; write one "
+                f"endpoint name in lower case, without its domain, and with only * as a wildcard, such as {meant!r}"
+            )
+        if hiding is None:
             earlier.append((Endpoints([name]), name, origin))
+
+
+def _endpoint_meant(name: str, domains: Sequence[str]) -> str:
+    """Return the endpoint name that is probably meant by a host, a list or a regular expression."""
+    meant = re.split(r"[\s,;|?\[{(\\$]", name.lower().lstrip("^({"))[0]
+    for pattern, _, endpoint in (domain.partition("=") for domain in (*domains, "*.localhost")):
+        if meant == pattern and endpoint:
+            return endpoint
+        if pattern.startswith("*.") and meant.endswith(pattern[1:]):
+            return endpoint or meant.removesuffix(pattern[1:])
+    # Without domains, the first label of a host names the endpoint.
+    return meant if domains else meant.partition(".")[0]
 
 
 def _make_rules(section: EndpointRules) -> Rules:
@@ -81,17 +104,20 @@ def _make_rules(section: EndpointRules) -> Rules:
 class Access(Rule):
     """Lets clients use endpoints as the rules say."""
 
-    __slots__ = ("_asked", "_errors", "_found", "_make_gate", "_route_of", "_tables")
+    __slots__ = ("_asked", "_end_sessions", "_errors", "_found", "_make_gate", "_route_of", "_tables")
 
     def __init__(
         self,
         errors: ErrorResponses,
         make_gate: Callable[[Rules, bool], Gate],
         route_of: Callable[[bytes], HostRoute],
+        end_sessions: Callable[[str, Mapping[str, float]], None],
     ) -> None:
         """:param make_gate: makes what decides by some rules, and whether these are those of a tenant.
         :param route_of: returns the endpoints to which a host leads.
+        :param end_sessions: see :meth:`pico.proxy.logout.Logouts.end`.
         """
+        self._end_sessions = end_sessions
         #: The gates of requests that have not ended yet, even if other rules apply by now.
         self._asked: dict[Exchange, Sequence[Gate]] = {}
         self._errors = errors
@@ -147,6 +173,16 @@ class Access(Rule):
             self._asked[exchange] = [*gates, *(gate for gate in former if gate not in gates)]
         return gates, former
 
+    def own_path(self, exchange: Exchange) -> None:
+        head = exchange.head
+        if head.path != LOGOUT_TARGET or is_from_elsewhere(head):
+            return
+        route = self._route_of(head.host or b"")
+        keys = [key_of(route.tenant, endpoint) for endpoint in (*route.endpoints, route.literal) if endpoint]
+        # The rules of a host also protect the wildcard endpoint that serves the host.
+        for gate, key in product({gate for each in keys for gate in self._gates_of(each)}, keys):
+            self._end_sessions(route.tenant, gate.sessions_held(exchange, key))
+
     def pending_received(self, exchange: Exchange) -> None:
         for gate in self._asked.get(exchange, ()):
             gate.pending_received(exchange)
@@ -162,7 +198,9 @@ class Access(Rule):
         lines = [kept for line in lines if (kept := _passing(line))]
         for gate in gates:
             lines = gate.request_lines(exchange, lines)
-        return lines
+        # Only a check rule can have added these lines. An agent with rules takes them for forged unless it is told.
+        identity = [line for line in lines if line[:1] in _SUSPECT and line.lower().startswith(IDENTITY_HEADERS)]
+        return [*lines, *(IDENTITY_HEADER + b": " + line for line in identity)] if identity else lines
 
     def response(self, exchange: Exchange, head: ResponseHead, lines: list[bytes]) -> list[bytes]:
         for gate in self._asked.get(exchange, ()):

@@ -14,6 +14,7 @@ no domain is configured at all, their first label does.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 from ipaddress import ip_address
@@ -38,6 +39,8 @@ MAX_LABELS: Final = 8
 
 #: Hosts that are remembered. Clients can send any.
 MAX_HOSTS: Final = 4096
+
+_HOST_NAME: Final = re.compile(r"[a-z0-9_.-]+")
 
 
 class HostRoute:
@@ -147,6 +150,24 @@ class Domains:
             if is_public_host(host) and self._leads_to(host, key):
                 return host
         return ""
+
+    def routed_host(self, key: EndpointKey, *candidates: bytes) -> bytes:
+        """Return the first candidate that routes to an endpoint, or else the endpoint's own host; empty without one.
+
+        A client can send any host together with ``x-pico-endpoint``, and can spell a host in many ways. The result is
+        in lower case, and has no trailing dot and no device key, so an auth service can base its decision on it.
+        """
+        for host in filter(None, candidates):
+            route, name = self.find(host), name_of_host(host)
+            if route.tenant == key.tenant and key.endpoint in (route.literal, *route.endpoints):
+                name = name if route.literal in (None, key.endpoint) else split_private_host(name)[0]
+                port = host.partition(b":")[2]
+                if _HOST_NAME.fullmatch(name):
+                    return name.encode("ascii") + (b":" + port if port.isdigit() else b"")
+        own = self.host_of(key)
+        if not own and not self and _HOST_NAME.fullmatch(key.endpoint) and "." not in key.endpoint:
+            own = f"{key.endpoint}.localhost"
+        return own.encode("ascii")
 
     def _leads_to(self, host: str, key: EndpointKey) -> bool:
         route = self._find(host.encode("ascii"))

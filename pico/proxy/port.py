@@ -21,7 +21,7 @@ from pico.auth.authorized_connections import AuthorizedConnections
 from pico.config.server import Proxy
 from pico.errors import RemoteProtocolError
 from pico.interfaces import Identity, IVerifier
-from pico.names import CLIENT_HEADER, LOGOUT_PATH, OWN_PATH, READING_HEADER, TIMEOUT_HEADER, TUNNEL_PATHS, EndpointKey
+from pico.names import CLIENT_HEADER, HOST_HEADER, OWN_PATH, READING_HEADER, TIMEOUT_HEADER, TUNNEL_PATHS, EndpointKey
 from pico.net.http.access_log import AccessLogger, Route
 from pico.net.http.client import Backend, FailureKind
 from pico.net.http.exchange import Exchange, Gateway, Stage
@@ -32,8 +32,9 @@ from pico.net.http1.server import HTTP1ServerProtocol
 from pico.proxy.client_connections import ClientConnections
 from pico.proxy.domains import NO_ROUTE, Domains, HostRoute, key_of, name_of_host, route_to
 from pico.proxy.headers import OF_REQUESTS, TrustedProxies, named_endpoint, request_lines, response_lines
+from pico.proxy.logout import LOGOUT_TARGET, logout_response, logs_out_at_agent
 from pico.proxy.metrics import ProxyMetrics
-from pico.proxy.responses import NO_PAGES, ErrorPages, failure_response, failure_to_log, logout_response
+from pico.proxy.responses import NO_PAGES, ErrorPages, failure_response, failure_to_log
 from pico.proxy.rules import OTHER_HOST, ErrorResponses, Rule, Tokens, permitted
 from pico.proxy.streams import RawStreams
 from pico.proxy.tcp_over_websocket import STREAM_PATHS, WebSocketClient, endpoint_of_path
@@ -85,6 +86,7 @@ class ProxyPort(Gateway):
     :ivar on_error: called with each request that has failed, and its path without what must not be shown.
     :ivar with_rules: endpoints whose agents have access rules, and need the addresses of clients.
     :ivar is_down: whether an agent of an endpoint says that its service is down.
+    :ivar logout_answered: see :meth:`pico.proxy.logout.Logouts.agent_answered`.
     """
 
     def __init__(
@@ -120,6 +122,7 @@ class ProxyPort(Gateway):
         self.on_error: Callable[[Exchange, str], None] | None = None
         self.with_rules: set[EndpointKey] = set()
         self.is_down: Callable[[EndpointKey], bool] = lambda key: False
+        self.logout_answered: Callable[[Exchange, ResponseHead], Response | None] = lambda exchange, head: None
         self.passing_tags = OF_REQUESTS
         self.errors = ErrorResponses(proxy_metrics)
         self.authorized: AuthorizedConnections[HTTPServerProtocol] = AuthorizedConnections(
@@ -285,6 +288,10 @@ class ProxyPort(Gateway):
             )
         if head.path[1:2] in (b"_", b"p") and head.path.startswith(_OWN_PATHS if self._shared_host else _RESERVED):
             return self._own_path(exchange)
+        return self._route_to_endpoint(exchange)
+
+    def _route_to_endpoint(self, exchange: Exchange) -> Backend | Response | Literal[Stage.PENDING]:
+        head = exchange.head
         route = self._route_of_host(head)
         try:
             named = named_endpoint(head)
@@ -308,6 +315,18 @@ class ProxyPort(Gateway):
         if route.literal and self._selector.choose(key_of(route.tenant, route.literal), ()) is not None:
             return route_to(route.tenant, route.literal)
         return route
+
+    def _keys_of_host(self, head: RequestHead) -> list[EndpointKey]:
+        route = self._route_of_host(head)
+        return [key_of(route.tenant, endpoint) for endpoint in route.endpoints]
+
+    def routed_host(self, exchange: Exchange) -> bytes:
+        """Return a host that really routes to the endpoint of a request; see :meth:`Domains.routed_host`."""
+        head = exchange.head
+        forwarded = b""
+        if exchange.peer_host in self._settings.trusted:
+            forwarded = header_value(head.headers, b"x-forwarded-host").partition(b",")[0].strip()
+        return self.domains.routed_host(exchange.endpoint, forwarded, head.host or b"")
 
     def _refuses(self, exchange: Exchange) -> bool:
         """Whether the rules, which have changed, refuse a request that has reached its endpoint."""
@@ -427,6 +446,7 @@ class ProxyPort(Gateway):
             # Not among the lines above, which requests share.
             client = self._settings.trusted.client_of(exchange.peer_host, exchange.head.headers)
             lines.append(CLIENT_HEADER + b": " + client.encode("ascii", "replace"))
+            lines.append(HOST_HEADER + b": " + (self.routed_host(exchange) or b"-"))
         for rule in self._rules:
             lines = rule.request_lines(exchange, lines)
         return exchange.head.path, lines
@@ -444,6 +464,8 @@ class ProxyPort(Gateway):
                 return None
         if self._access_log.on:
             exchange.responded = self._clock.seconds()
+        if exchange.head.path == LOGOUT_TARGET:
+            return self.logout_answered(exchange, head) if head.status >= 200 else None
         lines = response_lines(head, exchange.endpoint)
         if self._rules and lines is not None:
             if exchange.started <= self._checked and head.status >= 200 and self._refuses(exchange):
@@ -502,7 +524,14 @@ class ProxyPort(Gateway):
             node=self._node_id,
         )
 
-    def _own_path(self, exchange: Exchange) -> Response | Literal[Stage.PENDING]:
+    def _own_path(self, exchange: Exchange) -> Backend | Response | Literal[Stage.PENDING]:
+        head = exchange.head
+        if logs_out_at_agent(head) and any(map(self.with_rules.__contains__, self._keys_of_host(head))):
+            found = self._route_to_endpoint(exchange)
+            if not isinstance(found, Response):
+                return found
+            # Without the agent, the browser still has to forget its cookies.
+            exchange.failure = None
         for rule in self._rules:
             response = rule.own_path(exchange)
             if response is Stage.PENDING:
@@ -517,7 +546,7 @@ class ProxyPort(Gateway):
             # Agents show only the error.
             error = "this is the proxy port, for clients; set connect.url to the upstream port, usually 8001"
             return self.errors.refusal(exchange, 400, error, label="path")
-        if exchange.head.path == LOGOUT_PATH.encode():
+        if exchange.head.path == LOGOUT_TARGET:
             response = logout_response(exchange)
             if response is not None:
                 return response

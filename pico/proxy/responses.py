@@ -7,11 +7,9 @@ from typing import Final
 
 import attrs
 
-from pico.auth.gate_responses import is_from_elsewhere
-from pico.names import AGENT_COOKIE, NODE_COOKIES
 from pico.net.http.client import FailureKind
 from pico.net.http.exchange import Exchange
-from pico.net.http.responses import Response, error_response, page_response
+from pico.net.http.responses import Response, error_response
 
 
 @attrs.frozen
@@ -163,14 +161,3 @@ def reason_of(exchange: Exchange) -> str:
     """Why a request has no proper response, for operators."""
     failure = FAILURES.get(exchange.failure) if exchange.failure is not None else None
     return failure_to_log(exchange) or (failure.detail if failure is not None else "the service reported an error")
-
-
-def logout_response(exchange: Exchange) -> Response | None:
-    """Let a browser forget that its owner has given a password; ``None`` if a page of another host may want that."""
-    if is_from_elsewhere(exchange.head):
-        return None
-    page = page_response("You are logged out", "You can close this page.")
-    end = b"Set-Cookie: %b=; Path=/; Max-Age=0; Secure; HttpOnly; SameSite=Lax"
-    return attrs.evolve(
-        page, lines=[*page.lines, *(end % name.encode("ascii") for name in (AGENT_COOKIE, *NODE_COOKIES))]
-    )

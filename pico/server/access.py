@@ -26,10 +26,10 @@ from pico.interfaces import Identity
 from pico.names import NODE_COOKIES
 from pico.net.http.exchange import Exchange
 from pico.net.http.headers import client_scheme
-from pico.net.http.responses import Response
 from pico.proxy.access import Tables
 from pico.proxy.domains import name_of_host
-from pico.proxy.rules import ErrorResponses, identify
+from pico.proxy.port import ProxyPort
+from pico.proxy.rules import identify
 from pico.server.base import Node
 from pico.server.tokens import PortVerifiers, cluster_keys
 
@@ -86,16 +86,12 @@ class Gates:
     def __init__(
         self,
         node: Node,
-        errors: ErrorResponses,
+        port: ProxyPort,
         verifiers: PortVerifiers,
-        decided: Callable[[Exchange, Response | None], None],
         check_token: Callable[[Exchange, Identity], str],
     ) -> None:
-        """:param decided: see :class:`Gate`.
-        :param check_token: see :class:`TokenHolders`.
-        """
-        self._decided = decided
-        self._errors = errors
+        """:param check_token: see :class:`TokenHolders`."""
+        self._port = port
         self._node = node
         self._tokens = TokenHolders()
         self._tokens.check = check_token
@@ -146,14 +142,15 @@ class Gates:
             deadlines=self._node.deadlines,
             bodies=self._bodies,
         )
-        gate.decided = self._decided
+        gate.decided = self._port.decided
         return gate
 
     def _visitor_of(self, exchange: Exchange) -> Visitor:
         """Return who has sent a request."""
-        headers, peer, trusted = exchange.head.headers, exchange.peer_host, self._errors.trusted
+        headers, peer, trusted = exchange.head.headers, exchange.peer_host, self._port.errors.trusted
         host = name_of_host(exchange.head.host or b"")
         scheme = client_scheme(headers) if peer in trusted else b""
         secure = scheme == b"https" if scheme else self._secure
         origin = f"{'https' if secure else 'http'}://{(exchange.head.host or b'').decode('latin-1')}"
-        return Visitor(trusted.client_of(peer, headers), host, secure or is_own_name(host), origin)
+        routed = self._port.routed_host(exchange).decode("ascii")
+        return Visitor(trusted.client_of(peer, headers), host, secure or is_own_name(host), origin, routed)

@@ -10,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pico.access.rules import Rules
+from pico.cluster.facts import FactKey, FactKind
 from pico.cluster.member_table import EndpointChanges
 from pico.config.addresses import parse_public_url
 from pico.config.server import Pages, ServerConfig
@@ -23,6 +24,7 @@ from pico.net.http.server import ServerSettings
 from pico.proxy.access import Access, Tables, make_tables
 from pico.proxy.domains import access_lines, key_of
 from pico.proxy.headers import TrustedProxies
+from pico.proxy.logout import Logouts
 from pico.proxy.metrics import ProxyMetrics
 from pico.proxy.oauth import OAuth
 from pico.proxy.pending import PendingRequests
@@ -42,6 +44,9 @@ if TYPE_CHECKING:
     from pico.auth.accounts import Accounts
     from pico.auth.gate import Gate
     from pico.server.access import Gates
+
+#: Seconds for which logouts are collected, because closing their connections means looking at all connections.
+_CLOSING_DELAY = 1.0
 
 
 class Clients(Part):
@@ -82,7 +87,14 @@ class Clients(Part):
         self.port.domains = make_domains(config)
         self._limits.configure(request_limits(config))
         self._verifiers = verifiers
-        self._access = Access(self.port.errors, self._make_gate, lambda host: self.port.domains.find(host))
+        self._logouts = logouts = Logouts(node.facts, node.time_of_day)
+        self.port.logout_answered = logouts.agent_answered
+        #: Requests are checked for ended sessions only once there are any.
+        self._has_ended_sessions = any(node.facts.items([FactKind.ENDED_SESSION]))
+        self._closing = node.deadlines.watch(self.port.close_refused)
+        self._next_closing = 0.0
+        node.facts.observers.append(self._facts_changed)
+        self._access = Access(self.port.errors, self._make_gate, lambda host: self.port.domains.find(host), logouts.end)
         self._gates: Gates | None = None
         self._login: Rule | None = None
         #: See :func:`pico.proxy.domains.access_lines`; set by what opens the port.
@@ -157,6 +169,8 @@ class Clients(Part):
             rules.append(tokens)
         if self._limits.tenants:
             rules.append(self._limits)
+        if self._has_ended_sessions:
+            rules.append(self._logouts)
         access = self._access
         if access.used:
             rules.append(access)
@@ -173,7 +187,7 @@ class Clients(Part):
         if self._gates is None:
             from pico.server.access import Gates  # other nodes do not need them
 
-            self._gates = Gates(self._node, self.port.errors, self._verifiers, self.port.decided, self._check_token)
+            self._gates = Gates(self._node, self.port, self._verifiers, self._check_token)
             self._gates.use_accounts(self._accounts)
         return self._gates.make(rules, of_tenant)
 
@@ -195,6 +209,18 @@ class Clients(Part):
         if self._gates is not None:
             self._gates.use_accounts(accounts)
         self._use_rules()
+
+    def _facts_changed(self, keys: Sequence[FactKey]) -> None:
+        """Refuse the sessions that have ended, and close their connections shortly."""
+        if not any(key.kind is FactKind.ENDED_SESSION for key in keys):
+            return
+        if not self._has_ended_sessions:
+            self._has_ended_sessions = True
+            self._use_rules()
+        now = self._node.clock.seconds()
+        if now >= self._next_closing:
+            self._next_closing = now + _CLOSING_DELAY
+            self._closing.set(_CLOSING_DELAY)
 
     # Changes of endpoints
 
@@ -260,6 +286,7 @@ class Clients(Part):
         self.port.clients.resume_keep_alive()
 
     async def close(self) -> None:
+        self._closing.cancel()
         self._protection.stop()
 
 

@@ -2,7 +2,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.access.rules import Rules, Verdict, hidden_rules, make_rule
+from pico.access.mistakes import probable_mistakes
+from pico.access.rules import Rules, Verdict, make_rule
 from pico.config.access import AccessRule
 from pico.errors import ConfigError
 
@@ -68,6 +69,21 @@ DISGUISED = [
     "/admin%00",
     "/admin%23x",
     "/x/%2e%2e/admin/%2e%2e/x/../admin",
+    "/static/%3F/%2e%2e/%2e%2e/admin/users",
+    "/static/;%2f..%2f..%2fadmin/users",
+    "//host/admin/users",
+    "/\\host/admin/users",
+    "/(S(session))/admin/users",
+    "/admin./users",
+    "/admin%20/users",
+    "/admin::$INDEX_ALLOCATION/users",
+    "/AD1F2E~1/users",
+    "/adm%C4%B1n/users",
+    "/static/%c0%ae%c0%ae/admin/users",
+    "/static/%u002e%u002e/admin/users",
+    "/static/.%09./admin/users",
+    "/static/%EF%BC%8E%EF%BC%8E/admin/users",
+    "/static/%2525252e%2525252e/admin/users",
     # Where these lead depends on what a service takes for a segment.
     "/x/../admin//../users",
     "/x/../admin/..;/users",
@@ -83,6 +99,13 @@ UNUSUAL = [
     ("/static/Logo.PNG", ALLOW),
     ("/static/a%20b.txt", ALLOW),
     ("/static/100%25", ALLOW),
+    ("/@scope%2Fpackage", ASK),
+    ("/static/app/(auth)/[...slug]/page.js", ALLOW),
+    ("/compare/main...topic", ASK),
+    ("/.well-known/security.txt", ASK),
+    ("/~ada/notes;v=2", ASK),
+    ("/%C3%84rger", ASK),
+    ("/v1/model:predict", ASK),
     ("/Photos/%C3%84pfel", ASK),
 ]
 
@@ -133,10 +156,16 @@ class DecisionTests(SynchronousTestCase):
     def test_different_passwords_for_two_readings_are_ambiguous(self) -> None:
         rules = _rules(AccessRule(password="one1", path=("/a/*",)), AccessRule(password="two2"))
         self.assertIs(_verdict(rules, "/b/../a/x"), AMBIGUOUS)
-        rules = _rules(AccessRule(password="one1", path=("/a/*",)), AccessRule(password="one1"))
-        self.assertIs(_verdict(rules, "/b/../a/x"), ASK)
         rules = _rules(AccessRule(password="one1", path=("/a/*",), method=("POST",)), AccessRule(password="two2"))
         self.assertIs(_verdict(rules, "/b/../a/x"), ASK)
+
+    def test_path_with_a_decomposed_umlaut_matches_what_browsers_send(self) -> None:
+        rules = _rules(AccessRule(deny=("everyone",), path=("/bu\u0308ro/*",)), AccessRule(allow=("everyone",)))
+        self.assertEqual([_verdict(rules, path) for path in ("/b%C3%BCro/x", "/bu%CC%88ro/x")], [DENY, DENY])
+
+    def test_ipv4_mapped_address_of_a_rule_matches_the_ipv4_client(self) -> None:
+        rules = _rules(AccessRule(deny=(f"::ffff:{STRANGER}",)), AccessRule(allow=("everyone",)))
+        self.assertEqual([_verdict(rules, "/", client) for client in (STRANGER, OFFICE)], [DENY, ALLOW])
 
     def test_method_get_covers_head_but_not_the_reverse(self) -> None:
         for method, verdict in (("GET", ALLOW), ("HEAD", DENY)):
@@ -166,6 +195,10 @@ class MakingTests(SynchronousTestCase):
     def test_rule_that_makes_no_sense_is_refused_with_its_line(self) -> None:
         error = self.assertRaises(ConfigError, make_rule, AccessRule(path=("/x",), origin="a.yaml:7"))
         self.assertTrue(str(error).startswith("a.yaml:7: access: must have one of"), error)
+
+    def test_rule_that_a_program_constructs_is_checked_like_a_file(self) -> None:
+        for values in ({"path": ("/users/:id",)}, {"method": ("*",)}, {"password": "${PASSWORD}"}):
+            self.assertRaises(ConfigError, make_rule, AccessRule(ask=True, **values))
 
     def test_password_is_not_shown(self) -> None:
         self.assertNotIn("otter", repr(_rules(*SHOP).rules))
@@ -200,5 +233,21 @@ class HiddenRuleTests(SynchronousTestCase):
             (AccessRule(allow=everyone, method=("HEAD",)), AccessRule(deny=everyone, method=("GET",)), False),
             (AccessRule(allow=everyone, method=("GET",)), AccessRule(deny=everyone), False),
         ):
-            self.assertEqual(len(list(hidden_rules([make_rule(earlier), make_rule(later)]))), hidden, (earlier, later))
-        self.assertEqual(list(hidden_rules(list(map(make_rule, SHOP)))), [])
+            warnings = probable_mistakes([make_rule(earlier), make_rule(later)])
+            self.assertEqual(sum("never applies" in each for each in warnings), hidden, (earlier, later))
+        self.assertEqual(list(probable_mistakes(list(map(make_rule, SHOP)))), [])
+
+
+class MistakeTests(SynchronousTestCase):
+    def test_spelling_that_is_probably_a_mistake_gets_a_warning(self) -> None:
+        for values, warning in (
+            ({"path": ("/admin/",)}, "matches nothing below it, unlike a prefix in nginx; write /admin/*"),
+            ({"path": ("/admin$",)}, "is taken literally"),
+            ({"path": ("/admin.php",)}, "write /admin.php/*"),
+            ({"method": ("FROBNICATE",)}, "not a standard HTTP method"),
+            ({"address": ("0.0.0.0/0",)}, "does not match IPv6 clients"),
+            ({"path": ("/v1/model:predict", "/", "/admin/*", "/admin/"), "method": ("propfind",)}, ""),
+        ):
+            rules = _rules(AccessRule(deny=("everyone",), **values), AccessRule(allow=("everyone",)))
+            found = list(probable_mistakes(rules.rules))
+            self.assertEqual([warning in each for each in found], [True] if warning else [], (values, found))

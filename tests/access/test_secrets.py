@@ -5,8 +5,10 @@ from __future__ import annotations
 from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.access.passwords import INTERVAL, LIMIT, MAX_PASSWORD, SHARED_LIMIT, Attempts, PasswordCheck
+from pico.access.passwords import INTERVAL, LIMIT, SHARED_LIMIT, Attempts, PasswordCheck, hash_password
 from pico.access.sealed import LINK, SESSION, Grant, Place, Sealer
+from pico.config.passwords import MAX_PASSWORD, parse_password
+from pico.config.text import decode_secret
 
 SHOP = Place("acme", "shop", "shop.example.com")
 SECRET = b"k" * 32
@@ -67,8 +69,17 @@ class PasswordTests(SynchronousTestCase):
         hashed = Argon2id(salt=b"s" * 16, length=16, iterations=1, lanes=1, memory_cost=8).derive_phc_encoded(b"otter")
         check = PasswordCheck(b"s" * 16)
         for password in ("otter", hashed):
-            given = ["otter", "Otter", "otter ", "", hashed[:-1], "otter" + "x" * MAX_PASSWORD]
+            given = ["otter", "Otter", "ot ter", "", hashed[:-1], "otter" + "x" * MAX_PASSWORD]
             self.assertEqual([check.is_right(password, each) for each in given], [True, *[False] * 5])
+
+    def test_password_matches_however_it_was_saved_and_typed(self) -> None:
+        check = PasswordCheck(b"s" * 16)
+        composed, decomposed = "Gr\u00fc\u00dfe 2026", "Gru\u0308\u00dfe 2026"
+        utf_16 = decode_secret(f"{composed}\r\n".encode("utf-16"))
+        hashed = hash_password(decomposed, b"t" * 16)
+        for saved in (f"\ufeff{composed}", f"{composed} \r\n  \n", decomposed, utf_16, f"{hashed}\n"):
+            given = (composed, decomposed, "Grusse 2026")
+            self.assertEqual([check.is_right(parse_password(saved), each) for each in given], [True, True, False])
 
 
 class AttemptsTests(SynchronousTestCase):

@@ -2,7 +2,18 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.access.webhooks import LEEWAY, MAX_AGE, MAX_FORM, MAX_SIGNATURES, SCHEMES, Answer, Delivery, answer, scheme_of
+from pico.access.webhooks import (
+    LEEWAY,
+    MAX_AGE,
+    MAX_FORM,
+    MAX_SIGNATURES,
+    SCHEMES,
+    Answer,
+    Delivery,
+    answer,
+    answer_challenge,
+    scheme_of,
+)
 
 SLACK = (
     b"token=xyzz0WbapA4vBCDEFasx0q6G&team_id=T1DC2JH3J&team_domain=testteamnow&channel_id=G8PSS9T3V&"
@@ -197,14 +208,14 @@ class SchemeTests(SynchronousTestCase):
 class AnswerTests(SynchronousTestCase):
     def test_slack_gets_its_challenge(self) -> None:
         body = b'{"token": "t", "challenge": "3eZbrw1a", "type": "url_verification"}'
-        found = answer("slack", delivery(body), ["s"])
+        found = answer("slack", delivery(body))
         self.assertEqual(found.body, b"3eZbrw1a")
         self.assertIn(b"Content-Type: text/plain", found.lines)
 
     def test_standard_webhooks_get_a_proof(self) -> None:
         # The example in spec/extensions/endpoint-verification.md of Standard Webhooks.
         headers = {b"webhook-challenge": b"0njH7N3kV5eXPB+/eh+eoA2Ahvz2JgNp0iC/BLOl6yM="}
-        found = answer("standard", delivery(b"", headers), ["whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"])
+        found = answer_challenge("standard", delivery(b"", headers).header, ["whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"])
         line = b"webhook-challenge-response: v1,2WoO4Z1kjgoudcvk4PX/8LDD6FNJDEUHMtYqZpNx/FA="
         self.assertEqual(found, Answer(lines=(line,)))
 
@@ -216,4 +227,4 @@ class AnswerTests(SynchronousTestCase):
             ("standard", b"{}"),
             ("github", b'{"challenge": "c", "type": "url_verification"}'),
         ):
-            self.assertIsNone(answer(name, delivery(body), ["s"]))
+            self.assertIsNone(answer(name, delivery(body)))

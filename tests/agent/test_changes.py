@@ -124,6 +124,7 @@ class SharingTests(SynchronousTestCase):
                     b"A: b",
                     b"Access-Control-Allow-Origin: " + APP,
                     b"Access-Control-Allow-Credentials: true",
+                    b"Access-Control-Expose-Headers: Retry-After, WWW-Authenticate, X-Request-Id, Mcp-Session-Id, *",
                     b"Vary: Origin",
                 ],
             ),

@@ -80,10 +80,20 @@ class DeviceTests(RulesCase):
         self.assertIn(b"This address is for an app", answer)
         self.assertNotIn(KEY.encode(), answer)
 
-    def test_wrong_keys_are_limited_and_devices_in_the_same_network_go_on(self) -> None:
+    def test_app_with_a_revoked_address_does_not_lock_out_other_devices(self) -> None:
         wrong = HOST.replace(b"k7", b"k8")
-        self.assertEqual([self.status_at(wrong) for _ in range(LIMIT + 1)], [b"403"] * LIMIT + [b"429"])
+        self.assertEqual({self.status_at(wrong) for _ in range(2 * LIMIT)}, {b"403"})
         self.assertEqual([self.status_at(), self.status_at(b"e.example.com")], [b"200", b"401"])
+
+    def test_client_that_guesses_keys_cannot_recognize_the_right_one(self) -> None:
+        guesses = [HOST.replace(b"k7", b"a%c" % letter) for letter in b"abcdefghjk"[:LIMIT]]
+        self.assertEqual([self.status_at(host) for host in (*guesses, HOST)], [*[b"403"] * LIMIT, b"429"])
+
+    def test_device_stands_in_for_one_rule(self) -> None:
+        self.make(AccessRule(password="heron", path=("/admin/*",)), PASSWORD, state=self.state)
+        for entry, expected in ((KEY, [b"200", b"401"]), (f"{KEY} /admin/*", [b"401", b"200"])):
+            self.store.note("", "e", devices={"Ada's phone": entry})
+            self.assertEqual([self.status_at(path=path) for path in (b"/", b"/admin/x")], expected)
 
     def test_device_and_its_websocket_end_while_the_agent_runs(self) -> None:
         self.service.answer = b"HTTP/1.1 101 Switching\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"

@@ -84,7 +84,7 @@ class Signatures(Authenticator[WebhookWay]):
         return 200_000
 
     async def verify(self, visit: Visit, way: WebhookWay, body: bytes) -> Admission | None:
-        right = body.endswith(way.secrets[0].encode())
+        right = body is not None and body.endswith(way.secrets[0].encode())
         return Admission(removed=[b"x-signature"], added=[b"Remote-User: " + way.scheme.encode()]) if right else None
 
     def offer(self, visit: Visit, way: WebhookWay) -> Offer:

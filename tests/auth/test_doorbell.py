@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from pico.access.rings import WAIT
-from pico.auth.doorbell import ALWAYS
-from pico.auth.sessions import SESSION_TIME
+from pico.auth.sessions import MAX_COOKIE_AGE, SESSION_TIME
 from pico.config.access import AccessRule
 from tests.auth.door import BROWSER, START, GateCase, cookie_in, status
 
@@ -20,7 +19,7 @@ class RingTests(GateCase):
         self.door.replies[str(self.door.rings[-1].number)] = text, START + self.door.clock.seconds()
 
     def test_page_waits_until_the_owner_lets_the_visitor_in(self) -> None:
-        for reply, lasts in (("yes", SESSION_TIME), ("always", ALWAYS)):
+        for reply, lasts in (("yes", SESSION_TIME), ("always", MAX_COOKIE_AGE)):
             self.setUp()
             self.assertIn(b"Ring to be let in", self.ask("GET /a?b=c", *BROWSER))
             answer = self.ring()

@@ -9,7 +9,7 @@ from pico.access.ways import PasswordWay, WebhookWay
 from pico.auth.authenticator import Visitor
 from pico.auth.gate import MAX_HINTS
 from pico.auth.gate_responses import MAX_FORM
-from tests.auth.door import BROWSER, COOKIE, SCRIPT, SEALER, SHOP, START, Door, GateCase, basic, status
+from tests.auth.door import BROWSER, COOKIE, FORM, SCRIPT, SEALER, SHOP, START, Door, GateCase, basic, status
 from tests.log_events import keep_log_events
 
 
@@ -34,7 +34,7 @@ class RuleTests(GateCase):
 
     def test_log_names_the_rule_for_files_that_browsers_request_without_cookies(self) -> None:
         log = keep_log_events(self)
-        paths = ["/app.webmanifest", "/app.webmanifest?v=2", "/%0a", *(f"/{number}" for number in range(9))]
+        paths = ["/app.webmanifest", "/app.webmanifest?v=2", "/x%22", *(f"/{number}" for number in range(9))]
         for path in paths:
             self.assertEqual(status(self.ask(f"GET {path}", b"Sec-Fetch-Dest: manifest", b"Sec-Fetch-Mode: cors")), 401)
         self.ask("GET /logo.png", b"Sec-Fetch-Dest: image")
@@ -80,7 +80,7 @@ class WayTests(GateCase):
         for size, expected in ((0, 1), (MAX_FORM, 0)):
             body = f"{MARK}=1&password=wrong&a=".encode() + b"x" * size
             calls = self.door.threads.calls
-            self.assertEqual(status(self.ask("POST /", body=body)), 401)
+            self.assertEqual(status(self.ask("POST /", FORM, body=body)), 401)
             self.assertEqual(self.door.threads.calls - calls, expected, size)
 
     def test_service_gets_what_the_way_says_and_no_other_spelling_of_it(self) -> None:

@@ -9,7 +9,8 @@ from pico.auth.authenticator import Visitor
 from pico.auth.gate import PATIENCE
 from pico.auth.gate_responses import MAX_FORM
 from pico.auth.passwords import CHECKED, MAX_WAITING
-from tests.auth.door import BROWSER, FORM, GateCase, basic, status
+from pico.config.access import AccessRule
+from tests.auth.door import BROWSER, FORM, GateCase, basic, cookie_in, status
 
 
 class FormTests(GateCase):
@@ -24,6 +25,15 @@ class FormTests(GateCase):
         self.assertEqual(status(self.ask("GET /a", self.log_in())), 200)
         self.assertEqual(set(self.door.refused), {""})
 
+    def test_visitor_holds_the_sessions_of_several_passwords(self) -> None:
+        form = b"pico-access=1&password=heron"
+        both = cookie_in(self.ask("POST /other/", *BROWSER, FORM, self.log_in(), body=form))
+        self.assertEqual([status(self.ask(f"GET {path}", both)) for path in ("/", "/other/x")], [200, 200])
+
+    def test_page_says_that_an_upload_was_not_received(self) -> None:
+        self.assertIn(b"not received", self.ask("POST /upload", *BROWSER, body=b"a file"))
+        self.assertNotIn(b"not received", self.post("wrong") + self.ask("GET /", *BROWSER))
+
     def test_wrong_password_leads_to_the_form_again(self) -> None:
         for wrong in ("Otter", "", "heron"):
             answer = self.post(wrong)
@@ -32,6 +42,7 @@ class FormTests(GateCase):
             self.assertNotIn(b"Set-Cookie", answer)
 
     def test_form_leads_to_no_other_host(self) -> None:
+        self.make(AccessRule(password="otter"))
         for path in ("//evil.example/x", "/\\evil.example", "//\\/evil.example"):
             location = re.search(rb"Location: ([^\r]*)", self.post("otter", path))
             assert location is not None
@@ -78,6 +89,10 @@ class BasicTests(GateCase):
             self.assertEqual(status(answer), 401)
             self.assertIn(b'{"error":"' + error + b'"', answer)
 
+    def test_programs_that_resemble_browsers_are_asked_for_basic_authentication(self) -> None:
+        for lines in ([b"Sec-Fetch-Mode: cors"], [b"Accept: text/html, */*; q=.2", b"User-Agent: Java/17"]):
+            self.assertIn(b"WWW-Authenticate: Basic", self.ask("GET /", *lines))
+
     def test_password_is_not_passed_on_but_other_credentials_are(self) -> None:
         self.ask("GET /", basic("otter"))
         self.assertNotIn(b"uthorization", self.requested)
@@ -109,11 +124,27 @@ class GuessingTests(GateCase):
         self.door.visitor = Visitor("192.0.2.2", "shop.example.com", True)
         self.assertEqual(status(self.post("otter")), 303)
 
+    def test_limit_also_holds_after_another_client_has_sent_the_right_password(self) -> None:
+        self.assertEqual(status(self.ask("GET /", basic("otter"))), 200)
+        self.door.visitor = Visitor("192.0.2.2", "shop.example.com", True)
+        guesses = [*(f"guess {number}" for number in range(LIMIT)), "otter"]
+        self.assertEqual([status(self.ask("GET /", basic(each))) for each in guesses], [*[401] * LIMIT, 429])
+
+    def test_simultaneous_requests_with_the_right_password_are_one_attempt(self) -> None:
+        clients = [self.send("GET /", basic("otter")) for _ in range(3 * LIMIT)]
+        self.door.advance(1)
+        self.assertEqual({client.take() for client in clients}, {b""})
+        self.assertEqual((len(self.door.services[0].peers), self.door.threads.calls), (3 * LIMIT, 1))
+
+    def test_simultaneous_guesses_count_before_they_are_checked(self) -> None:
+        clients = [self.send("GET /", basic(f"guess {number}")) for number in range(LIMIT + 2)]
+        self.assertEqual([status(client.take()) for client in clients], [*[0] * LIMIT, 429, 429])
+
     def test_few_passwords_are_checked_at_once_and_few_wait(self) -> None:
         clients = []
         for number in range(CHECKED + MAX_WAITING + 3):
             self.door.visitor = Visitor(f"192.0.2.{number}", "shop.example.com", True)
-            clients.append(self.send("GET /", basic("wrong")))
+            clients.append(self.send("GET /", basic(f"wrong {number}")))
         refused = [status(client.take()) for client in clients]
         self.assertEqual(refused.count(429), 3)
         self.door.advance(5)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from pico.access.links import link_secret
 from pico.access.page import MARK
 from pico.access.sealed import LINK, Grant, Place
 from pico.auth.authenticator import Visitor
@@ -103,9 +104,9 @@ class SessionTests(GateCase):
 
 
 class LinkTests(GateCase):
-    def link(self, host: str = "shop.example.com", ends: int = 100) -> str:
+    def link(self, host: str = "shop.example.com", ends: int = 100, path: str = "") -> str:
         grant = Grant(START, START + ends, by_link=True)
-        return SEALER.seal(LINK, grant, Place("acme", "shop", host), "", b"n" * 12)
+        return SEALER.seal(LINK, grant, Place("acme", "shop", host), link_secret(path), b"n" * 12)
 
     def follow(self, path: str) -> bytes:
         answer = self.ask(f"GET {path}", *BROWSER)
@@ -115,13 +116,27 @@ class LinkTests(GateCase):
         self.location, self.lasts = found[1].decode(), int(found[3])
         return b"Cookie: " + found[2]
 
-    def test_link_opens_all_that_needs_a_password_until_it_ends(self) -> None:
+    def test_link_stands_in_for_the_catch_all_rule_until_it_ends(self) -> None:
         cookie = self.follow(f"/a?pico-key={self.link()}")
         self.assertEqual((self.location, self.lasts), ("/a", 100))
-        for path, expected in (("/", 200), ("/other/x", 200), ("/closed", 403)):
+        for path, expected in (("/", 200), ("/other/x", 401), ("/closed", 403)):
             self.assertEqual(status(self.ask(f"GET {path}", cookie)), expected)
         self.door.clock.advance(100)
         self.assertEqual(status(self.ask("GET /", cookie)), 401)
+
+    def test_link_with_a_path_stands_in_for_that_rule_only(self) -> None:
+        cookie = self.follow(f"/?pico-key={self.link(path='/other/*')}")
+        self.assertEqual([status(self.ask(f"GET {path}", cookie)) for path in ("/", "/other/x")], [401, 200])
+
+    def test_link_stands_in_for_the_only_rule_that_asks(self) -> None:
+        self.make(AccessRule(password="heron", path=("/other/*",)), AccessRule(allow=("everyone",)))
+        self.assertEqual(status(self.ask("GET /other/x", self.follow(f"/?pico-key={self.link()}"))), 200)
+        self.assertEqual(status(self.ask(f"GET /?pico-key={self.link(path='/*')}")), 403)
+
+    def test_path_that_several_rules_have_names_none_of_them(self) -> None:
+        writers = AccessRule(password="heron", path=("/docs/*",), method=("POST",))
+        self.make(writers, AccessRule(password="crane", path=("/docs/*",)), AccessRule(password="otter"))
+        self.assertEqual(status(self.ask(f"GET /?pico-key={self.link(path='/docs/*')}")), 403)
 
     def test_link_keeps_the_other_parameters(self) -> None:
         for before, after in (

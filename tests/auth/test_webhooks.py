@@ -1,11 +1,15 @@
 from __future__ import annotations
 
+import hmac
+from base64 import b64encode
+from hashlib import sha256
+
 from pico.access.rules import make_rule
 from pico.access.webhooks import MAX_AGE, SCHEMES, Delivery
 from pico.auth.authenticator import Visitor
 from pico.auth.webhooks import MAX_BODY, Webhooks
 from pico.config.access import AccessRule
-from tests.auth.door import START, Door, GateCase, status
+from tests.auth.door import FORM, START, Door, GateCase, status
 
 RULES = [
     AccessRule(webhook=name, secret=("c2VjcmV0", "bmV3"), path=(f"/{name}",), origin=f"a.yaml:{line}")
@@ -34,6 +38,18 @@ class WebhookTests(GateCase):
             lines = self.sign(name, body, **(form if name == "twilio" else {}))
             self.assertEqual(status(self.ask(f"POST /{name}", *lines, body=body)), 200, name)
             self.assertTrue(self.requested.endswith(b"\r\n\r\n" + body))
+
+    def test_signature_of_twilio_covers_the_body_that_its_url_announces(self) -> None:
+        path = f"/twilio?bodySHA256={sha256(b'{}').hexdigest()}"
+        signed = SCHEMES["twilio"][0].sign(Delivery(self.door.visitor.origin + path, lambda key: b"", b"{}"), "bmV3", 0)
+        line = b"X-Twilio-Signature: " + signed[b"x-twilio-signature"]
+        for lines, body, expected in (([], b"{}", 200), ([], b"", 403), ([FORM], b"&", 403)):
+            self.assertEqual(status(self.ask(f"POST {path}", line, *lines, body=body)), expected, body)
+
+    def test_twilio_signs_the_url_of_a_websocket_with_its_own_scheme(self) -> None:
+        line = b"X-Twilio-Signature: " + b64encode(hmac.digest(b"bmV3", b"wss://shop.example.com/twilio", "sha1"))
+        for lines, expected in (([b"Connection: Upgrade", b"Upgrade: websocket"], 200), ([], 403)):
+            self.assertEqual(status(self.ask("GET /twilio", line, *lines)), expected)
 
     def test_other_requests_are_refused_with_the_reason(self) -> None:
         late = self.sign("stripe", b"{}")

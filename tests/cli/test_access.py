@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 import click
 from twisted.trial.unittest import SynchronousTestCase
 
+from pico.access.links import link_secret
 from pico.access.sealed import LINK, Place, Sealer
 from pico.agent.access_store import store_in
 from pico.cli.access import rules_in
@@ -118,6 +119,17 @@ class LinkTests(AccessCase):
         notes = store_in(str(self.state)).find("acme", "shop")
         assert notes is not None
         self.assertGreater(notes.links_ended, grant.began)
+
+    def test_link_names_its_rule_if_there_are_several(self) -> None:
+        store = store_in(str(self.state))
+        store.note("", "shop", url="https://shop.example.com", link_paths=("/admin/*", "/*"))
+        for flags, path, said in (((), "/*", "does not open /admin/*"), (("--path", "/admin"), "/admin/*", "")):
+            result = self.run_pico("link", "shop", *flags)
+            key = urlsplit(result.stdout.strip()).query[9:]
+            self.assertTrue(store.sealer().open(LINK, key, Place("", "shop", "shop.example.com"), link_secret(path), 0))
+            self.assertIn(said, result.stderr)
+        for wrong in ("/billing", ""):
+            self.assertIn("one of these: /admin/*", self.run_pico("link", "shop", "--path", wrong).stderr)
 
     def test_link_has_the_key_that_agents_on_several_machines_share(self) -> None:
         store_in(str(self.state)).note("", "shop", url="https://shop.example.com", key="shared")

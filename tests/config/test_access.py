@@ -58,6 +58,23 @@ class AccessRuleTests(SynchronousTestCase):
             (" [{webhook: strip}]", "'strip' is not valid; must be github, shopify,"),
             (" [{check: localhost}]", "'localhost' is not a URL such as http://localhost:9091"),
             (" [{password: otter, secret: x}]", "secret is only for webhook"),
+            (" [{allow: everyone, path: }]", "path: must not be empty"),
+            (' [{deny: everyone, path: [/a, ""]}]', "path: must not be empty"),
+            (' [{allow: everyone, method: ","}]', "method: must not be empty"),
+            (" [{allow: everyone, address: []}]", "address: must not be empty"),
+            (' [{deny: everyone, method: "*"}]', "to match every method, remove the key"),
+            (" [{deny: everyone, method: ANY}]", "to match every method, remove the key"),
+            (" [{deny: everyone, method: POST|DELETE}]", "or a list such as [POST, DELETE]"),
+            (" [{deny: everyone, method: DELET}]", "did you mean DELETE?"),
+            (" [{deny: everyone, path: /admin /private}]", "as a list: [/admin, /private]"),
+            (" [{deny: everyone, path: /admin;/private}]", "as a list: [/admin, /private]"),
+            (' [{deny: everyone, path: "/users/:id"}]', "write /users/* for everything below"),
+            (' [{deny: everyone, path: "/users/{id}"}]', "write /users/* for everything below"),
+            (" [{deny: everyone, path: //admin}]", "is not a normalized path"),
+            (' [{password: "${SHOP_PASSWORD}"}]', "start with --config.expand-env"),
+            (" [{password: $2a$14$Zkx19XLiW6VYouLHR5NmfOFU0z2GTNmpkT}]", "only a bare Argon2id hash"),
+            (' [{password: "one\\ntwo"}]', "has several lines"),
+            (" [{password: !!binary R3L832U=}]", "save the file as UTF-8"),
             (" [{password: $argon2id$v=19$x}]", "password: the hash must be complete"),
         ]
         for text, problem in cases:
@@ -77,7 +94,16 @@ class AccessRuleTests(SynchronousTestCase):
         self.assertEqual([rule.origin for rule in rules], ["--allow", "--password"])
         self.assertEqual(rules[0].allow, ("10.0.0.0/8", "192.0.2.1"))
         self.assertEqual(simple_rules(), ())
-        self.assertRaises(ValueError, simple_rules, "friends")
+
+    def test_flags_and_arguments_are_as_strict_as_a_file(self) -> None:
+        for given in (
+            {"allow": "friends"},
+            {"allow": ","},
+            {"login": " , "},
+            {"password": "${SHOP_PASSWORD}"},
+            {"allow": "everyone", "password": "otter"},
+        ):
+            self.assertRaises(ValueError, simple_rules, **given)
 
     def test_rules_of_a_node_have_the_names_of_endpoints(self) -> None:
         text = 'access:\n  "*-internal":\n    - allow: 10.0.0.0/8\n  shop: [{deny: everyone}]'
@@ -90,7 +116,7 @@ class AccessRuleTests(SynchronousTestCase):
         for wrong, problem in (
             ("access: {shop: []}", "access[0].rules: must not be empty"),
             ("access: {shop: everyone}", "access[0].rules: must be a list of sections"),
-            ("access: [{allow: everyone}]", "access[0].allow: unknown key; must be endpoint_id or rules"),
+            ("access: [{allow: everyone}]", "indent access under its listener"),
         ):
             error = self.assertRaises(InvalidConfig, load, ServerConfig, yaml_text=wrong, yaml_source="p.yaml")
             self.assertIn(problem, str(error))

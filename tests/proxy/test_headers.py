@@ -140,6 +140,8 @@ class CacheTests(SynchronousTestCase):
         ]
         results = []
         for target, key, peer, secure, trusted in contexts:
+            # The cache holds one entry, so each row follows the first row, from which it differs in one field.
+            request_lines(self.request(b"/"), E, peer="192.0.2.1", secure=False, trusted_proxies=UNTRUSTED)
             made, again = (
                 request_lines(self.request(target), key, peer=peer, secure=secure, trusted_proxies=trusted)
                 for _ in range(2)

@@ -18,7 +18,8 @@ class Greeting(Rule):
     """Adds a header with the name of the user."""
 
     def response(self, exchange: Exchange, head: ResponseHead, lines: list[bytes]) -> list[bytes]:
-        return [*lines, b"X-Hello: " + exchange.head.fields.value(b"x-user")]
+        lines.append(b"X-Hello: " + exchange.head.fields.value(b"x-user"))
+        return lines
 
 
 class Slow(Rule):

@@ -223,6 +223,10 @@ CASES: Mapping[str, Sequence[Use]] = {
         Use("{folder}/none.yaml x.example.com", 1, "", "^pico: cannot read .*none.yaml.*\n$"),
         wrong("etc/agent.yaml", "Missing argument 'URL'"),
     ),
+    "access hash": (
+        Use("", 1, "", "^pico: the password is empty.*\n$"),
+        wrong("otter", "Got unexpected extra argument"),
+    ),
     "access answer": (
         Use("never-served 47 yes", 1, "", "^pico: no agent of this user and machine has served 'never-served'.*\n$"),
         wrong("shop 47 maybe", "Invalid value for 'yes|always|no'"),

@@ -1,0 +1,63 @@
+"""Decides for which access rule a guest link or a device address stands in.
+
+A link replaces the password, login or approval of exactly one rule, which it names by one of the rule's paths.
+``/*`` names the catch-all rule. A link with an empty path names the only rule that asks people for credentials, or the
+catch-all rule if there are several.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final
+
+from pico.access.rules import Rule
+from pico.access.ways import FOR_PEOPLE
+
+CATCH_ALL: Final = "/*"
+
+
+class LinkTargets:
+    """The rules of an endpoint that links can stand in for.
+
+    :ivar paths: the paths of all links that are accepted.
+    :ivar for_new_links: the paths that a new link can have. With several rules, a new link names its rule explicitly,
+        so that it does not move on to a stricter rule when its own rule is removed.
+    """
+
+    def __init__(self, rules: Sequence[Rule]) -> None:
+        asking = [rule for rule in rules if any(isinstance(way, FOR_PEOPLE) for way in rule.ways)]
+        # A path that several rules have, with different methods or addresses, names none of them.
+        uses = Counter(path for rule in asking for path in _names_of(rule))
+        self._targets: list[tuple[Rule, Sequence[str]]] = []
+        for rule in asking:
+            names = [path for path in _names_of(rule) if uses[path] == 1]
+            self._targets.append((rule, ["", *names] if len(asking) == 1 or CATCH_ALL in names else names))
+        self.paths = [path for _, paths in self._targets for path in paths]
+        self.for_new_links = tuple(path for path in self.paths if path or len(asking) == 1)
+
+    def paths_of(self, rule: Rule | None) -> Sequence[str]:
+        """Return the paths of the links that stand in for a rule."""
+        return next((paths for target, paths in self._targets if target is rule), ())
+
+
+def _names_of(rule: Rule) -> Sequence[str]:
+    paths = list(dict.fromkeys(map(str, rule.paths))) or [CATCH_ALL]
+    # A rule that matches only some methods or clients is not the catch-all rule.
+    return [path for path in paths if path != CATCH_ALL or not (rule.methods or rule.networks)]
+
+
+def link_secret(path: str) -> str:
+    """Return the secret to which a link and its sessions are bound. No password contains a NUL character."""
+    return f"\0link {path}" if path else ""
+
+
+def device_entry(key: str, path: str) -> str:
+    """Return what the agent stores for a device. Agents that do not know paths reject the key of an entry with one."""
+    return f"{key} {path}" if path else key
+
+
+def split_device_entry(entry: str) -> tuple[str, str]:
+    """Return the key and the path in the stored entry of a device."""
+    key, _, path = entry.partition(" ")
+    return key, path
