@@ -77,12 +77,12 @@ class People:
     def parse(cls, words: Collection[str]) -> People:
         """Read addresses, ``*@example.org`` for a whole domain, and ``group:NAME``."""
         groups = frozenset(word.removeprefix(GROUP) for word in words if word.startswith(GROUP))
-        return cls(frozenset(_folded(word.removeprefix("*")) for word in words if not word.startswith(GROUP)), groups)
+        return cls(frozenset(fold_case(word.removeprefix("*")) for word in words if not word.startswith(GROUP)), groups)
 
     def fits(self, person: Person) -> bool:
         if not is_address(person.email):
             return False
-        address = _folded(person.email)
+        address = fold_case(person.email)
         return (
             address in self.addresses
             or address[address.index(b"@") :] in self.addresses
@@ -94,6 +94,6 @@ class People:
         return not self.groups <= person.groups.keys()
 
 
-def _folded(address: str) -> bytes:
+def fold_case(address: str) -> bytes:
     """Fold only ASCII letters: others would become these, such as the sign for kelvin."""
     return address.encode("utf-8", "surrogatepass").lower()

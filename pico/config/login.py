@@ -28,6 +28,11 @@ class Login(msgspec.Struct, frozen=True, kw_only=True):
         Words, "Scopes to request in addition to openid and email. Some providers need one to tell groups."
     ] = ()
     groups_claim: Annotated[Text, "Claim in which the provider tells the groups of a person."] = "groups"
+    trusted_email_domains: Annotated[
+        Words,
+        "Domains whose email addresses are accepted although the provider does not vouch for them, or * for all. Set "
+        "this only if people cannot choose their own address at the provider.",
+    ] = ()
     session_time: Annotated[
         Duration, "How long a login lasts at an endpoint. Long responses and WebSockets end with it.", Traits(least=60)
     ] = 86_400.0

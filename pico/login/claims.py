@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Final
 
 import msgspec
 
-from pico.access.people import Person, is_address
+from pico.access.people import Person
 from pico.errors import PicoError
+from pico.login.addresses import address_problem
 
 #: Seconds by which clocks may differ.
 LEEWAY: Final = 60.0
-
-#: An issuer at which anyone can have an account, and that does not say whether an address was verified: personal
-#: accounts of Microsoft. A company's own issuer does not say it, either, but its addresses are the company's.
-_OPEN_TO_ALL: Final = frozenset({"https://login.microsoftonline.com/9188040d-6c67-4c5b-b112-36a304b66dad/v2.0"})
 
 
 class LoginFailed(PicoError):
@@ -64,20 +61,32 @@ def check_claims(claims: Mapping[str, object], issuer: str, client_id: str, nonc
         )
 
 
-def make_person(claims: Mapping[str, object], issuer: str, groups_claim: str, asked: Sequence[str]) -> Person:
+def merge_claims(token: Mapping[str, object], userinfo: Mapping[str, object]) -> dict[str, object]:
+    """Complete the claims of an ID token with those of the userinfo endpoint, if both describe the same account."""
+    if userinfo.get("sub") != token.get("sub"):
+        return dict(token)
+    merged = {**userinfo, **token}
+    # A verification counts only for the address that it came with.
+    sources = [each for each in (token, userinfo) if each.get("email") == merged.get("email")]
+    verdicts = (each.get("email_verified") for each in sources)
+    merged["email_verified"] = next((each for each in verdicts if each is not None), None)
+    return merged
+
+
+def make_person(
+    claims: Mapping[str, object], issuer: str, groups_claim: str, asked: Sequence[str], trusted: Collection[str] = ()
+) -> Person:
     """Return the person that claims describe.
 
     :param asked: groups that rules name; others are left out.
+    :param trusted: the domains whose addresses the operator trusts.
     :raises LoginFailed: they cannot prove an address.
     """
-    email, subject, verified = claims.get("email"), claims.get("sub"), claims.get("email_verified")
+    email, subject = str(claims.get("email")), claims.get("sub")
     if not isinstance(subject, str) or not subject:
         raise LoginFailed("the provider did not say whose account it is (sub)")
-    if not isinstance(email, str) or not is_address(email):
-        raise LoginFailed("the provider told no valid email address; let it add the claim email")
-    # Some providers write texts.
-    if verified not in (None, True, "true") or (verified is None and issuer in _OPEN_TO_ALL):
-        raise LoginFailed(f"the provider has not verified the address {email} (email_verified)")
+    if problem := address_problem(claims, issuer, trusted):
+        raise LoginFailed(problem)
     found = claims.get(groups_claim)
     groups = {found} if isinstance(found, str) else set(map(str, found)) if isinstance(found, list) else set()
     return Person(email, subject, {group: group in groups for group in asked})

@@ -99,7 +99,7 @@ class GitHub(IdentityProvider):
                 *(each.login for each in organizations),
                 *(f"{each.organization.login}/{each.slug}" for each in teams),
             ]
-        return make_person(claims, GITHUB, "groups", login.note.groups)
+        return make_person(claims, GITHUB, "groups", login.note.groups, self._config.trusted_email_domains)
 
     async def _get(self, path: str, token: str, content: type[T]) -> T:
         headers = Headers({"Authorization": [f"Bearer {token}"], "User-Agent": ["pico"]})

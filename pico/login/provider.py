@@ -20,7 +20,7 @@ from pico.auth.key_set import PublishedKeys, fetch_key_set
 from pico.auth.tokens import UnknownKey, verify_signature
 from pico.config.login import Login
 from pico.errors import PicoError, RemoteProtocolError
-from pico.login.claims import LoginFailed, check_claims, make_person, parse_claims
+from pico.login.claims import LoginFailed, check_claims, make_person, merge_claims, parse_claims
 from pico.login.flow import PendingLogin
 from pico.net.waiters import Waiters, background
 from pico.net.web_client import Document, WebClient
@@ -133,15 +133,12 @@ class OpenIDProvider(IdentityProvider):
         tokens = await self._exchange(metadata, login, code)
         claims = parse_claims(await self._verify(tokens.id_token.encode("utf-8", "replace")))
         check_claims(claims, metadata.issuer, config.client_id, login.nonce, self._time_of_day())
-        wanted = {"email", config.groups_claim} if login.note.groups else {"email"}
+        wanted = {"email", "email_verified", *([config.groups_claim] if login.note.groups else [])}
         if not wanted <= claims.keys() and metadata.userinfo_endpoint and tokens.access_token:
-            # Providers need not repeat in the ID token what they tell there.
-            headers = Headers({"Authorization": [f"Bearer {tokens.access_token}"]})
-            document = await self._request("GET", metadata.userinfo_endpoint, headers)
-            more = parse_claims(document.body) if document.status == 200 else {}
-            if more.get("sub") == claims.get("sub"):
-                claims = {**more, **claims}
-        return make_person(claims, metadata.issuer, config.groups_claim, login.note.groups)
+            claims = merge_claims(claims, await self._userinfo(metadata.userinfo_endpoint, tokens.access_token))
+        return make_person(
+            claims, metadata.issuer, config.groups_claim, login.note.groups, config.trusted_email_domains
+        )
 
     async def logout_url(self) -> str:
         try:
@@ -150,6 +147,17 @@ class OpenIDProvider(IdentityProvider):
             return ""
         parameters = {"client_id": self._config.client_id, "post_logout_redirect_uri": self._callback}
         return with_parameters(url, parameters) if url else ""
+
+    async def _userinfo(self, url: str, access_token: str) -> Mapping[str, object]:
+        """Return the claims that a provider need not repeat in the ID token; none if it does not send them."""
+        try:
+            document = await self._request("GET", url, Headers({"Authorization": [f"Bearer {access_token}"]}))
+            if document.status != 200:
+                raise PicoError(f"it responded with status {document.status}")
+            return parse_claims(document.body)
+        except PicoError as error:
+            _log.warn("{url} cannot be used, so only the ID token counts: {reason}", url=url, reason=str(error))
+            return {}
 
     async def _discover(self) -> Metadata:
         """Return the metadata. While they cannot be read again, the last ones remain valid."""

@@ -69,6 +69,24 @@ def login_address(config: ServerConfig) -> ServiceAddress:
     return address
 
 
+def check_trust(issuer: str, trusted: Sequence[str]) -> None:
+    """Check the domains whose addresses the operator trusts, and warn if addresses are trusted without them.
+
+    :raises ConfigError: an entry is not a domain.
+    """
+    from pico.login.addresses import TRUST_SETTING, is_trusted_by_default
+
+    for domain in trusted:
+        if domain != "*" and not all(label.replace("-", "").isalnum() for label in domain.split(".")):
+            raise ConfigError(f"{TRUST_SETTING}: {domain!r} is not a domain; write example.org, or * for all domains")
+    if is_trusted_by_default(issuer, trusted):
+        _log.warn(
+            "Entra does not verify email addresses, and all addresses of this tenant are accepted, also those of "
+            "guests; list your own domains in {setting}",
+            setting=TRUST_SETTING,
+        )
+
+
 class Logins(Part):
     """Gives the port for clients a rule that logs visitors in."""
 
@@ -102,6 +120,7 @@ class Logins(Part):
             _log.warn("login.issuer has no TLS, so the network can log anyone in; use https")
         if not login.client_id:
             raise ConfigError("login.client_id: missing; the provider shows it when you register this cluster there")
+        check_trust(login.issuer, login.trusted_email_domains)
         if config.cluster.join and not config.cluster.secret_keys:
             raise ConfigError("login: needs cluster.secret_keys, so that each node can continue the logins of others")
         address = login_address(config)

@@ -12,6 +12,8 @@ ISSUER = "https://id.example.com"
 CLAIMS = {"iss": ISSUER, "aud": "pico", "nonce": "n", "exp": NOW + 300, "iat": NOW}
 ADA = {"sub": "1", "email": "ada@example.com", "email_verified": True}
 MICROSOFT = "https://login.microsoftonline.com/9188040d-6c67-4c5b-b112-36a304b66dad/v2.0"
+TENANT = "https://login.microsoftonline.com/11111111-2222-3333-4444-555555555555/v2.0"
+GOOGLE = "https://accounts.google.com"
 
 
 class ClaimsTests(SynchronousTestCase):
@@ -64,8 +66,10 @@ class PersonTests(SynchronousTestCase):
             (ISSUER, False, False),
             (ISSUER, "false", False),
             (ISSUER, 0, False),
-            # Those of companies say nothing.
-            (ISSUER, None, True),
+            (ISSUER, None, False),
+            (TENANT, None, True),
+            (TENANT, False, False),
+            (TENANT.replace(".com/", ".com.example.net/"), None, False),
             (MICROSOFT, None, False),
         ]:
             claims = {**ADA, "email_verified": verified}
@@ -75,6 +79,31 @@ class PersonTests(SynchronousTestCase):
                 else:
                     failed = self.assertRaises(LoginFailed, make_person, claims, issuer, "groups", [])
                     self.assertIn("has not verified the address ada@example.com", str(failed))
+
+    def refusal(self, issuer: str, *trusted: str, **claims: object) -> str:
+        return str(self.assertRaises(LoginFailed, make_person, {**ADA, **claims}, issuer, "groups", [], trusted))
+
+    def address(self, issuer: str, *trusted: str, **claims: object) -> str:
+        return make_person({**ADA, **claims}, issuer, "groups", [], trusted).email
+
+    def test_google_vouches_only_for_gmail_and_for_organizations(self) -> None:
+        self.assertIn("private Google account", self.refusal(GOOGLE))
+        self.assertIn("private Google account", self.refusal(GOOGLE, email="ada@notgmail.com"))
+        self.assertIn("is not true", self.refusal(GOOGLE, hd="example.com", email_verified=False))
+        self.assertEqual(self.address(GOOGLE, hd="example.com"), "ada@example.com")
+        self.assertEqual(self.address(GOOGLE, email="ada@Gmail.com"), "ada@Gmail.com")
+
+    def test_operator_can_trust_domains(self) -> None:
+        for trusted in ("*", "Example.com"):
+            self.assertEqual(self.address(ISSUER, trusted, email_verified=False), "ada@example.com")
+        for other in ("example.org", "com", "ample.com"):
+            refusal = self.refusal(ISSUER, other, email_verified=False)
+            self.assertIn("add example.com to login.trusted_email_domains", refusal)
+
+    def test_entra_tenant_is_trusted_only_until_something_more_is_known(self) -> None:
+        self.assertIn("Entra does not verify", self.refusal(TENANT, "example.org", email_verified=None))
+        self.assertIn("xms_edov", self.refusal(TENANT, email_verified=None, xms_edov=False))
+        self.assertEqual(self.address(TENANT, "example.org", email_verified=None, xms_edov=True), "ada@example.com")
 
     def test_person_has_one_address_and_a_subject(self) -> None:
         for claims in ({"email": ""}, {"email": "a@b@c"}, {"email": ["a@b"]}, {"sub": ""}, {"sub": 1}):

@@ -102,12 +102,24 @@ class ProviderTests(ProviderTestCase):
     def test_userinfo_completes_the_id_token_only_for_the_same_account(self) -> None:
         del self.provider.claims["email"]
         self.provider.metadata["userinfo_endpoint"] = f"{ISSUER}/userinfo"
-        self.provider.userinfo = {"sub": "1", "email": "ada@example.com", "groups": ["shop"]}
+        self.provider.userinfo = {"sub": "1", "email": "ada@example.com", "email_verified": True, "groups": ["shop"]}
         person = self.result(self.accounts.identify(LOGIN, "c", ""))
         self.assertEqual(person, Person("ada@example.com", "1", {"shop": True}))
         self.assertEqual(self.provider.headers["/userinfo"]["authorization"], "bearer a")
         self.provider.userinfo["sub"] = "2"
         self.assertIn("no valid email address", self.failure(self.accounts.identify(LOGIN, "c", "")))
+
+    def test_userinfo_verifies_only_the_address_that_it_names(self) -> None:
+        del self.provider.claims["email_verified"]
+        self.provider.claims["groups"] = []
+        self.provider.metadata["userinfo_endpoint"] = f"{ISSUER}/userinfo"
+        self.provider.userinfo = {"sub": "1", "email": "ada@example.com", "email_verified": True}
+        self.assertEqual(self.result(self.accounts.identify(LOGIN, "c", "")).email, "ada@example.com")
+        for email, verified in (("ada@example.com", False), ("eve@example.com", True)):
+            self.provider.userinfo.update(email=email, email_verified=verified)
+            self.assertIn("login.trusted_email_domains", self.failure(self.accounts.identify(LOGIN, "c", "")))
+        trusting = self.make(trusted_email_domains=("example.com",))
+        self.assertEqual(self.result(trusting.identify(LOGIN, "c", "")).email, "ada@example.com")
 
     def test_answer_of_another_provider_is_refused(self) -> None:
         self.assertIn("not from 'http://id", self.failure(self.accounts.identify(LOGIN, "c", "https://evil.test")))

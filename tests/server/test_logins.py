@@ -16,7 +16,7 @@ from pico.config.server import Proxy, ServerConfig
 from pico.errors import ConfigError
 from pico.login.flow import SESSION_COOKIE
 from pico.login.pages import MAX_WAITING
-from pico.server.logins import login_address
+from pico.server.logins import check_trust, login_address
 from tests.auth.support import NOW
 from tests.log_events import keep_log_events
 from tests.login.support import ISSUER, Provider, parameters
@@ -474,3 +474,17 @@ class SettingsTests(SynchronousTestCase):
         ]:
             error = self.assertRaises(ConfigError, login_address, ServerConfig(**settings))
             self.assertIn(problem, str(error))
+
+
+class TrustTests(LoginTestCase):
+    def test_entra_tenant_starts_with_a_warning_until_domains_are_listed(self) -> None:
+        entra = replace(LOGIN, issuer="https://login.microsoftonline.com/11111111-2222-3333-4444-555555555555/v2.0")
+        self.net.start("a", login=replace(entra, trusted_email_domains=("example.com",)), proxy=PROXY)
+        self.assertNotIn("login.trusted_email_domains", str(self.log.messages("login")))
+        self.net.start("b", login=entra, proxy=PROXY)
+        self.assertIn("login.trusted_email_domains", str(self.log.messages("login")))
+
+    def test_entry_that_is_no_domain_is_a_configuration_error(self) -> None:
+        for entry in ("*@example.com", "*.example.com", ""):
+            error = self.assertRaises(ConfigError, check_trust, ISSUER, [entry])
+            self.assertIn(f"login.trusted_email_domains: {entry!r} is not a domain", str(error))
