@@ -5,6 +5,7 @@ of devices, and the URLs of endpoints. All are private files in one directory.
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Callable, Mapping
 from contextlib import nullcontext, suppress
 from hashlib import sha256
@@ -104,15 +105,17 @@ class AccessStore:
             return known[1] if known is not None else None
         try:
             changed = os.stat(path).st_mtime_ns
-        except OSError:
+        except (FileNotFoundError, NotADirectoryError):
             return None
+        except OSError:
+            return _all_revoked(tenant, endpoint, time.time())
         if known is None or known[0] != changed:
-            known = self._read[tenant, endpoint] = changed, read_json(path, EndpointNotes)
+            notes = read_json(path, EndpointNotes) or _all_revoked(tenant, endpoint, changed / 1e9)
+            known = self._read[tenant, endpoint] = changed, notes
         return known[1]
 
-    def note(self, tenant: str, endpoint: str, **changes: object) -> None:
-        """Change the notes of an endpoint."""
-
+    def note(self, tenant: str, endpoint: str, **changes: object) -> bool:
+        """Change the notes of an endpoint, and return whether they were saved."""
         path = self._path_of(tenant, endpoint)
         try:
             # An agent that connects must not undo what a command has just ended.
@@ -125,6 +128,8 @@ class AccessStore:
                     write_private(path, msgspec.json.encode(notes))
         except OSError as error:
             _log.warn("cannot write {path}: {reason}", path=str(path), reason=error.strerror)
+            return False
+        return True
 
     def reply(self, tenant: str, endpoint: str, number: int, reply: str, now: float) -> None:
         """Answer a visitor who rang. The agent finds out when their browser asks again."""
@@ -197,6 +202,11 @@ class AccessStore:
         if len(secret) != SECRET_SIZE:
             raise OSError(0, f"{path.name} holds no key; remove it")
         return secret
+
+
+def _all_revoked(tenant: str, endpoint: str, until: float) -> EndpointNotes:
+    """Return the notes that replace an unreadable file, which may have revoked any link or device up to some time."""
+    return EndpointNotes(tenant=tenant, endpoint=endpoint, links_ended=until, devices_ended=int(until))
 
 
 def store_in(state_dir: str) -> AccessStore:

@@ -164,7 +164,8 @@ def _end_links(store: AccessStore, notes: EndpointNotes, device: str) -> None:
     changes: dict[str, object] = {"devices": kept, "devices_ended": notes.devices_ended + 1}
     if not device:
         changes["links_ended"] = time.time()
-    store.note(notes.tenant, notes.endpoint, **changes)
+    if not store.note(notes.tenant, notes.endpoint, **changes):
+        raise PicoError("nothing was revoked, because the agent's state directory cannot be written; check its disk")
     ended = f"the address of {device}" if device else "all links"
     click.echo(f"{ended} to {notes.endpoint} {'has' if device else 'have'} ended")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 from pico.access.passwords import LIMIT
@@ -106,6 +107,14 @@ class DeviceTests(RulesCase):
         self.net.advance(20)
         self.assertTrue(self.service.last.over)
         self.assertEqual(self.status_at(), b"403")
+
+    def test_damaged_file_revokes_all_devices_and_links(self) -> None:
+        (path,) = (Path(self.state) / "access").glob("*.json")
+        before = path.stat().st_mtime
+        path.write_text("{")
+        os.utime(path, (before + 1, before + 1))
+        self.assertEqual(self.status_at(), b"403")
+        self.assertGreater(self.store.find("", "e").links_ended, before)
 
     def test_keys_stay_out_of_logs(self) -> None:
         self.service.answer = b"HTTP/1.1 421 Misdirected Request\r\nContent-Length: 0\r\n\r\n"

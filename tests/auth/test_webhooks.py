@@ -10,11 +10,16 @@ from pico.auth.authenticator import Visitor
 from pico.auth.webhooks import MAX_BODY, Webhooks
 from pico.config.access import AccessRule
 from tests.auth.door import FORM, START, Door, GateCase, status
+from tests.net.http2.support import HTTP2Gateway
 
 RULES = [
     AccessRule(webhook=name, secret=("c2VjcmV0", "bmV3"), path=(f"/{name}",), origin=f"a.yaml:{line}")
     for line, name in enumerate(SCHEMES, 1)
 ]
+
+
+class HTTP2Door(Door, HTTP2Gateway):
+    """A gate whose visitors use HTTP/2."""
 
 
 class WebhookTests(GateCase):
@@ -38,6 +43,18 @@ class WebhookTests(GateCase):
             lines = self.sign(name, body, **(form if name == "twilio" else {}))
             self.assertEqual(status(self.ask(f"POST /{name}", *lines, body=body)), 200, name)
             self.assertTrue(self.requested.endswith(b"\r\n\r\n" + body))
+
+    def test_signature_covers_a_body_of_unknown_length(self) -> None:
+        """HTTP/2 needs neither Content-Length nor chunks."""
+        self.door = HTTP2Door([make_rule(rule) for rule in RULES], False, Webhooks(lambda: START))
+        client = self.door.http2_client()
+        for signed, expected in ((b"", 403), (b"forged", 0)):
+            name, _, value = self.sign("github", signed)[0].partition(b": ")
+            answer = client.ask(b"/github", (name, value), method=b"POST", body=b"forged")
+            self.door.pump()
+            self.assertEqual(int(answer.status or 0), expected)
+        (forwarded,) = self.door.services[0].peers
+        self.assertIn(b"forged", forwarded.received)
 
     def test_signature_of_twilio_covers_the_body_that_its_url_announces(self) -> None:
         path = f"/twilio?bodySHA256={sha256(b'{}').hexdigest()}"

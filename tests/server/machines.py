@@ -56,7 +56,7 @@ class Process(MemoryHost):
 
     def listenUDP(
         self, port: int, protocol: DatagramProtocol, interface: str = "", maxPacketSize: int = 8192
-    ) -> object:  # noqa: N803
+    ) -> object:
         if port != GOSSIP:
             return self._host.listenUDP(port, protocol, interface, maxPacketSize)
         shared = self._host.datagram_ports[GOSSIP]
