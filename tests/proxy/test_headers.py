@@ -141,14 +141,14 @@ class CacheTests(SynchronousTestCase):
         results = []
         for target, key, peer, secure, trusted in contexts:
             # The cache holds one entry, so each row follows the first row, from which it differs in one field.
-            request_lines(self.request(b"/"), E, peer="192.0.2.1", secure=False, trusted_proxies=UNTRUSTED)
+            first = request_lines(self.request(b"/"), E, peer="192.0.2.1", secure=False, trusted_proxies=UNTRUSTED)
             made, again = (
                 request_lines(self.request(target), key, peer=peer, secure=secure, trusted_proxies=trusted)
                 for _ in range(2)
             )
             self.assertIs(made, again)
-            results.append(made)
-        self.assertEqual(len({id(lines) for lines in results}), len(contexts))
+            results.append(made is first)
+        self.assertEqual(results, [True, *[False] * (len(contexts) - 1)])
 
     def test_response_lines_are_reused_only_for_the_same_endpoint_and_tenant(self) -> None:
         data = b"HTTP/1.1 200 OK\r\nA: b\r\n\r\n"
