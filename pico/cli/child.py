@@ -8,7 +8,7 @@ import pkgutil
 import signal
 import socket
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, cast
@@ -51,6 +51,8 @@ class Child:
         self._briefing = briefing
         self._reactor = reactor
         self._is_retired = False
+        #: The settings by which the latest configuration could refuse connections of this process.
+        self._narrowed: Sequence[str] = ()
         self._ports = KeptPorts(briefing.tell, sockets, takes_over=bool(sockets))
         cast(ShortEPollReactor, reactor).kept_ports = self._ports
         # It must not outlive a parent that was killed.
@@ -64,7 +66,10 @@ class Child:
         """Take over from the previous process as soon as the node is ready."""
         # An upgrade replaces the files while this process still runs. Later, other nodes would wait meanwhile.
         import_all()
+        from pico.server.admission import Admission  # other commands do not need a node
+
         self._node = node
+        self._admission = Admission(node.reloader.config)
         node.when_ready().addCallback(self._take_over)
         node.when_failed().addCallback(self._fail)
 
@@ -92,7 +97,7 @@ class Child:
         """
         reloader = self._node.reloader
         make = partial(make_reload, flags, reloader, log)
-        reload, follow = make(partial(check_changed, reloader)), make(check)
+        reload, follow = make(partial(check_changed, reloader)), make(self._check_followed)
         call = self._reactor.callFromThread
         signal.signal(signal.SIGHUP, lambda number, frame: call(self._reload, reload, follow))
         signal.signal(signal.SIGUSR2, lambda number, frame: call(self._retire, follow))
@@ -115,6 +120,10 @@ class Child:
         result = Reloaded.APPLIED if outcome.applied else Reloaded.REFUSED
         self._briefing.tell({RELOADED: result.value, TEXT: outcome.text})
 
+    def _check_followed(self, config: ServerConfig) -> None:
+        check(config)
+        self._narrowed = self._admission.narrowed_by(config)
+
     def _follow(self, follow: Callable[[], Outcome]) -> None:
         """Let those who have lost their access lose their connections here, too."""
         try:
@@ -123,6 +132,12 @@ class Child:
             applied = False
         if not applied:
             _log.warn("this process cannot use the configuration; it ends within the grace period")
+            self._node.shorten_shutdown()
+        elif self._narrowed:
+            _log.warn(
+                "the previous process ends its connections within the grace period, because {settings} changed",
+                settings=", ".join(self._narrowed),
+            )
             self._node.shorten_shutdown()
 
     def _retire(self, follow: Callable[[], Outcome]) -> None:
