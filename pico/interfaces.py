@@ -92,6 +92,7 @@ class TunnelStatus:
     :ivar rtt: round-trip time in seconds; ``None`` if not measured yet.
     :ivar problem: why the agent's service is down; empty if it is not.
     :ivar agent: the same in all tunnels of one agent process; empty if it is unknown.
+    :ivar of_previous_process: whether a process that was replaced holds the tunnel. Then only ``key`` is known.
     """
 
     number: int
@@ -110,6 +111,7 @@ class TunnelStatus:
     rtt: float | None
     problem: str = ""
     agent: str = ""
+    of_previous_process: bool = False
 
 
 class ITunnels(Interface):

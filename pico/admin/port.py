@@ -348,13 +348,19 @@ def _node_summary(node: NodeStatus) -> dict[str, object]:
     return {**_addresses(node), "endpoints": len(node.endpoints), "upstreams": node.upstreams}
 
 
+def _tunnel_status(tunnel: TunnelStatus) -> str:
+    if tunnel.of_previous_process:
+        return "previous process"
+    return "service down" if tunnel.problem else "leaving" if tunnel.leaving else "active"
+
+
 def _tunnel(tunnel: TunnelStatus, now: float) -> dict[str, object]:
     tenant = {} if tunnel.key.tenant == DEFAULT_TENANT else {"tenant": tunnel.key.tenant}
     return {
         "id": tunnel.number,
         "endpoint": tunnel.key.endpoint,
         **tenant,
-        "status": "service down" if tunnel.problem else "leaving" if tunnel.leaving else "active",
+        "status": _tunnel_status(tunnel),
         **({"problem": tunnel.problem} if tunnel.problem else {}),
         "agent_addr": tunnel.address,
         "agent_version": tunnel.version,

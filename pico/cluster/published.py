@@ -89,6 +89,8 @@ class Fact(enum.Enum):
     VERSION = b"version"
     STATUS = b"status"
     PROCESS = b"process"
+    #: Tells the previous processes of a node that an operator has drained it. They are all leaving in any case.
+    DRAINED = b"drained"
 
 
 _FACTS = {fact.value: fact for fact in Fact}

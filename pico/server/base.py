@@ -77,17 +77,23 @@ class NodeView:
         return any(entry.status is Status.ACTIVE for entry in self._others.entries)
 
     def upstream_endpoints(self) -> Mapping[str, int]:
-        return {key.name: count for key, count in self._tunnels.endpoints().items()}
+        counts = self.tunnels_of_other_processes()
+        counts.update(self._tunnels.endpoints())
+        return {key.name: count for key, count in counts.items()}
+
+    def tunnels_of_other_processes(self) -> Counter[EndpointKey]:
+        """Count the tunnels that the other processes of this node hold, such as those of SSH clients."""
+        counts: Counter[EndpointKey] = Counter()
+        for entry in self._others.entries:
+            if entry.udp_port and entry.serves:
+                counts.update({key: served.tunnels for key, served in entry.served.items()})
+        return counts
 
     def proxy_endpoints(self) -> Mapping[str, Sequence[str]]:
         return {key.name: list(addresses) for key, addresses in self._tunnels.addresses().items()}
 
     def _own(self) -> NodeStatus:
-        endpoints = Counter(self.upstream_endpoints())
-        for entry in self._others.entries:
-            if entry.udp_port:
-                endpoints.update({key.name: served.tunnels for key, served in entry.served.items()})
-        return NodeStatus(self.id, self._status, self.proxy_addr, self.admin_addr, endpoints)
+        return NodeStatus(self.id, self._status, self.proxy_addr, self.admin_addr, self.upstream_endpoints())
 
     @property
     def _status(self) -> str:

@@ -232,6 +232,18 @@ class Cluster(Part):
         previous = (entry for entry in self._node.table.entries if entry.udp_port and str(entry.port) == briefing.join)
         return any(entry.status is Status.LEAVING for entry in previous)
 
+    def announce_drain(self) -> None:
+        """Tell the previous processes of this node, if there are any, that an operator has drained it."""
+        if self._upstreams.has_others:
+            self.publish(Fact.DRAINED, "1")
+
+    @property
+    def later_process_was_drained(self) -> bool:
+        """Whether an operator has drained this node since another process has replaced this one."""
+        own = self.credentials.own.generation
+        later = (entry for entry in self._node.table.entries if entry.udp_port and entry.peer.generation > own)
+        return any(Fact.DRAINED in entry.facts for entry in later)
+
     async def _follow(self, membership: Membership) -> bool:
         """Join through another process of this node. Return whether there is one."""
         briefing = self._briefing

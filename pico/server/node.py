@@ -163,7 +163,7 @@ def make_server(
         raw_clients,
         ssh=ssh.make_port(verifiers, agents) if ssh is not None else None,
     )
-    drain_manager = DrainManager(node, [cluster, agents, clients, ssh or Part()])
+    drain_manager = DrainManager(node, [cluster, agents, clients, ssh or Part()], cluster.announce_drain)
     actions = drain_actions(node.view, drain_manager.drain, drain_manager.undrain)
     operators = Operators(node, verifiers, cluster, certificates, agents, clients, raw_clients, actions)
     check_ports(config, node.inherited)

@@ -35,6 +35,7 @@ from pico.server.cluster import Cluster
 from pico.server.listener import make_listener
 from pico.server.raw_clients import RawClients
 from pico.server.tokens import PortVerifiers
+from pico.server.tunnels import NodeTunnels
 from pico.wire.link_handshake import Purpose
 
 #: Derives the keys of cookies from the cluster's secrets, so that every node accepts them.
@@ -96,7 +97,7 @@ class Operators(Part):
         )
         self._site = make_admin_site(
             view,
-            agents.port,
+            NodeTunnels(node, agents.port),
             gossip,
             node.metrics,
             clock=node.clock,

@@ -61,6 +61,8 @@ class DrainManager:
 
     _node: Node
     _parts: Sequence[Part]
+    #: Is called when an operator drains the node.
+    _announce: Callable[[], None] = lambda: None
     stopping: bool = attrs.field(init=False, default=False)
     drained_at: float = attrs.field(init=False, default=0.0)
 
@@ -74,6 +76,8 @@ class DrainManager:
         if begins:
             self.drained_at = self._node.clock.seconds()
             self._node.view.leaving = True
+            if not self.stopping:
+                self._announce()
         for part in self._parts:
             if retires:
                 part.retire()
@@ -139,6 +143,8 @@ class Shutdown:
         while self._retires and self._left(end) and any(part.holds_connections for part in self._parts):
             if self._skips_waiting:
                 break
+            if self._parts.cluster.later_process_was_drained:
+                self._parts.ssh.drain()
             await self._wait(Deferred, _HELD_INTERVAL)
         await self._close_tunnels(end)
         await self._wait_for_clients(end)
@@ -341,9 +347,7 @@ class NodeService(Service):
 
     def shorten_shutdown(self) -> None:
         """After :meth:`retire`, end within the grace period. Clients that could not move have to connect again."""
-        for part in self._parts:
-            if part.holds_connections:
-                part.drain()
+        self._parts.ssh.drain()
 
         def skip_waiting() -> None:
             if self._shutdown is not None:

@@ -25,7 +25,8 @@ from cryptography.hazmat.primitives.serialization import (
     load_ssh_private_key,
 )
 from twisted.conch.ssh.keys import Key
-from twisted.internet.interfaces import IProtocolFactory, IReactorSocket
+from twisted.internet.interfaces import IAddress, IProtocolFactory, IReactorSocket
+from twisted.internet.protocol import Factory, Protocol
 from twisted.logger import Logger
 
 from pico.config.exposure import ssh_access
@@ -42,6 +43,7 @@ from pico.ssh.interfaces import SSHLimits
 from pico.ssh.login import AgentVerifier, KeyRing, Login, LoginRules, fingerprint, read_keys
 from pico.ssh.transport import SSHServerFactory
 from pico.state_files import write_private
+from pico.upstream.port import UpstreamPort
 
 _log = Logger(namespace="ssh")
 
@@ -91,6 +93,16 @@ def make_rules(config: ServerConfig) -> LoginRules:
     )
 
 
+class _InternalPort(Factory):
+    """The port for agents, as those within this process reach it. They stay for as long as their SSH clients do."""
+
+    def __init__(self, port: UpstreamPort) -> None:
+        self._port = port
+
+    def buildProtocol(self, addr: IAddress | None) -> Protocol | None:
+        return cast(Protocol | None, self._port.build_internal(addr))
+
+
 class SSH(Part):
     """Accepts agents that are only an SSH client."""
 
@@ -121,7 +133,7 @@ class SSH(Part):
             self._login,
             AgentMaker(
                 node.reactor,
-                partial(NodeEndpoint, cast(IReactorSocket, node.reactor), agents.port),
+                partial(NodeEndpoint, cast(IReactorSocket, node.reactor), _InternalPort(agents.port)),
                 secret=key.privateBlob(),
                 deadlines=node.deadlines,
             ),

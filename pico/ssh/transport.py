@@ -424,6 +424,8 @@ class SSHServerFactory:
 
     def drain(self) -> None:
         """Accept no more clients, and disconnect each once its requests are finished."""
+        if self._draining:
+            return
         self._draining = True
         for client in [*self._logins, *self._clients]:
             client.drain()

@@ -149,8 +149,10 @@ class UpstreamPort(Application):
         self._handshakes: FairTable[HTTPServerProtocol, None] = FairTable()
         self._stage = _Stage.OPEN
         self._stall_check: Deadline = deadlines.watch(self._check_stalled)
-        #: All tunnels, the oldest first.
-        self._upstreams: dict[TunnelUpstream, None] = {}
+        #: The connections of agents within this process.
+        self._internal: set[object] = set()
+        #: All tunnels, the oldest first, and whether their agents run within this process.
+        self._upstreams: dict[TunnelUpstream, bool] = {}
         self._tenants = TenantTunnels()
         self._authorized = AuthorizedConnections[TunnelUpstream](
             verifier, self._token_expired, self._token_revoked, deadlines=deadlines
@@ -204,6 +206,18 @@ class UpstreamPort(Application):
         limits = self._settings.tenants.get(TenantId(tenant))
         return limits.max_endpoints if limits is not None else 0
 
+    def take_number(self) -> int:
+        """Return a number that identifies no other tunnel."""
+        self._next_number += 1
+        return self._next_number - 1
+
+    def build_internal(self, addr: IAddress | None) -> IProtocol | None:
+        """Accept an agent that runs within this process. It cannot move, so :meth:`drain` does not apply to it."""
+        server = self.buildProtocol(addr)
+        if server is not None:
+            self._internal.add(server)
+        return server
+
     # IProtocolFactory
 
     def buildProtocol(self, addr: IAddress | None) -> IProtocol | None:
@@ -227,6 +241,7 @@ class UpstreamPort(Application):
 
     def connection_lost(self, server: HTTPServerProtocol) -> None:
         self._connections -= 1
+        self._internal.discard(server)
         self._handshakes.pop(server)
 
     def request_malformed(self, server: HTTPServerProtocol, status: int, reason: str) -> Response:
@@ -259,7 +274,7 @@ class UpstreamPort(Application):
             step = "upgrade"
             lines = [b"Upgrade: websocket", b"Connection: Upgrade", *response_lines(check_request(head))]
             step = self._stage.value
-            self._check_room(key)
+            self._check_room(key, is_internal=server in self._internal)
             agent = read_agent(head, format_address(server.transport.getPeer()), identity, CAPABILITIES)
             if not agent.has_rules:
                 self.check_without_rules(key)
@@ -283,13 +298,13 @@ class UpstreamPort(Application):
             self._authorized.add(upstream, key, identity, expires=limits.end_with_token)
         return None
 
-    def _check_room(self, key: EndpointKey) -> None:
+    def _check_room(self, key: EndpointKey, *, is_internal: bool) -> None:
         """Check whether a further tunnel can be accepted.
 
         :raises RemoteProtocolError: if not.
         """
         settings = self._settings
-        if self._stage is not _Stage.OPEN:
+        if self._stage is _Stage.STARTING or (self._stage is _Stage.DRAINING and not is_internal):
             error = "node is starting" if self._stage is _Stage.STARTING else "node is draining"
             raise RemoteProtocolError(503, error, _ELSEWHERE)
         if key.tenant in settings.tenants:
@@ -394,9 +409,8 @@ class UpstreamPort(Application):
             cache=self._cache,
             deadlines=self._deadlines,
             settings=self._settings.pool,
-            number=self._next_number,
+            number=self.take_number(),
         )
-        self._next_number += 1
         session = TunnelSession(
             Role.SERVER,
             clock=self._clock,
@@ -412,7 +426,7 @@ class UpstreamPort(Application):
             lines = [*lines, *self._lines_for(upstream, access)]
         self._handshakes.pop(server)
         server.send_head(101, b"", lines, length=None)
-        self._upstreams[upstream] = None
+        self._upstreams[upstream] = server in self._internal
         self._tenants.add(key)
         if len(self._upstreams) == 1:
             self._stall_check.set(STALL_CHECK_INTERVAL)
@@ -540,7 +554,8 @@ class UpstreamPort(Application):
 
     def _movable(self) -> Iterator[TunnelUpstream]:
         """Tunnels whose agents understand GOAWAY and have not sent it yet."""
-        return (upstream for upstream in self._upstreams if upstream.available and GO_AWAY in upstream.capabilities)
+        external = (upstream for upstream, is_internal in self._upstreams.items() if not is_internal)
+        return (upstream for upstream in external if upstream.available and GO_AWAY in upstream.capabilities)
 
     def _refuse(self, server: HTTPServerProtocol, response: Response, reason: str) -> None:
         self._count_refusal(response.status, reason)

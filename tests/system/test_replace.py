@@ -277,6 +277,22 @@ class ReplacementTests(SystemTestCase):
         node.program.terminate()
         self.assertEqual(node.program.wait(), 0)
 
+    def test_ssh_client_of_an_earlier_process_is_listed_until_the_node_is_drained(self) -> None:
+        replaced = ReplacedNode(self)
+        node = replaced.node
+        ssh = replaced.start_ssh()
+        for node_expiry in (61, 62):
+            replaced.configure(node_expiry)
+            self.assertEqual(pico("reload", str(node.program.pid)).returncode, 0)
+        eventually(lambda: len(children(node.program)) == 2, "the second process to end")
+        self.assertTrue(replaced.ask_ssh())
+        self.assertEqual(replaced.endpoints()["by-ssh"], 1)
+        listed = node.status("/status/upstream/tunnels?endpoint=by-ssh")
+        assert isinstance(listed, dict)
+        self.assertEqual([tunnel["status"] for tunnel in listed["tunnels"]], ["previous process"])
+        self.assertEqual(fetch(node.admin, "/drain", method="POST").status, 200)
+        self.assertEqual(ssh.wait(), 255)
+
     def test_ssh_client_of_an_earlier_process_is_told_when_the_node_stops(self) -> None:
         replaced = ReplacedNode(self)
         node = replaced.node
@@ -502,6 +518,19 @@ class ParentTests(SystemTestCase):
             self.configure(host)
             self.assertIn("a new process serves", pico("reload", str(node.pid)).stdout)
             self.assertTrue(self.served())
+
+    def test_turning_ssh_off_disconnects_the_clients_of_the_previous_process(self) -> None:
+        files = SSHFiles(self.testbed.directory / "ssh")
+        state = f"state_dir: {self.testbed.directory / 'state'}\ngrace_period: 10m\n"
+        self.configure(more=f"{state}ssh: {{enabled: true}}")
+        node = self.start()
+        command = files.openssh(self.port, f"by-ssh:80:localhost:{free_port()}")
+        ssh = self.testbed.start("ssh", command.words, environment=command.environment)
+        node.wait_for_log("by-ssh")
+        self.configure(more=f"{state}ssh: {{enabled: false}}")
+        self.assertEqual(pico("reload", str(node.pid)).returncode, 0)
+        self.assertEqual(ssh.wait(), 255)
+        node.wait_for_log("within the grace period, because ssh.enabled changed")
 
     def test_clients_wait_while_a_process_that_was_killed_is_started_again(self) -> None:
         node = self.start()
