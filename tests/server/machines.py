@@ -54,11 +54,9 @@ class Process(MemoryHost):
     def listenTCP(self, port: int, factory: ServerFactory, backlog: int = 50, interface: str = "") -> object:
         return (super() if port else self._host).listenTCP(port, factory, backlog, interface)
 
-    def listenUDP(
-        self, port: int, protocol: DatagramProtocol, interface: str = "", maxPacketSize: int = 8192
-    ) -> object:
+    def listenUDP(self, port: int, protocol: DatagramProtocol, interface: str = "", max_size: int = 8192) -> object:
         if port != GOSSIP:
-            return self._host.listenUDP(port, protocol, interface, maxPacketSize)
+            return self._host.listenUDP(port, protocol, interface, max_size)
         shared = self._host.datagram_ports[GOSSIP]
         own_copy = SimpleNamespace(write=shared.write, getHost=shared.getHost, stopListening=lambda: succeed(None))
         self.gossip = protocol
@@ -107,6 +105,7 @@ class Machine(DatagramProtocol):
         for process in self.processes:
             process.crash()
         self.processes.clear()
+        self._host.ports.clear()
         self._net.kill(self.name)
 
     def stop(self) -> None:

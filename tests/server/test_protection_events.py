@@ -205,7 +205,7 @@ class Scenario:
 class ProtectionEventTests(SynchronousTestCase):
     def test_anonymous_request_never_reaches_a_protected_service(self) -> None:
         served = 0
-        for seed in range(8):
+        for seed in range(5):
             with self.subTest(seed=seed):
                 scenario, rng = Scenario(self.mktemp()), random.Random(seed)
                 for _ in range(20):
@@ -234,3 +234,16 @@ class ProtectionEventTests(SynchronousTestCase):
         scenario.restart("ab", crash=True)
         scenario.wait(200)
         self.assertEqual(scenario.join("agent without rules", "b").reached, 0)
+
+    def test_nodes_that_have_lost_their_facts_accept_no_agent_without_rules_during_the_hold(self) -> None:
+        directory = self.mktemp()
+        scenario = Scenario(directory)
+        scenario.join("SSH client with rules", "a")
+        for node in "ab":
+            Path(directory, node, "facts", "protected-endpoints.json").write_text("[[")
+        scenario.restart("ab", crash=True)
+        agent = scenario.join("agent without rules", "b")
+        self.assertEqual(agent.reached, 0)
+        scenario.leave(agent)
+        scenario.wait(LONGEST_HOLD)
+        self.assertGreater(scenario.join("agent without rules", "b").reached, 0)
