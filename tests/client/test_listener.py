@@ -10,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.client.dialer import Tunnel
 from pico.client.listener import Listener
 from pico.client.token import RenewingToken
+from pico.names import NO_REQUESTS
 from pico.net.http.headers import header_value
 from pico.testing import MemoryNetwork
 from pico.tunnel.stream import TunnelStream
@@ -271,4 +272,21 @@ class SuspendedTests(ListenerCase):
         self.listener.resume()
         self.network.pump()
         self.assert_serves(self.two)
+        self.end()
+
+
+class ProtectedEndpointTests(ListenerCase):
+    def test_listener_that_was_told_by_one_node_serves_nothing_at_any_node(self) -> None:
+        self.start()
+        self.one.live[0].carrier.notify(NO_REQUESTS.encode())
+        visitor = Speaker()
+        self.two.live[0].session.open_stream().attach(visitor)
+        visitor.transport.write(b"hello")
+        self.network.advance(60)
+        self.assertEqual(visitor.received, b"")
+        # A service that recovers from an outage must not connect the tunnels again.
+        self.listener.suspend("connection refused")
+        self.listener.resume()
+        self.network.advance(600)
+        self.assertEqual((self.one.live, self.two.live), ([], []))
         self.end()

@@ -247,3 +247,11 @@ class ProtectionEventTests(SynchronousTestCase):
         scenario.leave(agent)
         scenario.wait(LONGEST_HOLD)
         self.assertGreater(scenario.join("agent without rules", "b").reached, 0)
+
+    def test_no_kind_of_agent_that_joins_during_the_hold_serves_after_it(self) -> None:
+        scenario = Scenario(self.mktemp())
+        scenario.leave(scenario.join("agent with rules", "a"))
+        agents = [scenario.join(kind, "b") for kind, settings in AGENTS.items() if settings != DENY]
+        scenario.wait(LONGEST_HOLD)
+        scenario.restart("b", crash=False)
+        self.assertEqual([each.reached for each in agents], [0, 0, 0])
