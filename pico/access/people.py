@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Mapping
 from typing import Final
+from urllib.parse import quote
 
 import attrs
 import msgspec
@@ -20,13 +21,22 @@ _ADDRESS: Final = re.compile(f"{_PART}@{_PART}")
 class Person(msgspec.Struct, frozen=True, omit_defaults=True):
     """An account at the provider.
 
+    :ivar email: is empty if the provider vouches for no address. Only a group can let such a person in. The
+        field is then left out, so that older nodes and agents, which require it, reject the whole person.
     :ivar subject: identifies it at the provider permanently, unlike the address.
     :ivar groups: those that rules have asked for, and whether the account belongs to them.
+    :ivar name: is the unverified address or user name of a person without ``email``. It never grants access.
     """
 
-    email: str
+    email: str = ""
     subject: str = ""
     groups: Mapping[str, bool] = {}
+    name: str = ""
+
+    @property
+    def label(self) -> str:
+        """The text that stands for the person on pages and in the log."""
+        return self.email or f"{self.name or self.subject} (no verified address)"
 
     @property
     def header_lines(self) -> list[bytes]:
@@ -34,7 +44,11 @@ class Person(msgspec.Struct, frozen=True, omit_defaults=True):
         # A comma would add another group.
         groups = ",".join(group for group, belongs in self.groups.items() if belongs and is_group(group))
         email = self.email.encode()
-        lines = [b"Remote-User: " + email, b"Remote-Email: " + email]
+        if email:
+            lines = [b"Remote-User: " + email, b"Remote-Email: " + email]
+        else:
+            # Quoting keeps a subject from looking like another person's address.
+            lines = [b"Remote-User: " + quote(self.subject, safe="").encode("ascii")]
         return [*lines, b"Remote-Groups: " + groups.encode()] if groups else lines
 
 
@@ -60,7 +74,7 @@ def read_person(value: bytes) -> Person | None:
         person = msgspec.json.decode(value, type=Person)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return None
-    return person if is_address(person.email) else None
+    return person if is_address(person.email) or (person.subject and not person.email) else None
 
 
 @attrs.frozen
@@ -80,14 +94,11 @@ class People:
         return cls(frozenset(fold_case(word.removeprefix("*")) for word in words if not word.startswith(GROUP)), groups)
 
     def fits(self, person: Person) -> bool:
+        in_group = any(person.groups.get(group, False) for group in self.groups)
         if not is_address(person.email):
-            return False
+            return in_group and not person.email
         address = fold_case(person.email)
-        return (
-            address in self.addresses
-            or address[address.index(b"@") :] in self.addresses
-            or any(person.groups.get(group, False) for group in self.groups)
-        )
+        return in_group or address in self.addresses or address[address.index(b"@") :] in self.addresses
 
     def asks_more(self, person: Person) -> bool:
         """Whether it is not known yet if the person belongs to all groups that count here."""

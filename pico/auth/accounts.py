@@ -47,13 +47,13 @@ class Accounts(Authenticator[LoginWay]):
             return self._begin(visit.exchange, sorted(people.groups))
         if not alone or person is None:
             return None
-        page = account_page(visit.place.host, person.email, _login_url(visit))
-        detail = f"{person.email} has no access; use another account"
+        page = account_page(visit.place.host, person.label, _login_url(visit))
+        detail = f"{person.label} has no access; use another account"
         return make_answer(visit.exchange, 403, "access denied", detail, page)
 
     def offer(self, visit: Visit, way: LoginWay) -> Offer:
         person = self._person(visit)
-        heading = "Log in to continue" if person is None else f"{person.email} has no access"
+        heading = "Log in to continue" if person is None else f"{person.label} has no access"
         link = Link("Log in" if person is None else "Use another account", _login_url(visit))
         return Offer("login required", _DETAIL, title=heading, html=link_part(heading, "", [link]))
 

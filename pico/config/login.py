@@ -27,7 +27,9 @@ class Login(msgspec.Struct, frozen=True, kw_only=True):
     scopes: Annotated[
         Words, "Scopes to request in addition to openid and email. Some providers need one to tell groups."
     ] = ()
-    groups_claim: Annotated[Text, "Claim in which the provider tells the groups of a person."] = "groups"
+    groups_claim: Annotated[
+        Text, "Claim that contains the groups of a person. Dots lead into objects, as in realm_access.roles."
+    ] = "groups"
     trusted_email_domains: Annotated[
         Words,
         "Domains whose email addresses are accepted although the provider does not vouch for them, or * for all. Set "

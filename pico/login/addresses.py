@@ -24,6 +24,11 @@ _ENTRA: Final = re.compile(
 _PERSONAL_TENANT: Final = "9188040d-6c67-4c5b-b112-36a304b66dad"
 
 
+def is_google_or_entra(issuer: str) -> bool:
+    """Return whether the issuer belongs to Google or to Microsoft Entra."""
+    return issuer == _GOOGLE or _ENTRA.fullmatch(issuer) is not None
+
+
 def is_trusted_by_default(issuer: str, trusted: Collection[str]) -> bool:
     """Return whether the issuer is one organization's Entra tenant, and the operator has listed no domains."""
     found = _ENTRA.fullmatch(issuer)
@@ -37,7 +42,7 @@ def address_problem(claims: Mapping[str, object], issuer: str, trusted: Collecti
     """
     email = claims.get("email")
     if not isinstance(email, str) or not is_address(email):
-        return "the provider sent no valid email address; let it add the claim email, or use a group: rule"
+        return "the provider sent no valid email address; let it add the claim email (see login.scopes)"
     domain = email.partition("@")[2]
     if "*" in trusted or fold_case(domain) in map(fold_case, trusted):
         return ""

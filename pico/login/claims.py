@@ -8,12 +8,16 @@ from typing import Final
 
 import msgspec
 
-from pico.access.people import Person
+from pico.access.people import Person, is_address
 from pico.errors import PicoError
 from pico.login.addresses import address_problem
+from pico.login.groups import read_groups
 
 #: Seconds by which clocks may differ.
 LEEWAY: Final = 60.0
+
+#: The number of characters of a user name that are kept.
+_MAX_NAME: Final = 200
 
 
 class LoginFailed(PicoError):
@@ -80,16 +84,21 @@ def make_person(
 
     :param asked: groups that rules name; others are left out.
     :param trusted: the domains whose addresses the operator trusts.
-    :raises LoginFailed: they cannot prove an address.
+    :raises LoginFailed: they prove neither an address nor one of these groups.
     """
     email, subject = str(claims.get("email")), claims.get("sub")
     if not isinstance(subject, str) or not subject:
         raise LoginFailed("the provider did not say whose account it is (sub)")
-    if problem := address_problem(claims, issuer, trusted):
+    found = read_groups(claims, groups_claim)
+    groups = {group: group in found for group in asked}
+    problem = address_problem(claims, issuer, trusted)
+    if not problem:
+        return Person(email, subject, groups)
+    if not any(groups.values()):
         raise LoginFailed(problem)
-    found = claims.get(groups_claim)
-    groups = {found} if isinstance(found, str) else set(map(str, found)) if isinstance(found, list) else set()
-    return Person(email, subject, {group: group in groups for group in asked})
+    name = claims.get("preferred_username")
+    name = name[:_MAX_NAME] if isinstance(name, str) and name.isprintable() else ""
+    return Person("", subject, groups, email if is_address(email) else name)
 
 
 def _time(seconds: float) -> str:

@@ -43,6 +43,11 @@ LOGGED_OUT: Final = "logged-out"
 VISIT_COOKIE: Final = "__Host-pico-visit"
 LOGIN_COOKIE: Final = "__Host-pico-login"
 
+#: The cookie at the host of the logins that keeps the ID token for a logout, and its greatest length. Proxies limit
+#: the size of a response's headers, so a larger token is not kept.
+TOKEN_COOKIE: Final = "__Host-pico-id"
+MAX_TOKEN_COOKIE: Final = 3000
+
 #: Seconds for which a note, a login in progress and a ticket are valid.
 NOTE_TIME: Final = 600.0
 LOGIN_TIME: Final = 3600.0
@@ -159,6 +164,19 @@ class Session(msgspec.Struct, frozen=True, array_like=True):
     key: str
 
 
+class KeptToken(msgspec.Struct, frozen=True, array_like=True):
+    """The ID token of a browser's last login, which the provider wants to see at a logout."""
+
+    id_token: str
+
+
+class Logout(msgspec.Struct, frozen=True, array_like=True):
+    """A person who has logged out of a host, and is on the way to the provider's logout."""
+
+    subject: str
+    ends: float
+
+
 @attrs.frozen
 class Step:
     """Where a browser goes next.
@@ -192,12 +210,14 @@ class Refused(Exception):
 
     :ivar again: a URL at which the login can begin again; empty if unknown.
     :ivar at_once: whether to go there without a question, because the browser keeps cookies: the next login will end.
+    :ivar other: a URL that begins again with another account; empty if that would not help.
     """
 
-    def __init__(self, reason: str, again: str = "", *, at_once: bool = False) -> None:
+    def __init__(self, reason: str, again: str = "", *, at_once: bool = False, other: str = "") -> None:
         super().__init__(reason)
         self.again = again
         self.at_once = at_once
+        self.other = other
 
 
 class Flow:
@@ -279,15 +299,37 @@ class Flow:
         if self._known(note, person) in logins.known:
             return attrs.evolve(self._admit(note, person, now, random), cookies=[changed])
         asked = Ticket(msgspec.structs.replace(note, groups=()), person, round(now + LOGIN_TIME))
-        again = msgspec.structs.replace(note, again=True, ends=round(now + LOGIN_TIME))
         return Question(
             note.host,
-            person.email,
+            person.label,
             [group for group, belongs in person.groups.items() if belongs],
             f"{self._url}{LOGIN_PATH}?yes={self._seal('question', asked, random)}",
-            self._note_url(again, random),
+            self.other_account_url(note, now, random),
             [changed],
         )
+
+    def other_account_url(self, note: Note, now: float, random: RandomBytes) -> str:
+        """Return the URL that begins a login again and lets the visitor choose an account."""
+        return self._note_url(msgspec.structs.replace(note, again=True, ends=round(now + LOGIN_TIME)), random)
+
+    def token_cookies(self, person: Person, id_token: str, random: RandomBytes) -> Sequence[str]:
+        """Return the cookie that keeps an ID token for the logout, unless there is no token or it is too large."""
+        text = self._seal("id token", KeptToken(id_token), random, person.subject)
+        fits = id_token and len(text) <= MAX_TOKEN_COOKIE
+        return [make_cookie(TOKEN_COOKIE, text, self._session_time + LOGIN_TIME)] if fits else []
+
+    def logout_url(self, person: Person, now: float, random: RandomBytes) -> str:
+        """Return the URL that continues a logout at the host of the logins, which alone receives the ID token."""
+        text = self._seal("logout", Logout(person.subject, round(now + NOTE_TIME)), random)
+        return f"{self.callback}?logout={text}"
+
+    def find_token(self, text: str, cookie: str, now: float) -> str | None:
+        """Return the ID token for a logout: empty if the browser has none, and ``None`` if the logout is not valid."""
+        logout = self._sealer.open_text("logout", text, Logout)
+        if logout is None or now >= logout.ends:
+            return None
+        kept = self._sealer.open_text("id token", cookie, KeptToken, logout.subject)
+        return kept.id_token if kept is not None else ""
 
     def agree(self, text: str, cookie: str, now: float, random: RandomBytes) -> Step:
         """Send a person back who wants to visit the host.

@@ -6,14 +6,20 @@ from typing import Final
 
 import msgspec
 from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
 from twisted.web.http_headers import Headers
 
-from pico.access.people import Person
+from pico.access.people import Person, fold_case
 from pico.config.login import Login
 from pico.login.claims import LoginFailed, make_person
 from pico.login.flow import PendingLogin
 from pico.login.provider import IdentityProvider, T, decode, describe_refusal, send, with_parameters
-from pico.net.web_client import WebClient
+from pico.net.web_client import Document, WebClient
+
+_log: Final = Logger(namespace="login")
+
+#: The number of pages of a list that are read. Each has 100 entries.
+MAX_PAGES: Final = 20
 
 #: What stands in ``login.issuer``.
 GITHUB: Final = "https://github.com"
@@ -86,24 +92,39 @@ class GitHub(IdentityProvider):
         if document.status != 200 or b'"access_token"' not in document.body:
             raise LoginFailed(f"{self.name} refuses the code: {describe_refusal(document)}")
         token = decode(document, _Token).access_token
-        user = await self._get("/user", token, _User)
-        addresses = await self._get("/user/emails?per_page=100", token, list[_Address])
+        user = decode(await self._get("/user", token), _User)
+        addresses = await self._list("/user/emails", token, list[_Address])
         claims: dict[str, object] = {"sub": str(user.id)}
         for address in addresses:
             if address.primary:
                 claims.update(email=address.email, email_verified=address.verified)
         if login.note.groups:
-            organizations = await self._get("/user/orgs?per_page=100", token, list[_Organization])
-            teams = await self._get("/user/teams?per_page=100", token, list[_Team])
-            claims["groups"] = [
+            organizations = await self._list("/user/orgs", token, list[_Organization])
+            teams = await self._list("/user/teams", token, list[_Team])
+            names = [
                 *(each.login for each in organizations),
                 *(f"{each.organization.login}/{each.slug}" for each in teams),
             ]
+            # GitHub's names ignore case.
+            found = set(map(fold_case, names))
+            claims["groups"] = [group for group in login.note.groups if fold_case(group) in found]
         return make_person(claims, GITHUB, "groups", login.note.groups, self._config.trusted_email_domains)
 
-    async def _get(self, path: str, token: str, content: type[T]) -> T:
+    async def _list(self, path: str, token: str, content: type[list[T]]) -> list[T]:
+        """Return the entries on all pages of a list."""
+        entries: list[T] = []
+        for page in range(1, MAX_PAGES + 1):
+            # The URL in the Link header is not used, so that the token can go to no other host.
+            document = await self._get(f"{path}?per_page=100&page={page}", token)
+            entries += decode(document, content)
+            if 'rel="next"' not in document.header("link"):
+                return entries
+        _log.warn("only the first {count} entries of {url} count", count=len(entries), url=self._api + path)
+        return entries
+
+    async def _get(self, path: str, token: str) -> Document:
         headers = Headers({"Authorization": [f"Bearer {token}"], "User-Agent": ["pico"]})
         document = await send(self._client, self._clock, "GET", self._api + path, headers)
         if document.status != 200:
             raise LoginFailed(f"{self._api}{path} responded with status {document.status}")
-        return decode(document, content)
+        return document

@@ -25,11 +25,13 @@ from pico.login.flow import (
     LOGIN_COOKIE,
     LOGIN_PATH,
     SESSION_COOKIE,
+    TOKEN_COOKIE,
     VISIT_COOKIE,
     Flow,
     Note,
     RandomBytes,
     Refused,
+    Session,
     Step,
     few_groups,
     make_cookie,
@@ -106,7 +108,7 @@ class LoginPages:
         known = session.person.groups if session is not None else {}
         complete = session is not None and set(few_groups(groups)) <= known.keys()
         if session is not None and complete and LOGIN_PARAMETER not in head.path:
-            email = session.person.email
+            email = session.person.label
             page = account_page(place.host, email, "?" + LOGIN_PARAMETER.decode())
             return make_answer(exchange, 403, "access denied", f"{email} has no access; use another account", page)
         scheme, port = urlsplit(self._flow.callback).scheme, (head.host or b"").rpartition(b":")[2]
@@ -153,6 +155,10 @@ class LoginPages:
 
     async def _called_back(self, exchange: Exchange, arguments: Mapping[str, str], host: str) -> Response:
         if "state" not in arguments:
+            kept = _cookie(exchange, TOKEN_COOKIE)
+            id_token = self._flow.find_token(arguments.get("logout", ""), kept, self._time_of_day())
+            if id_token is not None and (url := await self._accounts.logout_url(id_token)):
+                return _go(Step(url))
             # The provider may know only one address, so it leads here after a logout, too.
             return _page(200, link_page(host, "You are logged out", "You can close this page."))
         cookie = _cookie(exchange, LOGIN_COOKIE)
@@ -161,20 +167,23 @@ class LoginPages:
             if "code" not in arguments:
                 error = _ERROR.fullmatch(arguments.get("error", ""))
                 raise PicoError(f"{self._accounts.name} answered {error[0] if error is not None else 'without a code'}")
-            person = await self._accounts.identify(login, arguments["code"], arguments.get("iss", ""))
+            code, issuer = arguments["code"], arguments.get("iss", "")
+            person, id_token = await self._accounts.identify_with_token(login, code, issuer)
         except PicoError as error:
             _log.warn("{host}: a login has failed: {reason}", host=login.note.host, reason=str(error))
-            raise Refused(f"{self._accounts.name} did not confirm who you are.", login.note.url) from None
-        _log.info("{email} logs in at {host}", email=person.email, host=login.note.host)
+            other = self._flow.other_account_url(login.note, self._time_of_day(), self._random_bytes)
+            raise Refused(f"{self._accounts.name} did not confirm who you are.", login.note.url, other=other) from None
+        _log.info("{email} logs in at {host}", email=person.label, host=login.note.host)
         found = self._flow.finish(login, person, cookie, self._time_of_day(), self._random_bytes)
+        cookies = [*found.cookies, *self._flow.token_cookies(person, id_token, self._random_bytes)]
         if isinstance(found, Step):
-            return _go(found)
+            return _go(Step(found.location, cookies))
         groups = f" and your groups {', '.join(found.groups)}" if found.groups else ""
-        text = f"The owner of {found.host} will see your email address{groups}."
+        text = f"The owner of {found.host} will see your {'email address' if person.email else 'account ID'}{groups}."
         links = [Link("Continue", found.yes), Link("Use another account", found.other, main=False)]
         # The page names the host that has asked, not its own.
         page = link_page(found.host, f"Continue as {found.email}?", text, links)
-        return _page(200, page, found.cookies)
+        return _page(200, page, cookies)
 
     async def _enter(self, exchange: Exchange, arguments: Mapping[str, str], host: str) -> Response:
         cookie, now = _cookie(exchange, VISIT_COOKIE), self._time_of_day()
@@ -185,7 +194,7 @@ class LoginPages:
         sessions = ((self._sessions.find(exchange, place), place.tenant) for place in places)
         session, tenant = next((each for each in sessions if each[0] is not None), (None, ""))
         if session is not None and exchange.head.fields.value(b"sec-fetch-site") in (b"same-site", b"cross-site"):
-            text = f"You are logged in as {session.person.email}."
+            text = f"You are logged in as {session.person.label}."
             return _page(200, link_page(host, f"Log out of {host}?", text, [Link("Log out", LOGOUT_PATH)]))
         if session is not None:
             self._sessions.end(session, tenant)
@@ -194,11 +203,11 @@ class LoginPages:
         cookies += [make_cookie(name, "", 0) for name in (AGENT_COOKIE, *NODE_COOKIES) if _cookie(exchange, name)]
         if not navigates(exchange.head):
             return Response(204, b"", _lines(cookies))
-        return self._wait(exchange, host, self._logged_out(host, cookies, session is not None))
+        return self._wait(exchange, host, self._logged_out(host, cookies, session))
 
-    async def _logged_out(self, host: str, cookies: Sequence[str], had_session: bool) -> Response:
-        url = await self._accounts.logout_url() if had_session else ""
-        if url:
+    async def _logged_out(self, host: str, cookies: Sequence[str], session: Session | None) -> Response:
+        if session is not None and await self._accounts.logout_url():
+            url = self._flow.logout_url(session.person, self._time_of_day(), self._random_bytes)
             return _go(Step(url, cookies))
         text = f"On a shared device, log out of {self._accounts.name}, too."
         page = link_page(host, "You are logged out", text, [Link("Log in again", "/", main=False)])
@@ -221,6 +230,7 @@ class LoginPages:
             if refused.at_once and refused.again:
                 return _go(Step(refused.again))
             links = [Link("Try again", refused.again)] if refused.again else []
+            links += [Link("Use another account", refused.other, main=False)] if refused.other else []
             return _page(403, link_page(host, "You are not logged in", str(refused), links))
 
         def finish(_: None) -> None:

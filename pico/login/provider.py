@@ -20,8 +20,10 @@ from pico.auth.key_set import PublishedKeys, fetch_key_set
 from pico.auth.tokens import UnknownKey, verify_signature
 from pico.config.login import Login
 from pico.errors import PicoError, RemoteProtocolError
+from pico.login.addresses import address_problem, is_google_or_entra
 from pico.login.claims import LoginFailed, check_claims, make_person, merge_claims, parse_claims
 from pico.login.flow import PendingLogin
+from pico.login.groups import find_claim, groups_problem
 from pico.net.waiters import Waiters, background
 from pico.net.web_client import Document, WebClient
 
@@ -63,7 +65,11 @@ class IdentityProvider:
         :raises PicoError: the provider cannot be reached, or its answer cannot be used.
         """
 
-    async def logout_url(self) -> str:
+    async def identify_with_token(self, login: PendingLogin, code: str, issuer: str) -> tuple[Person, str]:
+        """Do what :meth:`identify` does, and also return the ID token if a logout will need it."""
+        return await self.identify(login, code, issuer), ""
+
+    async def logout_url(self, id_token: str = "") -> str:
         """Return the URL at which a person logs out of the provider; empty if there is none."""
         return ""
 
@@ -113,6 +119,8 @@ class OpenIDProvider(IdentityProvider):
 
     async def login_url(self, login: PendingLogin, state: str) -> str:
         metadata = await self._discover()
+        # Most providers ignore select_account, and would log the same person in again without a question.
+        prompt = "select_account" if is_google_or_entra(metadata.issuer) else "login"
         parameters = {
             "response_type": "code",
             "client_id": self._config.client_id,
@@ -122,11 +130,14 @@ class OpenIDProvider(IdentityProvider):
             "nonce": login.nonce,
             "code_challenge": login.challenge,
             "code_challenge_method": "S256",
-            **({"prompt": "select_account"} if login.note.again else {}),
+            **({"prompt": prompt} if login.note.again else {}),
         }
         return with_parameters(metadata.authorization_endpoint, parameters)
 
     async def identify(self, login: PendingLogin, code: str, issuer: str) -> Person:
+        return (await self.identify_with_token(login, code, issuer))[0]
+
+    async def identify_with_token(self, login: PendingLogin, code: str, issuer: str) -> tuple[Person, str]:
         config, metadata = self._config, await self._discover()
         if issuer != metadata.issuer and (issuer or metadata.authorization_response_iss_parameter_supported):
             raise LoginFailed(f"the answer is from {issuer!r}, not from {metadata.issuer!r} (iss)")
@@ -134,18 +145,34 @@ class OpenIDProvider(IdentityProvider):
         claims = parse_claims(await self._verify(tokens.id_token.encode("utf-8", "replace")))
         check_claims(claims, metadata.issuer, config.client_id, login.nonce, self._time_of_day())
         wanted = {"email", "email_verified", *([config.groups_claim] if login.note.groups else [])}
-        if not wanted <= claims.keys() and metadata.userinfo_endpoint and tokens.access_token:
+        if (
+            any(find_claim(claims, name) is None for name in wanted)
+            and metadata.userinfo_endpoint
+            and tokens.access_token
+        ):
             claims = merge_claims(claims, await self._userinfo(metadata.userinfo_endpoint, tokens.access_token))
-        return make_person(
-            claims, metadata.issuer, config.groups_claim, login.note.groups, config.trusted_email_domains
-        )
+        return self._person(claims, login), tokens.id_token if metadata.end_session_endpoint else ""
 
-    async def logout_url(self) -> str:
+    def _person(self, claims: Mapping[str, object], login: PendingLogin) -> Person:
+        """Return the person that the claims describe, and log what they lack."""
+        config, note = self._config, login.note
+        if note.groups and (problem := groups_problem(claims, config.groups_claim)):
+            _log.warn("{host}: no group: rule can let this visitor in: {reason}", host=note.host, reason=problem)
+        person = make_person(claims, config.issuer, config.groups_claim, note.groups, config.trusted_email_domains)
+        if not person.email:
+            problem = address_problem(claims, config.issuer, config.trusted_email_domains)
+            _log.info("{host}: only group: rules can let this visitor in: {reason}", host=note.host, reason=problem)
+        return person
+
+    async def logout_url(self, id_token: str = "") -> str:
         try:
             url = (await self._discover()).end_session_endpoint
         except PicoError:
             return ""
-        parameters = {"client_id": self._config.client_id, "post_logout_redirect_uri": self._callback}
+        parameters = {"client_id": self._config.client_id}
+        if id_token:
+            # Providers may refuse a redirect without the token (OpenID Connect RP-Initiated Logout section 2).
+            parameters.update(id_token_hint=id_token, post_logout_redirect_uri=self._callback)
         return with_parameters(url, parameters) if url else ""
 
     async def _userinfo(self, url: str, access_token: str) -> Mapping[str, object]:
@@ -187,6 +214,11 @@ class OpenIDProvider(IdentityProvider):
         if document.status != 200:
             raise PicoError(f"it is no OpenID provider: its metadata have status {document.status}")
         metadata = decode(document, Metadata)
+        if "{tenantid}" in metadata.issuer:
+            raise PicoError(
+                "it stands for all tenants of Microsoft Entra; set login.issuer to that of your own tenant, "
+                "https://login.microsoftonline.com/TENANT_ID/v2.0"
+            )
         if metadata.issuer != issuer:
             raise PicoError(f"it calls itself {metadata.issuer!r}; write login.issuer like that")
         urls = (metadata.authorization_endpoint, metadata.token_endpoint, metadata.jwks_uri, metadata.userinfo_endpoint)

@@ -83,10 +83,12 @@ class LoginSessions:
 
     def is_valid(self, session: Session, tenant: str) -> bool:
         person = session.person
+        # An unverified address grants nothing, but revoking it still ends the session.
+        address = person.email or person.name
         return (
             self._time_of_day() < session.ends
             and not self._facts.applies(FactKind.ENDED_SESSION, tenant, session.id, session.began)
-            and not (self._revoked and (person.subject in self._revoked or person.email.lower() in self._revoked))
+            and not (self._revoked and (person.subject in self._revoked or address.lower() in self._revoked))
         )
 
     def end(self, session: Session, tenant: str) -> None:

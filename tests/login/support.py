@@ -23,6 +23,7 @@ class Provider(Service):
 
     :ivar metadata: of its discovery, as are ``claims`` of the ID token and ``userinfo``.
     :ivar others: documents at further paths.
+    :ivar pages: of lists at further paths.
     :ivar forms: sent to its token endpoint.
     :ivar paths: of all requests.
     :ivar headers: of the last request to each path.
@@ -53,6 +54,7 @@ class Provider(Service):
         }
         self.userinfo: dict[str, Any] = {}
         self.others: dict[str, Any] = {}
+        self.pages: dict[str, list[object]] = {}
         self.forms: list[dict[str, str]] = []
         self.paths: list[str] = []
         self.headers: dict[str, dict[str, str]] = {}
@@ -95,11 +97,16 @@ class _Connection(Peer):
         path = urlsplit(line.split(" ")[1]).path
         self._provider.headers[path] = headers
         found = self._provider.respond(path, body)
+        link = ""
+        if pages := self._provider.pages.get(path):
+            number = int(parameters(line.split(" ")[1])["page"])
+            found = pages[number - 1]
+            link = 'Link: <http://other.example.com/>; rel="next"\r\n' if number < len(pages) else ""
         status = (
             "404 Not Found" if found is None else "400 Bad Request" if found is self._provider.refusal else "200 OK"
         )
         answer = json.dumps(found)
-        self.transport.write(f"HTTP/1.1 {status}\r\nContent-Length: {len(answer)}\r\n\r\n{answer}".encode())
+        self.transport.write(f"HTTP/1.1 {status}\r\n{link}Content-Length: {len(answer)}\r\n\r\n{answer}".encode())
 
 
 def parameters(url: str) -> dict[str, str]:

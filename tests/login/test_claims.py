@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.access.people import Person
+from pico.access.people import People, Person, read_person, write_person
 from pico.login.claims import LEEWAY, LoginFailed, check_claims, make_person, parse_claims
+from pico.login.groups import groups_problem, read_groups
 
 NOW = 1_800_000_000.0
 ISSUER = "https://id.example.com"
@@ -105,7 +106,45 @@ class PersonTests(SynchronousTestCase):
         self.assertIn("xms_edov", self.refusal(TENANT, email_verified=None, xms_edov=False))
         self.assertEqual(self.address(TENANT, "example.org", email_verified=None, xms_edov=True), "ada@example.com")
 
+    def test_member_of_a_group_needs_no_address(self) -> None:
+        claims = {"sub": "a@b\r\n", "preferred_username": "ada@example.com", "groups": ["shop"]}
+        person = make_person(claims, ISSUER, "groups", ["shop"])
+        self.assertEqual(read_person(write_person(person)), person)
+        # Older nodes and agents reject a person without this field.
+        self.assertNotIn(b'"email"', write_person(person))
+        self.assertEqual(person.header_lines, [b"Remote-User: a%40b%0D%0A", b"Remote-Groups: shop"])
+        self.assertTrue(People.parse(["group:shop"]).fits(person))
+        self.assertFalse(People.parse(["ada@example.com", "*@example.com", "a@b", "group:other"]).fits(person))
+        self.assertRaises(LoginFailed, make_person, claims, ISSUER, "groups", ["other"])
+
     def test_person_has_one_address_and_a_subject(self) -> None:
         for claims in ({"email": ""}, {"email": "a@b@c"}, {"email": ["a@b"]}, {"sub": ""}, {"sub": 1}):
             with self.subTest(claims=claims):
                 self.assertRaises(LoginFailed, make_person, {**ADA, **claims}, ISSUER, "groups", [])
+
+
+class GroupTests(SynchronousTestCase):
+    def test_groups_are_read_in_every_shape(self) -> None:
+        for name, claims, groups in [
+            ("g", {"g": []}, set()),
+            ("g", {"g": "former admins,x"}, {"former admins,x"}),
+            ("g", {"g": ["a", 7, None, True]}, {"a", "7"}),
+            ("g", {"g": [{"name": "a", "id": 7}, {"value": "b"}]}, {"a", "7", "b"}),
+            ("g", {"g": {"a": {"1": "example.com"}, "b": False, "c": {}, "d": "false"}}, {"a"}),
+            ("realm_access.roles", {"realm_access": {"roles": ["a"]}}, {"a"}),
+            ("access.my.app.roles", {"access": {"my.app": {"roles": ["a"]}}}, {"a"}),
+            ("https://example.com/groups", {"https://example.com/groups": ["a"]}, {"a"}),
+        ]:
+            with self.subTest(claims=claims):
+                self.assertEqual((read_groups(claims, name), groups_problem(claims, name)), (groups, ""))
+
+    def test_claim_without_groups_is_explained_with_the_setting(self) -> None:
+        for claims, reason in [
+            ({"roles": ["a"]}, "no claim 'groups' with groups, only roles"),
+            ({"_claim_names": {"groups": "src1"}}, "too many groups"),
+            ({"hasgroups": True}, "too many groups"),
+            ({"groups": [{"title": "a"}]}, "contains no names"),
+        ]:
+            with self.subTest(claims=claims):
+                self.assertIn(reason, groups_problem(claims, "groups"))
+                self.assertIn("login.groups_claim", groups_problem(claims, "groups"))

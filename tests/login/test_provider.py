@@ -13,7 +13,7 @@ from pico.access.people import Person
 from pico.config.login import Login
 from pico.errors import PicoError
 from pico.login.flow import Note, PendingLogin
-from pico.login.github import GitHub
+from pico.login.github import MAX_PAGES, GitHub
 from pico.login.provider import MAX_AGE, RETRY, OpenIDProvider
 from pico.net.web_client import WebClient
 from pico.testing import MemoryNetwork
@@ -158,6 +158,7 @@ class ProviderTests(ProviderTestCase):
     def test_provider_that_cannot_be_used_is_asked_again_soon(self) -> None:
         for change, reason in [
             ({"issuer": "https://other"}, "it calls itself 'https://other'; write login.issuer like that"),
+            ({"issuer": ISSUER + "/{tenantid}/v2.0"}, "set login.issuer to that of your own tenant"),
             ({"issuer": ISSUER, "token_endpoint": None}, "its answer is malformed"),
         ]:
             self.provider.metadata.update(change)
@@ -170,7 +171,11 @@ class ProviderTests(ProviderTestCase):
         self.assertEqual(self.result(self.accounts.logout_url()), "")
         self.provider.metadata["end_session_endpoint"] = f"{ISSUER}/logout"
         url = self.result(self.make().logout_url())
-        self.assertEqual(parameters(str(url)), {"client_id": "pico", "post_logout_redirect_uri": CALLBACK})
+        self.assertEqual(parameters(str(url)), {"client_id": "pico"})
+        url = self.result(self.make().logout_url("t"))
+        self.assertEqual(
+            parameters(str(url)), {"client_id": "pico", "id_token_hint": "t", "post_logout_redirect_uri": CALLBACK}
+        )
 
 
 class GitHubTests(ProviderTestCase):
@@ -201,6 +206,11 @@ class GitHubTests(ProviderTestCase):
         self.assertEqual(self.identify("acme", "acme/ops", "acme/dev"), person)
         self.assertEqual(self.provider.headers["/user"]["authorization"], "bearer a")
 
+    def test_names_ignore_case_and_lists_have_a_limited_number_of_pages(self) -> None:
+        self.provider.pages["/user/orgs"] = [[{"login": f"Org{number}"}] for number in range(1, MAX_PAGES + 2)]
+        groups = {"org1": True, f"ORG{MAX_PAGES}": True, f"Org{MAX_PAGES + 1}": False, "Acme/Ops": True}
+        self.assertEqual(self.identify(*groups).groups, groups)
+
     def test_browser_goes_there_with_a_challenge(self) -> None:
         url = self.result(self.accounts.login_url(LOGIN, "state"))
         self.assertEqual(
@@ -217,6 +227,7 @@ class GitHubTests(ProviderTestCase):
 
     def test_refusals_are_explained(self) -> None:
         self.provider.others["/user/emails"][1]["verified"] = False
+        self.assertEqual(self.identify("acme"), Person("", "7", {"acme": True}, "ada@example.com"))
         self.assertIn("has not verified", self.failure(self.accounts.identify(LOGIN, "c", "")))
         del self.provider.others["/user"]
         self.assertIn("/user responded with status 404", self.failure(self.accounts.identify(LOGIN, "c", "")))

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import re
+from base64 import urlsafe_b64decode
 from urllib.parse import quote, urlsplit
 
 from msgspec.structs import replace
@@ -152,9 +154,10 @@ class AgentRuleTests(LoginTestCase):
                     client = self.browser.get(f"https://{host}.example.com/_pico/{path}?{query}")
                     self.assertNotIn(b"evil.test", client.received, (host, path, query))
         # Browsers take what follows two slashes for a host.
+        self.serve(AccessRule(login=("ada@example.com",)), endpoint="blog")
         self.assertEqual(
-            self.browser.log_in(self.provider, "https://shop.example.com//evil.test"),
-            "https://shop.example.com//evil.test",
+            self.browser.log_in(self.provider, "https://blog.example.com//evil.test"),
+            "https://blog.example.com//evil.test",
         )
 
     def test_preflights_are_not_let_through(self) -> None:
@@ -195,7 +198,7 @@ class AgentRuleTests(LoginTestCase):
         link = re.search(r'href="(\?[^"]*)"', refused.body.decode())
         assert link is not None
         asked = parameters(self.browser.follow(f"https://shop.example.com/x{link[1]}".replace("&amp;", "&")))
-        self.assertEqual(asked["prompt"], "select_account")
+        self.assertEqual(asked["prompt"], "login")
         self.provider.claims.update(email="ada@example.com", sub="1")
         self.assertEqual(
             self.browser.log_in(self.provider, "https://shop.example.com/x?y=1&pico-login"),
@@ -245,7 +248,7 @@ class AgentRuleTests(LoginTestCase):
         self.assertEqual([each.lost for each in connections], [None, None])
         self.assertIn(b"You are logged out", self.browser.get("https://shop.example.com/_pico/logout").body)
         self.assertNotIn(None, [each.lost for each in connections])
-        self.assertEqual(parameters(self.browser.follow("https://shop.example.com/"))["prompt"], "select_account")
+        self.assertEqual(parameters(self.browser.follow("https://shop.example.com/"))["prompt"], "login")
         self.browser.cookies["shop.example.com"] = copied
         self.assertEqual(self.browser.get("https://shop.example.com/", *SCRIPT).status, 401)
 
@@ -404,6 +407,16 @@ class NodeRuleTests(LoginTestCase):
         self.browser.log_in(self.provider, "https://shop.example.com/")
         self.assertEqual(self.browser.get("https://shop.example.com/", *SCRIPT).status, 200)
 
+    def test_revoking_an_unverified_address_keeps_a_member_of_a_group_out(self) -> None:
+        self.begin(AccessRule(login=("group:shop",)), revoked=("ada@example.com",))
+        self.provider.claims.update(email_verified=False, groups=["shop"])
+        for email, status in (("ada@example.com", 401), ("grace@example.com", 200)):
+            self.provider.claims.update(email=email)
+            self.browser.log_in(self.provider, "https://shop.example.com/")
+            self.assertEqual(self.browser.get("https://shop.example.com/", *SCRIPT).status, status)
+        self.assertIn(b"Remote-User: 1\r\n", self.service.received)
+        self.assertNotIn(b"Remote-Email", self.service.received)
+
     def test_rule_without_a_provider_refuses_the_start(self) -> None:
         rules = (EndpointRules(endpoint_id="shop", rules=(AccessRule(login=("ada@example.com",)),)),)
         error = self.assertRaises(ConfigError, self.net.make, "a", access=rules)
@@ -488,3 +501,57 @@ class TrustTests(LoginTestCase):
         for entry in ("*@example.com", "*.example.com", ""):
             error = self.assertRaises(ConfigError, check_trust, ISSUER, [entry])
             self.assertIn(f"login.trusted_email_domains: {entry!r} is not a domain", str(error))
+
+
+class WithoutAddressTests(LoginTestCase):
+    """The provider does not vouch for the address of a member of a group."""
+
+    URL = "https://shop.example.com/"
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.provider.claims.update(sub="a@b", email_verified=False, groups=["shop"])
+        self.rules = AccessRule(login=("*@example.com",), path=("/staff",)), AccessRule(login=("group:shop",))
+
+    def test_group_lets_the_person_in_and_the_address_counts_nowhere(self) -> None:
+        self.start("a")
+        self.serve(*self.rules)
+        self.browser.log_in(self.provider, self.URL)
+        self.assertEqual(self.browser.get(self.URL).status, 200)
+        refused = self.browser.get(self.URL + "staff")
+        self.assertEqual(refused.status, 403)
+        self.assertIn(b"no verified address", refused.body)
+        self.assertIn("login.trusted_email_domains", str(self.log.messages("login")))
+
+    def test_person_without_groups_is_refused_and_may_use_another_account(self) -> None:
+        del self.provider.claims["groups"]
+        self.start("a")
+        self.serve(*self.rules)
+        asked = parameters(self.browser.follow(self.URL))
+        self.provider.claims["nonce"] = asked["nonce"]
+        refused = self.browser.get(f"{asked['redirect_uri']}?code=c&state={quote(asked['state'])}")
+        self.assertEqual(refused.status, 403)
+        self.assertIn("login.groups_claim", str(self.log.messages("login")))
+        (other,) = re.findall(r'href="([^"]+)"[^>]*>Use another account', refused.body.decode())
+        self.assertEqual(parameters(self.browser.follow(other))["prompt"], "login")
+
+
+class ProviderLogoutTests(LoginTestCase):
+    def log_out(self) -> str:
+        """Log in and out, and return the URL at the host of the logins that continues the logout."""
+        self.provider.metadata["end_session_endpoint"] = f"{ISSUER}/logout"
+        self.start("a")
+        self.serve(AccessRule(login=("ada@example.com",)))
+        self.browser.log_in(self.provider, "https://shop.example.com/")
+        return location_of(self.browser.get("https://shop.example.com/_pico/logout"))
+
+    def test_provider_gets_the_id_token_only_from_the_browser_that_has_logged_in(self) -> None:
+        url = self.log_out()
+        hint = parameters(self.browser.follow(url))["id_token_hint"]
+        self.assertEqual(json.loads(urlsafe_b64decode(hint.split(".")[1] + "==")), self.provider.claims)
+        self.assertEqual(parameters(Browser(self.net).follow(url)), {"client_id": "pico"})
+        self.assertEqual(location_of(self.browser.get(url.replace("logout=", "logout=x"))), "")
+
+    def test_logout_with_a_token_too_large_for_a_cookie_asks_for_no_redirect(self) -> None:
+        self.provider.claims["picture"] = "x" * 4000
+        self.assertEqual(parameters(self.browser.follow(self.log_out())), {"client_id": "pico"})
