@@ -25,7 +25,8 @@ MAX_FORM: Final = 4096
 OWN_COOKIES: Final = b"__Host-pico"
 
 #: How the User-Agent of a browser begins. Some programs, such as Java's HttpURLConnection, also accept HTML.
-_BROWSERS: Final = (b"Mozilla/", b"Opera/", b"Lynx/", b"Links", b"ELinks", b"w3m/")
+#: curl accepts HTML only when its user asks for a page.
+_BROWSERS: Final = (b"Mozilla/", b"Opera/", b"Lynx/", b"Links", b"ELinks", b"w3m/", b"curl/")
 
 #: Directives that would let shared caches answer others (RFC 9111 section 5.2.2).
 _SHARING: Final = re.compile(rb"(?i)\s*(?:public|s-maxage\s*=.*)\s*")
