@@ -159,7 +159,7 @@ class Domains:
         """
         for host in filter(None, candidates):
             route, name = self.find(host), name_of_host(host)
-            if route.tenant == key.tenant and key.endpoint in (route.literal, *route.endpoints):
+            if route.tenant == key.tenant and (key.endpoint == route.literal or key.endpoint in route.endpoints):
                 name = name if route.literal in (None, key.endpoint) else split_private_host(name)[0]
                 port = host.partition(b":")[2]
                 if _HOST_NAME.fullmatch(name):
