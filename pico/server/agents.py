@@ -54,6 +54,7 @@ class Agents(Part):
             metrics=node.metrics,
             rebalancer=self._rebalancer,
         )
+        self.port.traffic.of_other_processes = node.view.tunnels_of_other_processes
         node.registry.on_down = cluster.publish_down
         self.listener = make_listener(node, "upstream", config.upstream, self.port, issued)
 

@@ -7,7 +7,7 @@ create no series.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 
 import attrs
 from twisted.internet.error import ConnectionDone
@@ -77,6 +77,8 @@ class Traffic:
         self._upstreams = upstreams
         self._clock = clock
         self.settings = settings
+        #: Counts the tunnels that other processes of this node still hold.
+        self.of_other_processes: Callable[[], Mapping[EndpointKey, int]] = dict
         self._accounts: FairTable[EndpointKey, Account] = FairTable(limit_of)
         self._other = Account((DEFAULT_TENANT, OTHER))
         self._of: dict[TunnelUpstream, Account] = {}
@@ -187,6 +189,16 @@ class Traffic:
             if not account.tunnels and account.unused_since <= limit:
                 self._accounts.pop(key)
 
+    def _count_tunnels(self, accounts: Collection[Account]) -> Mapping[tuple[str, str], int]:
+        """Count the tunnels of all processes of this node by their labels, within the limit on endpoints."""
+        counts = {account.labels: account.tunnels for account in accounts}
+        for key, tunnels in self.of_other_processes().items():
+            labels: tuple[str, str] = (key.tenant, key.endpoint)
+            if labels not in counts and len(counts) >= self.settings.max_endpoints:
+                labels = self._other.labels
+            counts[labels] = counts.get(labels, 0) + tunnels
+        return counts
+
     def _read(self) -> Iterator[Samples]:
         self._forget()
         streams = idle = 0
@@ -208,7 +220,7 @@ class Traffic:
             whole.bytes_sent,
         ):
             yield [((), number)]
-        yield [(account.labels, account.tunnels) for account in shown]
+        yield list(self._count_tunnels(shown).items())
         yield [(account.labels, sums.requests) for account, sums in shown.items()]
         yield [(account.labels, sums.bytes_received) for account, sums in shown.items()]
         yield [(account.labels, sums.bytes_sent) for account, sums in shown.items()]

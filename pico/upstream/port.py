@@ -194,12 +194,12 @@ class UpstreamPort(Application):
             "Agents that keep a tunnel to say that their service is down.",
             lambda: sum(registry.down.values()),
         )
-        self._traffic = Traffic(metrics, self._upstreams.keys(), clock, settings.traffic, self.max_endpoints)
+        self.traffic = Traffic(metrics, self._upstreams.keys(), clock, settings.traffic, self.max_endpoints)
 
     def configure(self, settings: UpstreamPortSettings) -> None:
         """Use these settings for new tunnels."""
         self._settings = settings
-        self._traffic.settings = settings.traffic
+        self.traffic.settings = settings.traffic
 
     def max_endpoints(self, tenant: str) -> int:
         """The maximum number of a tenant's endpoints; 0 for any number."""
@@ -431,7 +431,7 @@ class UpstreamPort(Application):
         if len(self._upstreams) == 1:
             self._stall_check.set(STALL_CHECK_INTERVAL)
         self._registry.add(upstream)
-        self._traffic.opened(upstream)
+        self.traffic.opened(upstream)
         if self._rebalancer is not None:
             self._rebalancer.added(upstream)
         carrier = WebSocketTransport(session, ByteStream(Side.SERVER))
@@ -526,7 +526,7 @@ class UpstreamPort(Application):
         _log.info("tunnel leaving: {endpoint} from {peer}", endpoint=upstream.key.name, peer=upstream.address)
 
     def _closed(self, upstream: TunnelUpstream, server: HTTPServerProtocol, reason: Failure) -> None:
-        self._traffic.closed(upstream, reason)
+        self.traffic.closed(upstream, reason)
         self._unregister(upstream)
         self._registry.closed(upstream)
         self._upstreams.pop(upstream, None)

@@ -290,6 +290,7 @@ class ReplacementTests(SystemTestCase):
         listed = node.status("/status/upstream/tunnels?endpoint=by-ssh")
         assert isinstance(listed, dict)
         self.assertEqual([tunnel["status"] for tunnel in listed["tunnels"]], ["previous process"])
+        self.assertIn(b'endpoint_tunnels{tenant="",endpoint="by-ssh"} 1', fetch(node.admin, "/metrics").body)
         self.assertEqual(fetch(node.admin, "/drain", method="POST").status, 200)
         self.assertEqual(ssh.wait(), 255)
 
