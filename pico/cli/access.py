@@ -72,7 +72,9 @@ def rules_in(values: Mapping[str, object], tenant: str, endpoint: str) -> tuple[
         password = made = store_in(state_directory()).password_for(tenant, endpoint)
     allow, login = (",".join(cast(Sequence[str], values.get(name) or ())) for name in ("allow", "login"))
     try:
-        given_rules(**{f"--{name}": text for name, text in (("allow", allow), ("login", login)) if values.get(name)})
+        for name in ("allow", "login"):
+            for text in cast(Sequence[str], values.get(name) or ()):
+                given_rules(**{f"--{name}": text})
         return simple_rules(allow, password, login, ask=bool(values.get("ask")), origin="--"), made
     except (ValueError, ConfigError) as error:
         raise click.UsageError(str(error)) from None

@@ -67,6 +67,8 @@ def link(ctx: click.Context, words: Sequence[str], device: str, expires: float, 
     action = words[0] if len(words) == 2 and words[0] in ("end", "list") else ""
     if not action and (len(words) != 1 or words[0] == "end"):
         raise click.UsageError("name one endpoint, as in: pico link shop, or: pico link end shop")
+    if not device.strip() and ctx.get_parameter_source("device") is ParameterSource.COMMANDLINE:
+        raise click.UsageError("--device: it is empty; name the device, or leave the flag out")
     if device and ctx.get_parameter_source("expires") is ParameterSource.COMMANDLINE:
         raise click.UsageError("--expires: private addresses work until you end them: pico link end ENDPOINT --device")
     if action and path is not None:

@@ -136,11 +136,19 @@ def parse_keys(text: str) -> tuple[Sequence[AuthorizedKey], Sequence[str]]:
             key = _parse_block(lines) if _BLOCK_BEGIN.fullmatch(lines[0]) else _parse_line(lines[0])
             if after_options:
                 raise ValueError("the previous line has options without a key; write options and key on one line")
+            if key.command and any(_hides_command(earlier, key) for earlier in keys):
+                keys = [each for each in keys if each.blob != key.blob]
+                raise ValueError("an earlier line has the same key without this command, and would win; remove one")
             keys.append(key)
         except ValueError as error:
             problems.append(f"line {number}: {error}")
         after_options = bool(_RESTRICTION.search(lines[0])) and "AAAA" not in lines[0]
     return keys, problems
+
+
+def _hides_command(earlier: AuthorizedKey, later: AuthorizedKey) -> bool:
+    """Whether an earlier line accepts the same key from everywhere, so that the later line's command does not apply."""
+    return earlier.blob == later.blob and not earlier.clients and earlier.command != later.command
 
 
 def _entries(text: str) -> Iterator[tuple[int, Sequence[str]]]:

@@ -82,10 +82,14 @@ class _Endpoints:
 
 
 class KeyRing:
-    """The authorized keys, and the secrets of their agents."""
+    """The authorized keys, and the secrets of their agents.
+
+    :ivar has_commands: whether the line of some key sets the arguments of its clients.
+    """
 
     def __init__(self, clock: IReactorTime, time_of_day: Callable[[], float]) -> None:
         """:param time_of_day: in seconds since the epoch."""
+        self.has_commands = False
         self._clock = clock
         self._time_of_day = time_of_day
         self._keys: dict[bytes, list[AuthorizedKey]] = {}
@@ -98,6 +102,7 @@ class KeyRing:
         for key in keys:
             found[key.blob].append(key)
         self._keys = found
+        self.has_commands = any(key.command for key in keys)
         self._secrets = {key: self._secrets.get(key) or _PREFIX + secrets.token_urlsafe(32) for key in keys}
         self._by_secret = {secret: key for key, secret in self._secrets.items()}
 
@@ -213,6 +218,8 @@ class Login(SSHLogin):
         return not user.token or self.rules.access is not SSHAccess.TOKEN
 
     def _needs_no_login(self, peer: str) -> bool:
+        if self._keys.has_commands:
+            return False  # A client that is accepted at once never offers its key, so the command would not apply.
         access = self.rules.access
         return access is SSHAccess.ANYONE or (access is SSHAccess.THIS_MACHINE and is_local(peer))
 
@@ -223,6 +230,8 @@ class Login(SSHLogin):
         return self._keys.find(key, peer)
 
     async def check_token(self, user: str, token: str, peer: str) -> SSHUser:
+        if self._keys.has_commands and self.rules.access is not SSHAccess.TOKEN:
+            raise LoginRefused("ssh.authorized_keys has a line with a command, so clients need an authorized key")
         refusal = _REFUSALS.get(self.rules.access)
         if refusal:
             raise LoginRefused(refusal)

@@ -188,6 +188,8 @@ class LinkTests(AccessCase):
 
     def test_link_needs_an_endpoint_that_was_served_here(self) -> None:
         self.assertIn("has served 'shop' with a password; start one: ", self.run_pico("link", "shop").stderr)
+        for words in (["shop"], ["end", "shop"]):
+            self.assertIn("--device: it is empty", self.run_pico("link", *words, "--device", "").stderr)
         for words in ([], ["end"], ["a", "b"]):
             self.assertIn("name one endpoint", self.run_pico("link", *words).stderr)
         for words in (["http://shop.localhost:8000/"], ["end", "https://shop.example.com"]):
@@ -212,6 +214,7 @@ class FlagTests(AccessCase):
         for values, problem in (
             ({"allow": ("friends",)}, "--allow: 'friends' is not an IP address"),
             ({"allow": ("",)}, "--allow: it is empty; leave it out to let everyone in"),
+            ({"allow": ("10.0.0.0/8", "")}, "--allow: it is empty"),
             ({"login": ("", "")}, "--login: it is empty"),
             ({"password_file": str(empty)}, "is empty"),
             ({"password_file": str(self.state / "missing")}, "cannot read"),

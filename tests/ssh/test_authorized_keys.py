@@ -59,6 +59,11 @@ class KeyTests(SynchronousTestCase):
             ],
         )
 
+    def test_key_cannot_log_in_if_an_earlier_line_hides_its_command(self) -> None:
+        keys, problems = parse_keys(f'{ED25519}\n{ECDSA} grace\ncommand="password" {ED25519}\n')
+        self.assertEqual([key.comment for key in keys], ["grace"])
+        self.assertIn("line 3: an earlier line has the same key", problems[0])
+
     def test_a_type_must_be_that_of_the_key(self) -> None:
         self.assertIn("damaged", problem_of(ED25519.replace("ssh-ed25519", "ssh-rsa")))
         self.assertIn("must be one of ssh-ed25519", problem_of("ssh-dss AAAAB3NzaC1kc3M="))

@@ -125,6 +125,14 @@ class OpenTests(LoginCase):
     def free(self, client: str) -> SSHUser | None:
         return self.successResultOf(Deferred.fromCoroutine(self.login.check_none("ada", client)))
 
+    def test_clients_have_to_offer_their_key_if_a_key_has_a_command(self) -> None:
+        self.use_keys(f'command="password" {ED25519}')
+        for access in (SSHAccess.THIS_MACHINE, SSHAccess.ANYONE):
+            self.login.rules = LoginRules(access)
+            self.assertIsNone(self.free("127.0.0.1"))
+            self.assertIn("need an authorized key", self.refusal("anything"))
+            self.assertEqual(self.offer().command, "password")
+
     def test_who_needs_no_login(self) -> None:
         for access, client, expected in (
             (SSHAccess.TOKEN, "127.0.0.1", False),
