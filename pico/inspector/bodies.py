@@ -11,7 +11,7 @@ import re
 import sys
 import zlib
 from collections.abc import Callable, Iterator, Mapping
-from typing import Final
+from typing import Final, Protocol
 
 import attrs
 import brotli
@@ -133,7 +133,19 @@ def _decompress(name: str, data: bytes) -> tuple[bytes, str]:
     return bytes(result), ""
 
 
-def _streams(data: bytes, make: Callable[[], zlib._Decompress | zstd.ZstdDecompressor]) -> Iterator[bytes]:
+class _Decompressor(Protocol):
+    """What the decompressors of zlib and Zstandard have in common."""
+
+    @property
+    def eof(self) -> bool: ...
+
+    @property
+    def unused_data(self) -> bytes: ...
+
+    def decompress(self, data: bytes, max_length: int, /) -> bytes: ...
+
+
+def _streams(data: bytes, make: Callable[[], _Decompressor]) -> Iterator[bytes]:
     """Decompress streams that follow each other (RFC 1952 section 2.2, RFC 8878 section 3.1)."""
     for _ in range(_MAX_STREAMS):
         decompressor = make()

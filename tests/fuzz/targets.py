@@ -12,7 +12,7 @@ from pico.access.forward_auth import question
 from pico.access.people import Person, read_person
 from pico.access.rules import Rules, make_rule
 from pico.access.sealed import LINK_PARAMETER, Sealer
-from pico.access.webhooks import SCHEMES, Delivery, answer, scheme_of
+from pico.access.webhooks import SCHEMES, Delivery, answer, answer_challenge, scheme_of
 from pico.acme.dns import ChallengeServer
 from pico.agent.endpoints import VisitorRang
 from pico.agent.mcp_calls import Calls, NoMessage, encode, parse
@@ -301,7 +301,7 @@ def _webhooks(pieces: Pieces) -> object:
     for name in SCHEMES:
         scheme = scheme_of(name, delivery.header)
         found += scheme.refuses(delivery.header, 0), scheme.is_signed(delivery, ["c2VjcmV0"])
-        found.append(answer(name, delivery, ["c2VjcmV0"]))
+        found += answer(name, delivery), answer_challenge(name, delivery.header, ["c2VjcmV0"])
     return found
 
 

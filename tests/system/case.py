@@ -163,6 +163,9 @@ class Testbed:
 
     def __init__(self) -> None:
         self.directory = Path(tempfile.mkdtemp(prefix="pico-system-"))
+        # Nodes remember protected endpoints and their neighbours, which must not reach the nodes of other tests.
+        self._former_state = os.environ.get("STATE_DIRECTORY", "")
+        os.environ["STATE_DIRECTORY"] = str(self.directory / "default-state")
         self._programs: list[Program] = []
         self._services: list[ThreadedService] = []
         self._networks: list[Network] = []
@@ -262,6 +265,7 @@ class Testbed:
             service.close()
         for network in self._networks:
             network.close()
+        os.environ["STATE_DIRECTORY"] = self._former_state
         shutil.rmtree(self.directory, ignore_errors=True)
 
 

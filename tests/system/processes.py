@@ -94,6 +94,8 @@ def clean_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
     environment["PYTHONUNBUFFERED"] = "1"
     environment["LC_ALL"] = "C.UTF-8"
     environment["XDG_CONFIG_HOME"] = "/nonexistent"  # the user's profiles
+    if "HOME" in (extra or {}):
+        environment.pop("STATE_DIRECTORY", None)  # The state is in that home, instead of the testbed's directory.
     environment.update(extra or {})
     return environment
 

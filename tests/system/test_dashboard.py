@@ -182,6 +182,7 @@ class ManyEndpointsTests(SystemTestCase):
         self.assertIn("1 to 100 of 3,000", page.locator(".pages").inner_text())
         visitor.screenshot("dashboard-3000")
         page.get_by_role("link", name="Next").click()
+        page.wait_for_load_state()
         self.assertEqual(page.locator(".endpoints tbody tr").count(), 100)
         self.assertIn("101 to 200 of 3,000", page.locator(".pages").inner_text())
         page.get_by_role("searchbox").fill("e2999")
