@@ -96,9 +96,8 @@ class KeycloakTests(InstallingTestCase):
         headers = {name.lower(): value for name, value in json.loads(page.inner_text("body"))["headers"]}
         self.assertEqual((headers["remote-user"], headers["remote-groups"]), ("ada@example.com", "shop"))
 
-        # Keycloak asks whether to log out, and sends the browser back.
+        # Because of id_token_hint, Keycloak logs out without asking, and sends the browser back.
         page.goto(f"http://shop.localhost:{port}/_pico/logout")
-        page.click("#kc-logout")
         page.wait_for_selector("text=You are logged out")
         page.goto(url)
         self.assertTrue(page.locator("#username").is_visible())
