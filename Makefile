@@ -75,7 +75,7 @@ help:
 	@printf "make %-17s%s\n" lint "check style and formatting"
 	@printf "make %-17s%s\n" types "check types"
 	@printf "make %-17s%s\n" coverage "measure the branch coverage of the unit tests"
-	@printf "make %-17s%s\n" bench "compare with nginx (needs nginx, wrk, h2load, redis); QUICK=1, ONLY=requests, BASE=/path/to/other/pico"
+	@printf "make %-17s%s\n" bench "compare with nginx (needs nginx, wrk, h2load, redis); QUICK=1, ONLY=requests, BASE=/path/to/other/pico, FRP=/path/to/folder"
 	@printf "make %-17s%s\n" compat "run the tests for a release (the next nine, and rolling upgrades with 100,000 requests each)"
 	@printf "make %-17s%s\n" test-lowest "run the unit tests with the lowest allowed versions of all dependencies"
 	@printf "make %-17s%s\n" test-pythons "run the unit tests and serve a request with Python 3.11 to 3.14 (on PATH, or PYTHONS=...)"
@@ -87,7 +87,7 @@ help:
 	@printf "make %-17s%s\n" test-containers "build and run the image, the Compose demo and pico agent docker (needs root; see tests/containers/__init__.py)"
 	@printf "make %-17s%s\n" test-kubernetes "run the Helm charts in a cluster of their own (needs root; see tests/kubernetes/__init__.py) or in KUBE_CONTEXT"
 	@printf "make %-17s%s\n" image "build the container image, pico:latest (needs docker)"
-	@printf "make %-17s%s\n" deb "build the Debian package in dist (needs a C compiler, unless PICO_COMPILE=0)"
+	@printf "make %-17s%s\n" deb "build the Debian package in dist (needs a C compiler, unless PICO_COMPILE=0 or PICO_WHEEL=/path/to/wheel)"
 	@printf "make %-17s%s\n" wheels "build compiled wheels in dist, and one that is not compiled (needs a C compiler; PYTHONS=...)"
 	@printf "make %-17s%s\n" soak "send mixed traffic through a changing cluster for an hour (needs haproxy, ssh; MINUTES=60, PICO=/path/to/pico)"
 	@printf "make %-17s%s\n" record "record the public surface and a sample of each stored file, for the compatibility tests"
@@ -250,10 +250,10 @@ coverage: $(STAMP)
 	@$(BIN)/coverage run -m twisted.trial --reporter=text $$($(BIN)/python -m tests.units) && $(BIN)/coverage report --skip-covered
 
 # BASE is the pico command of another commit, which is measured in the same rounds. Add a second one to compare with the
-# build that is not compiled.
+# build that is not compiled. FRP is a folder with frps and frpc. ONLY=lines needs root and iproute2.
 bench: $(COMPILED_STAMP)
 	@$(BIN)/python -m tests.benchmark compiled=$(COMPILED)/bin/pico plain=$(BIN)/pico $(if $(PIKO),Piko=$(PIKO)) $(if $(BASE),--base $(BASE)) \
-	  $(if $(ONLY),--only $(ONLY)) $(if $(QUICK),--quick)
+	  $(if $(FRP),--frp $(FRP)) $(if $(ONLY),--only $(ONLY)) $(if $(QUICK),--quick)
 
 # One at a time, because all of them need much CPU time. The image is built only once.
 compat: $(STAMP)
@@ -316,8 +316,9 @@ soak: $(SYSTEM_STAMP)
 record: $(SYSTEM_STAMP) $(PEBBLE)
 	@$(NAMESPACE) $(BIN)/python -m tests.released
 
+# PULL=1 builds the image on its real base image, which publishing requires. TAG is checked against the version.
 release: $(SYSTEM_STAMP) $(CLEAN_ROOT)
-	@$(BIN)/python -m tests.release --clean-root=$(CLEAN_ROOT) --helm=$(HELM) $(PYTHONS)
+	@$(BIN)/python -m tests.release --clean-root=$(CLEAN_ROOT) --helm=$(HELM) $(if $(PULL),--pull) $(if $(TAG),--tag=$(TAG)) $(PYTHONS)
 
 wheels:
 	@etc/wheels/build dist $(PYTHONS)
