@@ -77,7 +77,7 @@ class TreeTests(SynchronousTestCase):
         self.assertRegex(pico.__version__, r"^\d+\.\d+\.\d+(\.dev\d+|a\d+|b\d+|rc\d+)?$")
 
     def test_links_outside_the_manual_are_valid(self) -> None:
-        for page in ("README.md", "CONTRIBUTING.md"):
+        for page in ("README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"):
             text = (ROOT / page).read_text(encoding="utf-8")
             for target in re.findall(r"\]\(([^)#:]+)\)", text):
                 self.assertTrue((ROOT / target).exists(), f"{page}: {target}")
