@@ -115,14 +115,14 @@ def _read_address(ctx: click.Context, param: click.Parameter, text: str) -> str:
     "reply",
     metavar="yes|always|no",
     type=click.Choice(["yes", "always", "no"]),
-    explanation="yes allows the visitor for 24 hours.",
+    explanation="Your answer. With yes, the visitor has access for 24 hours.",
 )
 @option("--tenant", default="", help="Tenant that owns the endpoint.")
 def answer(endpoint: str, number: int, reply: str, tenant: str) -> None:
     """Approve or deny a visitor's access request.
 
-    An agent of this machine and user must serve the endpoint with --ask. An agent in a terminal prompts you there.
-    "pico link end ENDPOINT" revokes all approvals.
+    The endpoint's agent must run on this machine, as the same user, and with --ask. An agent that runs in a terminal
+    also prompts you in that terminal. "pico link end ENDPOINT" revokes all approvals.
 
     \b
     Example:
@@ -140,7 +140,7 @@ def answer(endpoint: str, number: int, reply: str, tenant: str) -> None:
 @access.command("hash", cls=Command)
 @output_flag(["text", "json"], "Output format.")
 def hash_command(output: str) -> None:
-    """Print the Argon2id hash of a password, for the key password of an access rule.
+    """Print the Argon2id hash of a password, for the "password" key of an access rule.
 
     In a terminal, the command asks for the password. Otherwise it reads the password from standard input.
 
@@ -165,7 +165,7 @@ def hash_command(output: str) -> None:
 
 @access.command("test", cls=Command)
 @argument("file", metavar="FILE", explanation="Configuration of an agent or a node. Leave it out if you use -c.")
-@argument("url", metavar="URL", required=False, explanation="What the client requests.")
+@argument("url", metavar="URL", required=False, explanation="URL that the client requests.")
 @option(*FILE_FLAGS, "named_file", metavar="FILE", help="The same as the argument FILE.")
 @option("--from", "client", metavar="ADDRESS", default="", callback=_read_address, help="Address of the client.")
 @option("--method", default="GET", show_default=True, help="Method of the request.")

@@ -256,7 +256,8 @@ def _date(text: str) -> float | None:
 def health(ready: bool, url: AdminURL, timeout: str, output: str) -> None:
     """Check the health of a node or agent.
 
-    The exit status is 0 if it is healthy, else 1, with the reason on standard error.
+    The exit status is 0 if the node or agent is healthy. Otherwise, the status is 1 and the reason is printed to
+    standard error.
 
     \b
     Example:

@@ -119,8 +119,8 @@ def _is_address(word: str) -> bool:
 def agent(**values: object) -> None:
     """Expose local services through a node.
 
-    The agent connects to a node, which forwards requests to it. It reconnects automatically. With only an address, it
-    is the same as "pico agent http".
+    The agent connects to a node, which forwards requests to it. It reconnects automatically. With only an address, this
+    command is the same as "pico agent http".
 
     \b
     Examples:
@@ -266,7 +266,8 @@ class _MCPCommand(ServiceCommand):
     "addr",
     metavar="[ADDR | -- COMMAND...]",
     required=False,
-    explanation="Address of a server that speaks HTTP, or the command of one that uses its standard input and output.",
+    explanation="Address of an MCP server that speaks HTTP, or the command that starts an MCP server that uses "
+    "standard input and output.",
 )
 @access_flags(passwords=True)
 @output_flags
@@ -421,7 +422,7 @@ def start(endpoints: Sequence[str], **values: object) -> None:
     """Expose the services in the section "listeners" of a file.
 
     Without -c, the file is agent.yaml in your configuration directory, such as ~/.config/pico. "pico reload --agent"
-    applies changes of the file.
+    applies changes to the file.
 
     \b
     Examples:

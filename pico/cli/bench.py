@@ -74,14 +74,20 @@ def bench() -> None:
 
 @bench.command("http")
 @_count("--requests", 100_000, "Requests to send.")
-@_count("--clients", 100, "Clients, each with one request at a time.", most=10_000)
-@_count("--endpoints", 100, "Endpoints, chosen at random: bench-0, bench-1 and so on.")
-@_count("--upstreams", 100, "Tunnels to open; 0 if `pico bench upstreams` runs.", least=0, most=100_000)
+@_count("--clients", 100, "Number of clients. Each client sends one request at a time.", most=10_000)
+@_count("--endpoints", 100, "Number of endpoints (bench-0, bench-1 and so on). Each request goes to a random endpoint.")
+@_count(
+    "--upstreams",
+    100,
+    "Number of tunnels to open. Use 0 if `pico bench upstreams` is already running.",
+    least=0,
+    most=100_000,
+)
 @_option(
     "--size",
     "SIZE",
     "1KiB",
-    "Size of each request body (0 = GET requests without one).",
+    "Size of each request body (0 = GET requests without a body).",
     callback=_parsed_by(_parse_body_size),
 )
 @_option(
@@ -113,8 +119,8 @@ def http(
 ) -> None:
     """Send requests through a node and measure throughput and latency.
 
-    The command opens tunnels of its own, and checks that each response echoes its request. It shares one CPU with its
-    clients, agents and services, which may be the bottleneck. The exit status is 1 if a request failed.
+    The command opens tunnels of its own, and checks that each response echoes its request. The command shares one CPU
+    core with its clients, agents and services, which may be the bottleneck. The exit status is 1 if a request failed.
 
     \b
     Example:
@@ -166,8 +172,8 @@ def upstreams(
 ) -> None:
     """Open tunnels to a node and keep them open.
 
-    The service behind them echoes request bodies. The exit status is 1 if a tunnel was lost or needed more than one
-    attempt.
+    The service behind the tunnels echoes request bodies. The exit status is 1 if a tunnel was lost or needed more than
+    one attempt.
 
     \b
     Example:

@@ -80,7 +80,8 @@ def config() -> None:
 def check(which: Sequence[str], production: bool, output: str, **values: object) -> None:
     """Check the configuration of a node, agent or forwarder, and report all errors.
 
-    The exit status is 0 if it is valid, else 2; with --production, it is 1 if a port is open that should not be.
+    The exit status is 0 if the configuration is valid, and 2 if it has errors. With --production, the status is 1 if a
+    port is open that should not be.
 
     \b
     Examples:

@@ -22,7 +22,7 @@ def _port(flag: str, default: int, text: str) -> Callable[[Decorated], Decorated
 def demo(context: click.Context) -> None:
     """Run a small cluster on this machine to try things out.
 
-    Without a command it is the same as "pico demo cluster".
+    Without a subcommand, this is the same as "pico demo cluster".
 
     \b
     Example:

@@ -48,10 +48,10 @@ class _Doctor(SettingsCommand, Group):
 @_output
 @_all
 def doctor(timeout: str | None, output: str | None, show_all: bool, **values: object) -> None:
-    """Diagnose problems with a node or agent, and suggest solutions. If there are none, print one line.
+    """Diagnose problems with a node or agent, and suggest solutions. If there are no problems, print one line.
 
-    The file or the environment decides whether to check a node or an agent, unless you name one. Running programs are
-    not disturbed. The exit status is 1 if something will not work.
+    The file or the environment decides whether to check a node or an agent, unless you add "server" or "agent". Running
+    programs are not disturbed. The exit status is 1 if something will not work.
 
     \b
     Examples:

@@ -26,13 +26,14 @@ if TYPE_CHECKING:
     "words",
     metavar="[end|list] ENDPOINT",
     nargs=-1,
-    explanation="The endpoint; with end, revoke all its links so far; with list, show its devices.",
+    explanation='Name of the endpoint. Put "end" before the name to revoke all existing links, or "list" to show the '
+    "endpoint's devices.",
 )
 @option(
     "--device",
     metavar="NAME",
     default="",
-    help="Print a private address for an app on this device; with end, revoke it.",
+    help='Print a private address for an app on this device. With "end", revoke that address.',
 )
 @option(
     "--expires",
@@ -55,9 +56,9 @@ def link(
 ) -> None:
     """Print a link that opens an endpoint without its password.
 
-    An agent of this machine must serve the endpoint, or have served it. Everyone who has the link can use it until it
-    expires. The private address of a --device, for apps that cannot log in, works until you revoke it. If several
-    rules ask for a password or a login, a link satisfies only one of them.
+    An agent on this machine must be serving the endpoint, or must have served it before. Everyone who has the link can
+    use it until it expires. The private address of a --device, for apps that cannot log in, works until you revoke it.
+    If several rules ask for a password or a login, a link satisfies only one of them.
 
     \b
     Examples:

@@ -33,11 +33,17 @@ _TOKENS = ("token", "token_file", "token_command")
 @argument(
     "url", metavar="NODE", required=False, explanation="Address of the node, as for --connect.url, such as example.com."
 )
-@click.option("--profile", metavar="NAME", default=DEFAULT, show_default=True, help="Profile to save it in.")
+@click.option(
+    "--profile",
+    metavar="NAME",
+    default=DEFAULT,
+    show_default=True,
+    help="Profile in which to save the address and token.",
+)
 def login(url: str | None, profile: str) -> None:
     """Save the address and token of a node, so that other commands need neither.
 
-    The command prompts for the token or reads it from standard input. If the node rejects it, nothing is saved.
+    The command prompts for the token or reads it from standard input. If the node rejects the token, nothing is saved.
 
     \b
     Examples:

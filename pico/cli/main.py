@@ -156,7 +156,7 @@ def pico() -> None:
 def version(output: str) -> None:
     """Print the versions of Pico, Python and Twisted, and the platform.
 
-    It also says whether the modules that handle requests are compiled.
+    The output also says whether the modules that handle requests are compiled.
 
     \b
     Example:

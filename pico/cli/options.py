@@ -80,6 +80,9 @@ _SHARED |= {("server", key): flag for (_, key), flag in _SHARED.items()}
 #: Short aliases for settings that are often typed by hand.
 _SHORT = {("health", "path"): "--health"}
 
+#: Matches a description that says in words what happens if its setting is not given.
+_EXPLAINS_DEFAULT = re.compile(r"The default is|By default")
+
 #: The spellings of the flag that names the configuration file.
 FILE_FLAGS = ("-c", "--config.path", "--config")
 
@@ -131,7 +134,8 @@ class TreeOption(Option):
         flags = [*FILE_FLAGS] if leaf is FILE_LEAVES[0] else flags
         # As pairs, so that click can tell whether a boolean was turned on, turned off or not given.
         switches = [f"{flag}/--no-{flag.removeprefix('--')}" for flag in flags]
-        default = "" if "when empty" in leaf.setting.help else f" [default: {format_default(leaf) or 'none'}]"
+        value = format_default(leaf)
+        default = "" if not value and _EXPLAINS_DEFAULT.search(leaf.setting.help) else f" [default: {value or 'none'}]"
         super().__init__(
             [prefix + "__".join(leaf.path), *(switches if kind is Kind.BOOL else flags)],
             section=_section_of(leaf) if section is None else section,

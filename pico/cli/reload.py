@@ -162,7 +162,8 @@ def reload(process: int | None, agent: bool) -> None:
 
     With "workers: 1", this also switches to a newly installed version, without closing any connection.
 
-    If a configuration has an error, nothing changes, and the exit status is 1. Run this as the same user or root.
+    If a configuration has an error, nothing changes, and the exit status is 1. Run this command as root, or as the user
+    who runs the node or agent.
 
     \b
     Examples:

@@ -38,7 +38,10 @@ _REPEATABLE = "-is:refused -is:unsent -is:replay -is:open -method:ws"
 _MAX_DIFFERENCES = 20
 
 _endpoint = option(
-    "--endpoint", metavar="NAME", default="", help="Endpoint, if several agents run. [default: the only one]"
+    "--endpoint",
+    metavar="NAME",
+    default="",
+    help="Endpoint to use if several agents are running. [default: the only one]",
 )
 _secrets = option("--secrets", is_flag=True, help="Show passwords, tokens and cookies.")
 
@@ -197,7 +200,11 @@ def _explain_nothing(query: str) -> str:
     show_default=True,
     help="How many of the endpoint's latest requests to replay.",
 )
-@option("--diff", is_flag=True, help="Compare the responses with the former ones. The exit status is 1 if they differ.")
+@option(
+    "--diff",
+    is_flag=True,
+    help="Compare the new responses with the recorded responses. The exit status is 1 if they differ.",
+)
 @option("--all-methods", is_flag=True, help="With --diff, also replay unsafe methods, such as POST.")
 @_endpoint
 @output_flag(["text", "json"], "Output format.")

@@ -23,7 +23,7 @@ _NOT_FOR_APPLICATIONS = ("proxy_protocol", "timeout", "http2", "rewrite_host", "
 @argument("app", metavar="APP", explanation="The application: module:attribute, such as main:app.")
 @option("--name", metavar="ENDPOINT", help="Name of the endpoint. [default: a readable name]")
 @option("--reload", is_flag=True, help="Restart when Python files below this directory change.")
-@option("--factory", is_flag=True, common=False, help="Call the attribute to make the application.")
+@option("--factory", is_flag=True, common=False, help="Treat APP as a function that returns the application.")
 @access_flags(passwords=True)
 @output_flags
 def run(app: str, name: str | None, reload: bool, factory: bool, **values: object) -> None:

@@ -153,7 +153,7 @@ def _only_one(program: str | None) -> tuple[str, Manager]:
 @_which
 @output_flag(["text", "json"], "Output format.")
 def status(program: str | None, output: str) -> None:
-    """Show whether the installed services run. The exit status is 1 if one does not.
+    """Show whether the installed services run. The exit status is 1 if a service is not running.
 
     \b
     Example:

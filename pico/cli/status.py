@@ -119,7 +119,7 @@ def _limit_flag(most: int, default: int, what: str) -> Callable[[Callable[..., N
         type=click.IntRange(1, most),
         default=default,
         show_default=True,
-        help=f"Maximum {what} to show, oldest first.",
+        help=f"Maximum number of {what} to show, oldest first.",
     )
 
 
@@ -198,7 +198,7 @@ def upstream() -> None:
 
 
 @cluster.command("nodes")
-@option("--status", "wanted", type=click.Choice(STATUSES), help="Only nodes with this status. [default: all]")
+@option("--status", "wanted", type=click.Choice(STATUSES), help="Show only nodes with this status. [default: all]")
 @_request
 def nodes(wanted: str | None) -> Request:
     """List the nodes with their number of endpoints and upstreams.
@@ -264,7 +264,7 @@ def upstream_endpoints() -> Request:
 
 
 @upstream.command("tunnels")
-@option("--endpoint", metavar="NAME", help="Only tunnels of this endpoint. [default: all]")
+@option("--endpoint", metavar="NAME", help="Show only tunnels of this endpoint. [default: all]")
 @_limit_flag(10_000, 1000, "tunnels")
 @_request
 def tunnels(endpoint: str | None, limit: int) -> Request:
@@ -295,7 +295,7 @@ def proxy_endpoints() -> Request:
 @proxy.command("certificates")
 @_request
 def certificates() -> Request:
-    """List the automatic certificates, those that could not be obtained or renewed first.
+    """List the automatic certificates. Certificates that could not be obtained or renewed come first.
 
     \b
     Example:

@@ -66,7 +66,7 @@ token.add_command(revoke)
 )
 @output_flag(["text", "json"], "Output format.")
 def keys(name: str, algorithm: str, output: str) -> None:
-    """Generate a key that signs tokens (NAME.key), and one that verifies them (NAME.pub).
+    """Generate a key that signs tokens (NAME.key), and a key that verifies tokens (NAME.pub).
 
     \b
     Example:
@@ -114,7 +114,14 @@ def keys(name: str, algorithm: str, output: str) -> None:
     "operate (operators). "
     "[default: serve and connect]",
 )
-@option("--expires", metavar="DURATION", default="30d", show_default=True, callback=read_duration, help="0 = never.")
+@option(
+    "--expires",
+    metavar="DURATION",
+    default="30d",
+    show_default=True,
+    callback=read_duration,
+    help="How long the token is valid (0 = forever).",
+)
 @option("--subject", metavar="TEXT", default="", help="Owner of the token, by which it can be revoked.")
 @option("--tenant", metavar="NAME", default="", help="Tenant that owns the endpoints.")
 @option("--audience", metavar="TEXT", default="", help="Audience claim, for nodes that require one.")
@@ -133,7 +140,7 @@ def issue(
     kid: str,
     output: str,
 ) -> None:
-    """Sign a token and print it. It needs an endpoint, unless it is for operators.
+    """Sign a token and print it. A token needs at least one endpoint, unless the token is for operators.
 
     On a terminal, the command also shows when the token expires, and how its holder logs in.
 
@@ -214,8 +221,8 @@ def _validity(expires: float | None) -> str:
     "path",
     metavar="FILE",
     default="",
-    help="Key that verifies it, or the JSON Web Key Set of an issuer. [default: token.pub, or the key of a node with a "
-    "domain on this machine]",
+    help="Key that verifies the token, or the JSON Web Key Set of an issuer. [default: token.pub, or the key of a "
+    "node with a domain on this machine]",
 )
 @option("--endpoint", metavar="NAME", default="", help="Endpoint that the token should permit.")
 @option("--right", type=click.Choice(_RIGHTS), help="Right that the token should have, as in 'pico token issue'.")
@@ -223,8 +230,8 @@ def _validity(expires: float | None) -> str:
 @option("--issuer", metavar="TEXT", default="", help="Issuer that the node requires.")
 @output_flag(["text", "json"], "Output format; with json, only the exit status and errors give the verdict.")
 def inspect(text: str, path: str, endpoint: str, right: str | None, audience: str, issuer: str, output: str) -> None:
-    """Show the claims of a token, and whether a node accepts it. The exit status is 1 if not, or if there is no key to
-    verify it. Revocation is not checked.
+    """Show the claims of a token, and whether a node accepts it. The exit status is 1 if the token is invalid, or if
+    there is no key to verify the token. Revocation is not checked.
 
     \b
     Example:

@@ -49,7 +49,7 @@ class HTTPClient(msgspec.Struct, frozen=True, kw_only=True):
     """Connections to the service."""
 
     idle_conn_timeout: Annotated[Duration, "How long to keep an idle connection open (0 = unlimited)."] = 90.0
-    max_idle_conns: Annotated[Count, "Maximum idle connections to keep open."] = 256
+    max_idle_conns: Annotated[Count, "Maximum number of idle connections to keep open."] = 256
 
 
 class ServiceTLS(ClientTLS, frozen=True, kw_only=True):
@@ -69,13 +69,13 @@ class HealthConfig(msgspec.Struct, frozen=True, kw_only=True):
     path: Annotated[
         str,
         Kind.CHECKED_PATH,
-        "Path that the agent requests from the service, such as /ready. Without a path, the service only has to accept "
-        "a connection.",
+        "Path that the agent requests to check the service's health, such as /ready. Without a path, the service "
+        "only has to accept a connection.",
     ] = ""
     status: Annotated[
         tuple[str, ...],
         Kind.STATUSES,
-        "Status codes with which a healthy service answers the path, such as 200,401 (empty = 200-399).",
+        "Status codes that count as healthy, such as 200,401. The default is 200-399.",
     ] = ()
     interval: Annotated[
         Duration, "Interval between health checks (0 = every 10 seconds if there is a path, otherwise never)."
@@ -139,7 +139,10 @@ class RequestLimit(msgspec.Struct, frozen=True, kw_only=True):
 
 # The settings that a listener and each of its routes have for their own service.
 _ConnectTimeout = Annotated[Duration, "Timeout for connecting to the service.", Traits(least=0.001)]
-_HTTP2 = Annotated[Bool, "Speak HTTP/2 to the service, as gRPC requires; without TLS, with prior knowledge."]
+_HTTP2 = Annotated[
+    Bool,
+    "Speak HTTP/2 to the service, as gRPC requires. Without TLS, the agent uses HTTP/2 with prior knowledge (h2c).",
+]
 _ResponseTimeout = Annotated[
     Duration,
     "How long the service may take to begin a response, up to the node's proxy.max_timeout (0 = the node's "
@@ -172,8 +175,8 @@ class RouteConfig(msgspec.Struct, frozen=True, kw_only=True):
     strip_prefix: Annotated[
         bool | None,
         Kind.BOOL,
-        "Remove the route's path from requests, so that the service gets /api/users as /users; when empty, only for a "
-        "folder whose path ends in /*.",
+        "Remove the route's path from requests, so that the service gets /api/users as /users. By default, this is "
+        "done only if the route serves a folder and its path ends in /*.",
     ] = None
     timeout: _ConnectTimeout = 10.0
     http2: _HTTP2 = False
@@ -250,7 +253,8 @@ class ListenerConfig(msgspec.Struct, frozen=True, kw_only=True):
         str,
         Kind.COMPRESSION,
         "Which responses to compress with gzip. With auto, these are scripts, styles, SVG, WebAssembly and source "
-        "maps, unless the node is on this machine; all adds HTML, JSON and other text, for any node.",
+        "maps, unless the node is on this machine. With all, the agent also compresses HTML, JSON and other text, "
+        "wherever the node runs.",
     ] = "auto"
     routes: Annotated[
         tuple[RouteConfig, ...],
@@ -369,13 +373,14 @@ class NodeConnection(msgspec.Struct, frozen=True, kw_only=True):
     url: Annotated[
         URLs,
         "A node's upstream port: host, host:port or URL. Without a scheme, public names such as example.com mean "
-        "https://. Several are used in turn.",
+        "https://. Several nodes are used in turn.",
         Traits(aliases=("server.url",)),
     ] = ("http://localhost:8001",)
     token: Annotated[Token, "Token that authenticates the agent.", Traits(aliases=("auth.api_key",))] = ""
     token_command: Annotated[
         Text,
-        "Command that prints the token. It runs again before the token expires, and when a node refuses it.",
+        "Command that prints the token. The command runs again before the token expires, and when a node refuses the "
+        "token.",
         Traits(excludes="token"),
     ] = ""
     tenant_id: Annotated[Header, "Tenant that owns the endpoints."] = ""
@@ -411,12 +416,14 @@ class Inspect(msgspec.Struct, frozen=True, kw_only=True):
     bind_addr: Annotated[
         str,
         Kind.INSPECTOR,
-        "Address of the inspector's web page, or none; when empty, 127.0.0.1:4040 if the agent runs in a terminal.",
+        "Address of the inspector's web page, or none to turn the inspector off. The default is 127.0.0.1:4040 if "
+        "the agent runs in a terminal.",
     ] = ""
     always: Annotated[
         bool,
         Kind.BOOL,
-        "Run the inspector also without a terminal, unless inspect.bind_addr is none. Services set this.",
+        "Run the inspector even without a terminal, unless inspect.bind_addr is none. Pico's systemd services turn "
+        "this setting on.",
     ] = False
     max_memory: Annotated[
         Size, "Maximum memory for recorded requests. The oldest requests are evicted first.", Traits(least=65_536)
@@ -444,7 +451,7 @@ class AgentConfig(msgspec.Struct, frozen=True, kw_only=True):
         "Key that encrypts visitors' session cookies. Agents on several machines need the same key (openssl rand -hex "
         "32).",
     ] = ""
-    ttl: Annotated[Duration, "Stop after this time, and finish requests in flight (0 = never)."] = 0.0
+    ttl: Annotated[Duration, "Stop the agent after this time, once requests in flight have finished (0 = never)."] = 0.0
     connect: Connect = Connect()
     server: AgentServer = AgentServer()
     inspect: Inspect = Inspect()
@@ -465,7 +472,7 @@ class ForwardConnect(NodeConnection, frozen=True, kw_only=True):
     url: Annotated[
         URLs,
         "A node's proxy port: host, host:port or URL. Without a scheme, public names such as example.com mean "
-        "https://. If one cannot be reached, the next one is used.",
+        "https://. If you list several nodes and one cannot be reached, the next node is used.",
     ] = ("http://localhost:8000",)
     token: Annotated[Token, "Token, if the node requires one from clients."] = ""
     timeout: Annotated[Duration, "Timeout for connecting to a service through the node.", Traits(least=0.001)] = 60.0
@@ -481,7 +488,9 @@ class ForwardedPort(msgspec.Struct, frozen=True, kw_only=True):
         Traits(required=True, unique=True),
     ] = ""
     endpoint_id: Annotated[Endpoint, "Name of the endpoint.", Traits(required=True)] = ""
-    protocol: Annotated[str, Kind.PROTOCOL, "udp, or tcp for any protocol that runs over TCP."] = "tcp"
+    protocol: Annotated[
+        str, Kind.PROTOCOL, "Protocol of the port: udp, or tcp for any protocol that runs over TCP."
+    ] = "tcp"
 
 
 def parse_forward(text: str) -> ForwardedPort:

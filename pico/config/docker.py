@@ -18,11 +18,13 @@ class DockerConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     host: Annotated[
         Text,
-        "Address of Docker, Podman or a socket proxy: unix:///PATH or tcp://HOST:PORT; when empty, DOCKER_HOST or "
+        "Address of Docker, Podman or a socket proxy: unix:///PATH or tcp://HOST:PORT. The default is DOCKER_HOST or "
         "unix:///var/run/docker.sock.",
     ] = ""
     network: Annotated[
-        Name, "Network on which the agent reaches containers; when empty, the first of each container's networks."
+        Name,
+        "Network on which the agent reaches containers. By default, the agent uses the first network of each "
+        "container.",
     ] = ""
     password_dir: Annotated[
         str,
@@ -31,7 +33,9 @@ class DockerConfig(msgspec.Struct, frozen=True, kw_only=True):
         "endpoint.",
     ] = ""
     allow_host_network: Annotated[
-        Bool, "Also expose containers that use the host's network. Their labels can expose any port of this machine."
+        Bool,
+        "Also expose containers that use the host's network. The labels of such a container can expose any port of "
+        "this machine.",
     ] = False
 
 

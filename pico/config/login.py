@@ -21,8 +21,9 @@ class Login(msgspec.Struct, frozen=True, kw_only=True):
     client_secret: Annotated[str, Kind.SECRET, "Client secret that the provider has issued for client_id."] = ""
     url: Annotated[
         Text,
-        "URL at which visitors log in for all endpoints, such as https://login.example.com; detected when empty. "
-        "Register it with the provider, followed by /_pico/callback; the node logs that address at startup.",
+        "URL at which visitors log in for all endpoints, such as https://login.example.com. By default, the node "
+        "detects this URL. Register the URL, followed by /_pico/callback, with the provider; the node logs the "
+        "complete address at startup.",
     ] = ""
     scopes: Annotated[
         Words, "Scopes to request in addition to openid and email. Some providers need a scope to report groups."
@@ -36,5 +37,7 @@ class Login(msgspec.Struct, frozen=True, kw_only=True):
         "this only if people cannot choose their own address at the provider.",
     ] = ()
     session_time: Annotated[
-        Duration, "How long a login lasts at an endpoint. Long responses and WebSockets end with it.", Traits(least=60)
+        Duration,
+        "How long a login lasts at an endpoint. Long responses and WebSockets are closed when the login expires.",
+        Traits(least=60),
     ] = 86_400.0

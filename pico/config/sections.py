@@ -20,7 +20,9 @@ class AccessLog(msgspec.Struct, frozen=True, kw_only=True):
     """Settings for the access log, which has one line per request."""
 
     level: Annotated[
-        str, Kind.LEVEL, "Log level of requests; those with status 500 or higher are at least warnings."
+        str,
+        Kind.LEVEL,
+        "Level at which requests are logged. Requests with status 500 or higher are logged at least as warnings.",
     ] = "info"
     disable: Annotated[Bool, "Disable the access log."] = False
     request_headers: HeaderLists = HeaderLists()
@@ -55,12 +57,14 @@ class ClientTLS(msgspec.Struct, frozen=True, kw_only=True):
     root_cas: Annotated[File, "PEM file of the certificates to trust, instead of the system's."] = ""
     cert: Annotated[File, "Client certificate in PEM format, if the server asks for one."] = ""
     key: Annotated[File, "Private key of the client certificate."] = ""
-    server_name: Annotated[Name, "Name that the certificate must be for, if it is not the host of the URL."] = ""
+    server_name: Annotated[Name, "Host name to expect in the server's certificate, instead of the host in the URL."] = (
+        ""
+    )
     pinned_keys: Annotated[
         tuple[str, ...],
         Kind.PUBLIC_KEY_HASHES,
-        "Accept only servers with one of these public keys, whatever their certificates say. They are hashes, as for "
-        "curl --pinnedpubkey.",
+        "Accept only servers with one of these public keys, whatever their certificates say. Give each key as a "
+        "hash, as for curl --pinnedpubkey.",
         Traits(excludes="root_cas"),
     ] = ()
     insecure_skip_verify: Annotated[
@@ -74,7 +78,9 @@ class Log(msgspec.Struct, frozen=True, kw_only=True):
     level: Annotated[str, Kind.LEVEL, "Lowest level to log."] = "info"
     format: Annotated[str, Kind.FORMAT, "Log format."] = "text"
     subsystems: Annotated[Words, "Subsystems to log at every level, such as proxy.access."] = ()
-    path: Annotated[File, "Log file, reopened on SIGUSR1; standard error when empty."] = ""
+    path: Annotated[
+        File, "File to write the log to. By default, Pico logs to standard error. SIGUSR1 reopens the file."
+    ] = ""
     repeat_limit: Annotated[
         Count, "Log the same message at most this often in 10 seconds and count the rest (0 = no limit)."
     ] = 10
@@ -104,6 +110,6 @@ class Log(msgspec.Struct, frozen=True, kw_only=True):
         "ticket",
         "x-auth",
     )
-    max_buffered: Annotated[Size, "Log data to buffer while standard error is blocked; further lines are dropped."] = (
-        1_048_576
-    )
+    max_buffered: Annotated[
+        Size, "How much log output to buffer while standard error is blocked. Further lines are dropped."
+    ] = 1_048_576

@@ -123,21 +123,26 @@ class ProxyHTTP(msgspec.Struct, frozen=True, kw_only=True):
         Duration, "How long a response may pause after its client has closed its sending side (0 = unlimited)."
     ] = 1.0
     max_header_bytes: Annotated[
-        Size, "Maximum size of the headers of a request (else 431) or response.", Traits(least=1024)
+        Size,
+        "Maximum size of the headers of a request or response. A request with larger headers gets status 431.",
+        Traits(least=1024),
     ] = 1_048_576
     max_headers: Annotated[
         Count,
-        "Maximum headers in a request (else 431), or four times as many in a response.",
+        "Maximum number of headers in a request. A request with more headers gets status 431. A response may have "
+        "four times as many.",
         Traits(least=1),
     ] = 256
     max_connections: Annotated[
         Count,
-        "Maximum client connections. At the limit, the connection that has been idle longest is closed.",
+        "Maximum number of client connections. At the limit, the connection that has been idle longest is closed.",
         Traits(least=1),
     ] = 10_000
-    max_requests: Annotated[Count, "Maximum requests per connection (0 = unlimited)."] = 0
-    max_body_bytes: Annotated[Size, "Maximum size of a request body, else 413 (0 = unlimited)."] = 0
-    max_unsent_bytes: Annotated[Size, "Response bytes that may queue in the kernel for one client (0 = unlimited)."] = (
+    max_requests: Annotated[Count, "Maximum number of requests per connection (0 = unlimited)."] = 0
+    max_body_bytes: Annotated[
+        Size, "Maximum size of a request body (0 = unlimited). A request with a larger body gets status 413."
+    ] = 0
+    max_unsent_bytes: Annotated[Size, "How much response data the kernel may queue for one client (0 = unlimited)."] = (
         1_048_576
     )
 
@@ -153,22 +158,25 @@ class Pages(msgspec.Struct, frozen=True, kw_only=True):
 class ClientPort(msgspec.Struct, frozen=True, kw_only=True):
     """A TCP or UDP port for the clients of one endpoint, or a range of ports that are assigned to agents' endpoints."""
 
-    port: Annotated[str, Kind.PORT, "Port to listen on, the same at all nodes.", Traits(required=True, unique=True)] = (
-        ""
-    )
+    port: Annotated[
+        str, Kind.PORT, "Port to listen on. Use the same port on all nodes.", Traits(required=True, unique=True)
+    ] = ""
     endpoint_id: Annotated[
-        Endpoint, "Endpoint that the port leads to. When empty, the port is assigned to an agent's endpoint."
+        Endpoint,
+        "Endpoint that the port leads to. By default, the node assigns the port to an agent that needs a port.",
     ] = ""
     tenant_id: Annotated[Header, "Tenant that owns the endpoint."] = ""
     allow: Annotated[
         tuple[str, ...],
         Kind.CLIENTS,
-        "Who may connect; private means this machine and private networks.",
+        "Clients that may connect. The value private means this machine and private networks.",
     ] = ("private",)
-    host: Annotated[str, Kind.HOST, "Address of this machine to listen on; when empty, all of them."] = ""
-    max_connections: Annotated[Count, "Maximum connections to each port.", Traits(least=1)] = 1000
+    host: Annotated[
+        str, Kind.HOST, "IP address to listen on. By default, the node listens on all addresses of this machine."
+    ] = ""
+    max_connections: Annotated[Count, "Maximum number of connections to each port.", Traits(least=1)] = 1000
     idle_timeout: Annotated[
-        Duration, "Close a connection after this time without data (0 = never; for UDP, after a minute)."
+        Duration, "Close a connection after this time without data (0 = never for TCP, and one minute for UDP)."
     ] = 0.0
 
     @property
@@ -198,15 +206,16 @@ class ProtectedEndpoint(msgspec.Struct, frozen=True, kw_only=True):
     tenant_id: Annotated[Header, "Tenant that owns the endpoint."] = ""
     resource: Annotated[
         Text,
-        "URL of the endpoint as its clients use it, such as https://my-tools.example.com/mcp. Tokens must be for "
-        "it (aud).",
+        "URL of the endpoint as its clients use it, such as https://my-tools.example.com/mcp. Tokens must name this "
+        "URL as their audience (aud).",
         Traits(required=True),
     ] = ""
     issuer: Annotated[
         Text, "URL of the authorization server, which is the issuer of tokens (iss).", Traits(required=True)
     ] = ""
     scopes: Annotated[
-        Words, "Scopes that clients must request, if the authorization server chooses the audience of tokens by them."
+        Words,
+        "Scopes that clients must request, if the authorization server derives a token's audience from its scopes.",
     ] = ()
     jwks: KeySet = KeySet()
 
@@ -224,8 +233,8 @@ class TLSPassthrough(msgspec.Struct, frozen=True, kw_only=True):
     allow: Annotated[
         tuple[str, ...],
         Kind.CLIENTS,
-        "Clients that may use TLS passthrough, as in tcp_ports; when empty, everyone, or no one if the proxy port "
-        "requires a token or certificate.",
+        "Clients that may use TLS passthrough, in the same form as in tcp_ports. By default, everyone may, unless "
+        "the proxy port requires a token or certificate, in which case no one may.",
     ] = ()
     idle_timeout: Annotated[Duration, "Close a connection after this time without data (0 = never)."] = 0.0
 
@@ -235,28 +244,34 @@ class Proxy(msgspec.Struct, frozen=True, kw_only=True):
 
     bind_addr: Annotated[
         ListenAddress,
-        "Address for clients; when empty, :8000 if they need a token or certificate, else 127.0.0.1:8000.",
+        "Address to listen on for clients. The default is :8000 if clients need a token or certificate, and "
+        "127.0.0.1:8000 otherwise.",
     ] = ""
-    advertise_addr: Annotated[OwnAddress, "Address advertised for this port; detected when empty."] = ""
-    timeout: Annotated[Duration, "Timeout for an upstream to start its response (0 = unlimited)."] = 30.0
-    max_timeout: Annotated[Duration, "Maximum response_timeout of agents (0 = unlimited)."] = 600.0
-    attempts: Annotated[Count, "Maximum upstreams to try per request.", Traits(least=1)] = 3
+    advertise_addr: Annotated[
+        OwnAddress, "Address that the node advertises for this port. By default, the node detects its address."
+    ] = ""
+    timeout: Annotated[Duration, "How long to wait for a service to start its response (0 = unlimited)."] = 30.0
+    max_timeout: Annotated[Duration, "Highest response_timeout that an agent may ask for (0 = unlimited)."] = 600.0
+    attempts: Annotated[Count, "Maximum number of upstreams to try for one request.", Traits(least=1)] = 3
     retry_buffer: Annotated[Size, "How much of a request body to buffer for a retry."] = 65_536
     wait_for_upstream: Annotated[
-        Duration, "How long requests wait after an endpoint loses its last upstream (0 = no wait)."
+        Duration,
+        "How long requests wait for an agent to reconnect after an endpoint loses its last upstream (0 = no wait).",
     ] = 1.0
-    max_pending: Annotated[Count, "Maximum requests that wait for a lost upstream; others get 502."] = 1024
+    max_pending: Annotated[
+        Count, "Maximum number of requests that wait for an agent to reconnect. Further requests get status 502."
+    ] = 1024
     trusted_proxies: Annotated[Networks, "Proxies whose X-Forwarded-* headers are trusted."] = ()
     redirect_addr: Annotated[
         ListenAddress,
-        "Address that redirects clients to https:// and answers ACME challenges; when empty, :80 if the proxy port is "
-        "443 or has tls.auto, else none.",
+        "Address that redirects clients to https:// and answers ACME challenges. The default is :80 if the proxy "
+        "port is 443 or has tls.auto; otherwise, there is no such port.",
     ] = ""
-    http2: Annotated[Bool, "Let clients of https:// use HTTP/2."] = True
+    http2: Annotated[Bool, "Offer HTTP/2 to clients that connect with TLS."] = True
     hsts_max_age: Annotated[
         Duration,
-        "How long browsers use only https:// for a host that they have visited (0 = not at all). It cannot be taken "
-        "back. Needs proxy.tls.",
+        "How long browsers insist on https:// for a host that they have visited (HSTS; 0 = off). Browsers remember "
+        "this even if you turn the setting off. Requires proxy.tls.",
     ] = 0.0
     domains: Annotated[
         tuple[str, ...],
@@ -313,10 +328,16 @@ class Rebalance(msgspec.Struct, frozen=True, kw_only=True):
     """Settings for rebalancing, in which a node with too many tunnels asks agents to connect to another node."""
 
     threshold: Annotated[
-        Factor, "Rebalance when a node has this much more than the average number of tunnels (0.1 = 10 %; 0 = never)."
+        Factor,
+        "Move tunnels to other nodes when this node exceeds the average number of tunnels by this fraction (0.1 = 10 "
+        "%; 0 = never).",
     ] = 0.0
-    shed_rate: Annotated[Factor, "Tunnels to shed per second, as a fraction of the average.", Traits(most=1)] = 0.03
-    min_conns: Annotated[Count, "Nodes with fewer tunnels shed none."] = 50
+    shed_rate: Annotated[
+        Factor,
+        "How many tunnels to move to other nodes per second, as a fraction of the average number of tunnels per node.",
+        Traits(most=1),
+    ] = 0.03
+    min_conns: Annotated[Count, "A node that has fewer tunnels than this does not move tunnels to other nodes."] = 50
 
 
 class Upstream(msgspec.Struct, frozen=True, kw_only=True):
@@ -324,7 +345,8 @@ class Upstream(msgspec.Struct, frozen=True, kw_only=True):
 
     bind_addr: Annotated[
         ListenAddress,
-        "Address for agents; when empty, :8001 if they need a token or certificate, else 127.0.0.1:8001.",
+        "Address to listen on for agents. The default is :8001 if agents need a token or certificate, and "
+        "127.0.0.1:8001 otherwise.",
     ] = ""
     advertise_addr: Annotated[OwnAddress, "Address at which agents reach this port (informational)."] = ""
     handshake_timeout: Annotated[Duration, "Timeout for an agent's upgrade request (0 = unlimited)."] = 10.0
@@ -332,24 +354,34 @@ class Upstream(msgspec.Struct, frozen=True, kw_only=True):
     keepalive_timeout: Annotated[
         Duration, "Close a tunnel if a probe is not answered within this time.", Traits(least=0.001)
     ] = 8.0
-    max_tunnels: Annotated[Count, "Maximum tunnels; further agents get 503 and try again.", Traits(least=1)] = 20_000
+    max_tunnels: Annotated[
+        Count, "Maximum number of tunnels. Further agents get status 503 and try again.", Traits(least=1)
+    ] = 20_000
     max_handshakes: Annotated[
         Count,
-        "Maximum concurrent handshakes of agents. At the limit, a handshake of the address with the most is closed.",
+        "Maximum number of concurrent handshakes with agents. At the limit, the node closes a handshake from the IP "
+        "address that has the most handshakes.",
         Traits(least=1),
     ] = 1000
     max_streams: Annotated[
-        Count, "Maximum streams per tunnel; further requests use another one, or get 503.", Traits(least=1)
+        Count,
+        "Maximum number of streams per tunnel. Further requests use another tunnel, or get status 503.",
+        Traits(least=1),
     ] = 10_000
     max_pending: Annotated[
-        Count, "Maximum requests per tunnel whose stream the agent has not accepted yet; others get 503."
+        Count,
+        "Maximum number of requests per tunnel that wait for the agent to accept their stream. Further requests get "
+        "status 503.",
     ] = 1024
-    idle_streams: Annotated[Count, "Maximum idle streams per tunnel."] = 256
+    idle_streams: Annotated[Count, "Maximum number of idle streams per tunnel."] = 256
     idle_stream_timeout: Annotated[Duration, "How long to keep an idle stream open (0 = unlimited)."] = 60.0
-    max_window: Annotated[Size, "Maximum receive window of a stream; it grows from 256KiB as needed."] = 4 * 1024 * 1024
+    max_window: Annotated[
+        Size, "Maximum receive window of a stream. The window starts at 256KiB and grows as needed."
+    ] = 4 * 1024 * 1024
     max_buffered: Annotated[
         Size,
-        "Maximum data buffered per tunnel for slow clients. Beyond it, the stream with the most is reset.",
+        "Maximum amount of data that is buffered per tunnel for slow clients. Above this limit, the stream with the "
+        "most buffered data is reset.",
         Traits(least=262_144),
     ] = 256 * 1024 * 1024
     rebalance: Rebalance = Rebalance()
@@ -360,7 +392,7 @@ class Upstream(msgspec.Struct, frozen=True, kw_only=True):
 class AdminMetrics(msgspec.Struct, frozen=True, kw_only=True):
     """Settings for the metrics that are kept for each endpoint."""
 
-    max_endpoints: Annotated[Count, "Maximum endpoints with metrics of their own."] = 1000
+    max_endpoints: Annotated[Count, "Maximum number of endpoints that have their own metrics."] = 1000
     retention: Annotated[Duration, "How long to keep an endpoint's metrics after its last tunnel closes."] = 600.0
 
 
@@ -369,12 +401,16 @@ class Admin(msgspec.Struct, frozen=True, kw_only=True):
 
     bind_addr: Annotated[
         ListenAddress,
-        "Address for operators; when empty, :8002 if they need a token or certificate, else 127.0.0.1:8002.",
+        "Address to listen on for operators. The default is :8002 if operators need a token or certificate, and "
+        "127.0.0.1:8002 otherwise.",
     ] = ""
-    advertise_addr: Annotated[OwnAddress, "Address advertised for this port; detected when empty."] = ""
+    advertise_addr: Annotated[
+        OwnAddress, "Address that the node advertises for this port. By default, the node detects its address."
+    ] = ""
     max_connections: Annotated[
         Count,
-        "Maximum connections to the admin port. At the limit, the connection that has been idle longest is closed.",
+        "Maximum number of connections to the admin port. At the limit, the connection that has been idle longest is "
+        "closed.",
         Traits(least=1),
     ] = 256
     allow_control_from: Annotated[
@@ -393,12 +429,17 @@ class Gossip(msgspec.Struct, frozen=True, kw_only=True):
 
     bind_addr: Annotated[
         ListenAddress,
-        "Address for other nodes (UDP and TCP); when empty, :8003 with secret_keys or join, else 127.0.0.1:8003.",
+        "Address to listen on for other nodes (UDP and TCP). The default is :8003 if secret_keys or join is set, and "
+        "127.0.0.1:8003 otherwise.",
     ] = ""
-    advertise_addr: Annotated[OwnAddress, "Address advertised to other nodes; detected when empty."] = ""
+    advertise_addr: Annotated[
+        OwnAddress, "Address at which other nodes reach this node. By default, the node detects its address."
+    ] = ""
     interval: Annotated[Duration, "Interval between gossip rounds.", Traits(least=0.01)] = 0.1
-    max_packet_size: Annotated[Size, "Maximum size of a datagram.", Traits(least=1200)] = 1400
-    max_members: Annotated[Count, "Maximum nodes; further ones are ignored.", Traits(least=2)] = 1000
+    max_packet_size: Annotated[Size, "Maximum size of a gossip datagram.", Traits(least=1200)] = 1400
+    max_members: Annotated[
+        Count, "Maximum number of nodes in the cluster. Further nodes are ignored.", Traits(least=2)
+    ] = 1000
 
 
 class Links(msgspec.Struct, frozen=True, kw_only=True):
@@ -411,25 +452,29 @@ class Links(msgspec.Struct, frozen=True, kw_only=True):
         Duration, "Close a link if a probe is not answered within this time.", Traits(least=0.001)
     ] = 5.0
     handshake_timeout: Annotated[
-        Duration, "Timeout for the authentication of a node that connects.", Traits(least=0.001)
+        Duration, "How long a connecting node may take to authenticate.", Traits(least=0.001)
     ] = 2.0
     max_handshakes: Annotated[
         Count,
-        "Maximum concurrent handshakes of nodes. At the limit, a handshake of the address with the most is closed.",
+        "Maximum number of concurrent handshakes with other nodes. At the limit, the node closes a handshake from "
+        "the IP address that has the most handshakes.",
         Traits(least=1),
     ] = 512
     max_links: Annotated[
-        Count, "Maximum links from other nodes. Nodes that are refused try again later.", Traits(least=1)
+        Count, "Maximum number of links from other nodes. Nodes that are refused try again later.", Traits(least=1)
     ] = 1024
     max_streams: Annotated[
         Count,
-        "Maximum streams per link. At the limit, idle streams are closed, or another node is used.",
+        "Maximum number of streams per link. At the limit, idle streams are closed, or another node is used.",
         Traits(least=1),
     ] = 10_000
-    max_window: Annotated[Size, "Maximum receive window of a stream; it grows from 256KiB as needed."] = 4 * 1024 * 1024
+    max_window: Annotated[
+        Size, "Maximum receive window of a stream. The window starts at 256KiB and grows as needed."
+    ] = 4 * 1024 * 1024
     max_buffered: Annotated[
         Size,
-        "Maximum data buffered per link for slow receivers. Beyond it, the stream with the most is reset.",
+        "Maximum amount of data that is buffered per link for slow receivers. Above this limit, the stream with the "
+        "most buffered data is reset.",
         Traits(least=262_144),
     ] = 256 * 1024 * 1024
 
@@ -439,29 +484,42 @@ class NodeTLS(msgspec.Struct, frozen=True, kw_only=True):
     connections.
     """
 
-    cert: Annotated[File, "Certificate of the node in PEM format; its names do not matter."] = ""
+    cert: Annotated[
+        File, "Certificate of the node in PEM format. The host names in the certificate are not checked."
+    ] = ""
     key: Annotated[File, "Private key of the certificate."] = ""
     root_cas: Annotated[File, "PEM file of the CAs that sign the certificates of other nodes."] = ""
-    optional: Annotated[Bool, "Allow connections without TLS."] = False
+    optional: Annotated[Bool, "Also allow connections between nodes without TLS."] = False
 
 
 class Cluster(msgspec.Struct, frozen=True, kw_only=True):
     """Settings for joining other nodes in a cluster."""
 
     name: Annotated[Name, "Name of the cluster. Nodes with another name cannot join."] = ""
-    node_id: Annotated[Name, "Unique name of the node; generated when empty."] = ""
+    node_id: Annotated[Name, "Unique name of the node. By default, a name is generated."] = ""
     node_id_prefix: Annotated[Name, "Prefix for a generated node name."] = ""
     join: Annotated[
-        tuple[str, ...], Kind.SEEDS, "Nodes to join; a name may have many addresses. If empty, wait for others to join."
+        tuple[str, ...],
+        Kind.SEEDS,
+        "Nodes to join. A host name may resolve to several nodes. If the list is empty, this node waits for other "
+        "nodes to join it.",
     ] = ()
     join_timeout: Annotated[Duration, "How long to try to join the cluster.", Traits(least=1)] = 60.0
-    abort_if_join_fails: Annotated[Bool, "Exit if joining fails; otherwise run alone and keep trying."] = True
+    abort_if_join_fails: Annotated[
+        Bool, "Exit if the node cannot join the cluster. If false, the node runs alone and keeps trying."
+    ] = True
     secret_keys: Annotated[
-        tuple[str, ...], Kind.SECRETS, "Shared cluster secrets. The first encrypts; all are accepted.", Traits(least=16)
+        tuple[str, ...],
+        Kind.SECRETS,
+        "Secrets that all nodes of the cluster share. A node encrypts with the first secret, and accepts any of the "
+        "secrets.",
+        Traits(least=16),
     ] = ()
     node_expiry: Annotated[Duration, "Forget unreachable nodes after this time.", Traits(least=1)] = 60.0
     local_preference: Annotated[
-        Factor, "Prefer a local tunnel until it is this many times as busy as a remote one.", Traits(least=1)
+        Factor,
+        "Prefer a tunnel to this node until that tunnel is this many times as busy as a tunnel to another node.",
+        Traits(least=1),
     ] = 2.0
     gossip: Gossip = Gossip()
     links: Links = Links()
@@ -478,7 +536,7 @@ class ACME(msgspec.Struct, frozen=True, kw_only=True):
     staging: Annotated[Bool, "Use the staging environment of Let's Encrypt, whose certificates no browser trusts."] = (
         False
     )
-    ca_file: Annotated[File, "PEM file of the certificates to trust for the directory."] = ""
+    ca_file: Annotated[File, "PEM file of the certificates to trust when connecting to the ACME server."] = ""
     eab_key_id: Annotated[Header, "Key ID for external account binding, which some CAs require (ZeroSSL, Google)."] = ""
     eab_key: Annotated[str, Kind.SECRET, "HMAC key that belongs to eab_key_id, in base64url."] = ""
     challenge: Annotated[
@@ -488,11 +546,11 @@ class ACME(msgspec.Struct, frozen=True, kw_only=True):
     ] = "auto"
     max_orders: Annotated[
         Count,
-        "Maximum new certificates for a registered domain per week.",
+        "Maximum number of new certificates per registered domain and week.",
         Traits(least=1),
     ] = 50
     dns_bind_addr: Annotated[
-        ListenAddress, "Address to answer DNS queries on, with challenge: dns-01 (UDP and TCP)."
+        ListenAddress, "Address on which the node answers DNS queries (UDP and TCP) if the challenge is dns-01."
     ] = ":53"
 
 
@@ -501,12 +559,17 @@ class Tenant(msgspec.Struct, frozen=True, kw_only=True):
 
     id: Annotated[str, Kind.TENANT, "Name of the tenant.", Traits(required=True, unique=True)] = ""
     domains: Annotated[tuple[str, ...], Kind.DOMAINS, "Hosts of the tenant's endpoints, as in proxy.domains."] = ()
-    max_tunnels: Annotated[Count, "Maximum tunnels to each node (0 = unlimited)."] = 0
-    max_endpoints: Annotated[Count, "Maximum endpoints at each node (0 = unlimited)."] = 0
-    max_requests_in_flight: Annotated[
-        Count, "Maximum requests in progress and upgraded connections at each node (0 = unlimited)."
+    max_tunnels: Annotated[
+        Count, "Maximum number of tunnels that the tenant may open to each node (0 = unlimited)."
     ] = 0
-    max_requests_per_second: Annotated[Count, "Maximum requests per second at each node (0 = unlimited)."] = 0
+    max_endpoints: Annotated[Count, "Maximum number of the tenant's endpoints on each node (0 = unlimited)."] = 0
+    max_requests_in_flight: Annotated[
+        Count,
+        "Maximum number of the tenant's requests in progress and upgraded connections on each node (0 = unlimited).",
+    ] = 0
+    max_requests_per_second: Annotated[
+        Count, "Maximum number of requests per second for the tenant on each node (0 = unlimited)."
+    ] = 0
     access: Annotated[
         tuple[EndpointRules, ...],
         Kind.SECTIONS,
@@ -550,23 +613,25 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     ] = ()
     revoked_tokens: Annotated[
         Words,
-        "Ids (jti) and subjects (sub) of tokens to refuse, on all ports and for all tenants; and people to log out, by "
-        "their email address or subject.",
+        "IDs (jti) and subjects (sub) of tokens to refuse, on all ports and for all tenants. To log a person out, "
+        "list that person's email address or subject.",
     ] = ()
     log: Log = Log()
     state_dir: Annotated[
         str,
         Kind.DIRECTORY,
-        "Directory for the node's state; when empty, systemd's state directory, /var/lib/pico for root, or a directory"
-        " of the user, such as ~/.local/state/pico.",
+        "Directory for the node's state. The default is the state directory that systemd provides, or else "
+        "/var/lib/pico for root and a directory such as ~/.local/state/pico for other users.",
     ] = ""
     protected_mode: Annotated[
-        Bool, "Open ports that require no credentials to this machine only, unless their bind_addr is set."
+        Bool,
+        "If a port requires no credentials, accept only connections from this machine, unless the port's bind_addr "
+        "is set.",
     ] = True
     workers: Annotated[
         Count,
-        "Set to 1 to change any setting, or upgrade Pico, without closing connections: a reload starts a new process "
-        "if needed (0 = reload only what the running process can change).",
+        "Set to 1 to change any setting, or upgrade Pico, without closing connections: a reload then starts a new "
+        "process if needed. With 0, a reload applies only the settings that the running process can change.",
     ] = 0
     drain_delay: Annotated[
         Duration, "On shutdown, how long to keep accepting clients after the node reports not ready."

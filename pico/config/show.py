@@ -119,7 +119,8 @@ def _yaml(value: object) -> str:
 _INTRODUCTION = """\
 # Configuration
 
-All settings of `pico server` (and `twistd pico`), `pico agent` and `pico forward`. There are three ways to set each:
+This page lists all settings of `pico server` (and `twistd pico`), `pico agent` and `pico forward`. You can give each
+setting in a file, as a flag, or as an environment variable:
 
 | file | flag | variable |
 |---|---|---|
@@ -129,66 +130,70 @@ Flags override variables, and variables override the file. `etc/pico.yaml` and `
 annotated examples. `pico config check FILE` finds all errors, and `pico config show` prints every value in effect with
 its origin.
 
-- **Durations** need a unit: `500ms`, `10s`, `1m30s`, `2 hours`. **Sizes** may have one: `65536`, `64KiB`, `1MB`.
+- **Durations** need a unit: `500ms`, `10s`, `1m30s`, `2 hours`. **Sizes** may have a unit: `65536`, `64KiB`, `1MB`.
 - **Lists** are `[a, b]` in a file, and `a,b` in flags and variables. You can also repeat the flag.
-- **Booleans** are `true` or `false`. A flag without a value turns a setting on, `=false` turns it off.
+- **Booleans** are `true` or `false`. A flag without a value turns a setting on, and `=false` turns it off.
 - **Names** consist of letters, digits and `. _ ~ -`.
 - **Addresses** without a host, such as `:8000`, mean all interfaces, IPv4 and IPv6. Put IPv6 addresses in brackets:
   `[::1]:8000`. Port 0 picks a free port.
-- **Paths** in a file begin at its directory.
-- **Variables in a file**: with `--config.expand-env`, one that is unset and has no default is an error. Values need no
-  quotes.
+- **Relative paths** in a configuration file start at the directory of that file.
+- **Variables in a file** are expanded if you pass `--config.expand-env`. A variable that is unset and has no default is
+  an error. You do not need to put quotes around a variable.
 - **YAML**: unknown and duplicate keys are errors. `NO` and `12:34` are strings. Anchors, aliases and merge keys work.
-- An unknown `PICO_…` variable is only a warning, because Kubernetes sets some for a service named `pico`.
+- An unknown `PICO_…` variable is only a warning, because Kubernetes sets such variables for a service named `pico`.
 
 ## Secrets in files
 
-"or file" in the tables means that the same setting with `_file` names a file with the value: `connect.token_file`,
-`--connect.token-file` or `PICO_CONNECT__TOKEN_FILE`. That keeps secrets out of command lines and environments.
+Where the tables say "or file", you can append `_file` to the setting's name and give the path of a file that contains
+the value: `connect.token_file`, `--connect.token-file` or `PICO_CONNECT__TOKEN_FILE`. That keeps secrets out of command
+lines and environments.
 
-- What editors and shells put around a token or key is ignored, in files and variables: a byte order mark, spaces,
-  quotes, line ends. Nodes accept tokens signed with or without it. Only in `cluster.secret_keys` it is part of the
-  secret, and Pico warns.
-- An HMAC key can be any bytes, also in YAML: `!!binary` and its base64.
-- An empty file counts as unset, so a unit or container can always name one. Only the keys that protect a port (`…auth`)
-  must not be empty, nor come from an empty variable.
-- Pico warns if every user of the machine can read the file, and refuses a secret that is set both ways in one source.
+- Pico ignores the characters that editors and shells put around a token or key in a file or variable: a byte order
+  mark, spaces, quotes and line endings. Nodes accept tokens that were signed with or without those characters in the
+  key. The exception is `cluster.secret_keys`, where the characters are part of the secret, and Pico logs a warning.
+- An HMAC key can consist of any bytes. In YAML, write a binary key as `!!binary`, followed by the key in base64.
+- An empty file counts as unset, so a systemd unit or a container can name a secret's file even if the secret is not
+  used. The keys that protect a port (`…auth`) are an exception: an empty file or variable is an error.
+- Pico warns if every user of the machine can read a secret's file. It is an error to set both a secret and its `_file`
+  setting in the same source, such as the configuration file.
 """
 
 _TENANTS = """\
-Sections with these keys, in a file. [How to](howto/tenants.md). Also `upstream.tenants`.
+A list of sections with these keys, which only a file can set. `upstream.tenants` is another name for this setting. See
+the [guide to tenants](howto/tenants.md).
 """
 
 _OAUTH = """\
-Sections with these keys, in a file. [How to](howto/mcp.md#let-users-log-in).
+A list of sections with these keys, which only a file can set. See [how users log in to an MCP
+server](howto/mcp.md#let-users-log-in).
 """
 
 _ACCESS = """\
 A list of rules with these keys, which only a file can set. `path`, `method` and `address` are conditions. The first
-matching rule wins. If no rule matches, the request is denied. [How to](howto/access-rules.md).
+matching rule wins. If no rule matches, the request is denied. See the [guide to access rules](howto/access-rules.md).
 """
 
 _ROUTES = """\
 A list of sections with these keys. The first match wins, and other requests go to the listener's `addr`. A route
-inherits none of these settings from its listener. [How to](howto/route-by-path.md).
+inherits none of these settings from its listener. See the [guide to routes](howto/route-by-path.md).
 """
 
 _REDIRECTS = """\
-A list of sections with these keys, which only a file can set. The first match wins. [How
-to](howto/change-requests.md).
+A list of sections with these keys, which only a file can set. The first match wins. See the [guide to
+redirects](howto/change-requests.md).
 """
 
 _NODE_ACCESS = """\
-A section with the name of each endpoint, or a pattern such as `*-internal`, and its list of rules. They have the [keys
-of an agent's](#access-of-a-listener), without `ask`. If several names match, the first wins. `tenants[].access`
-has the same form, for endpoints of the tenant; both apply. [How
-to](howto/access-rules.md#rules-of-the-operator).
+A section that maps the name of an endpoint, or a pattern such as `*-internal`, to a list of access rules. The rules
+have the same [keys as an agent's rules](#access-of-a-listener), except for `ask`. If several names match, the first
+match wins. `tenants[].access` has the same form, and applies to the tenant's endpoints in addition to `access`. See the
+[guide to the operator's rules](howto/access-rules.md#rules-of-the-operator).
 """
 
 _CLIENT_PORTS = """\
-Each item is `PORT/ENDPOINT`, a port or range from which agents get one, or a section with these keys.
+Each item is `PORT/ENDPOINT`, a port or range from which the node assigns ports to agents, or a section with these keys.
 `{5432: my-postgres}` is the same as `[5432/my-postgres]`. `10.0.0.1:5432/my-postgres` listens on that address only.
-[How to](howto/expose-a-database.md).
+See the [guide to TCP and UDP services](howto/expose-a-database.md).
 """
 
 _FORWARDS = """\
@@ -196,7 +201,7 @@ Each item is `ADDR/ENDPOINT`, or a section with these keys. `{5432: my-postgres}
 """
 
 _LISTENERS = """\
-Each item is `ENDPOINT/ADDR`, or a section with these keys. `pico agent http` accepts the optional ones as flags, such
+Each item is `ENDPOINT/ADDR`, or a section with these keys. `pico agent http` accepts the optional keys as flags, such
 as `--response-timeout`.
 """
 
@@ -285,7 +290,7 @@ def _table(named: Iterable[tuple[str, Leaf]]) -> str:
     for name, leaf in named:
         rows.setdefault(f"{_value(leaf)} | {_help(leaf)}", []).append(f"`{name}`")
     lines = [f"| {', '.join(names)} | {text} |" for text, names in rows.items()]
-    return "\n".join(["| setting | value | default | |", "|---|---|---|---|", *lines]) + "\n"
+    return "\n".join(["| setting | value | default | description |", "|---|---|---|---|", *lines]) + "\n"
 
 
 def _keys(tree: Tree, above: Path = (), without: Container[str] = (), known: Mapping[Path, Leaf] = {}) -> Iterator[str]:
@@ -300,7 +305,7 @@ def _keys(tree: Tree, above: Path = (), without: Container[str] = (), known: Map
     shared = {path: base for path, base in _shared(tree, above) if path[0] not in without}
     if shared:
         links = (f"[`{'.'.join(path)}`](#{_anchor(_SHARED[base])})" for path, base in shared.items())
-        yield f"Also: {', '.join(links)}.\n"
+        yield f"Subsections that are described elsewhere on this page: {', '.join(links)}.\n"
     described = {(*path, *leaf.path): leaf for path, base in shared.items() for leaf in leaves(base)}
     own = [
         leaf
@@ -312,7 +317,7 @@ def _keys(tree: Tree, above: Path = (), without: Container[str] = (), known: Map
     ]
     same = [f"`{leaf.dotted}`" for leaf in own if _same(leaf, known.get(leaf.path))]
     if same:
-        yield f"As [for an agent](#{above[0]}): {', '.join(same)}.\n"
+        yield f"These settings are the same as [for an agent](#{above[0]}): {', '.join(same)}.\n"
     yield _table((leaf.dotted, leaf) for leaf in own if not _same(leaf, known.get(leaf.path)))
 
 
@@ -350,12 +355,12 @@ def _help(leaf: Leaf) -> str:
     text = leaf.setting.help.replace("|", "\\|")
     aliases = [path for path in leaf.paths if path not in (leaf.path, *leaf.former_paths)]
     if aliases:
-        text += " Also " + ", ".join(f"`{'.'.join(path)}`" for path in aliases) + "."
+        text += " Can also be written as " + ", ".join(f"`{'.'.join(path)}`" for path in aliases) + "."
     if leaf.setting.excludes:
         text += f" Cannot be combined with `{leaf.setting.excludes}`."
     if leaf.setting.least > 1:  # where 0 is allowed, the text says what it means
         unit = " bytes each" if leaf.setting.kind is Kind.SECRETS else ""
-        text += f" At least {format_number(leaf.setting.kind, leaf.setting.least)}{unit}."
+        text += f" The minimum is {format_number(leaf.setting.kind, leaf.setting.least)}{unit}."
     if leaf.setting.most < inf:
-        text += f" At most {format_number(leaf.setting.kind, leaf.setting.most)}."
+        text += f" The maximum is {format_number(leaf.setting.kind, leaf.setting.most)}."
     return text

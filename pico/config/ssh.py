@@ -17,18 +17,21 @@ class SSH(msgspec.Struct, frozen=True, kw_only=True):
     enabled: Annotated[
         bool | None,
         Kind.BOOL,
-        "Accept SSH clients, by default on the proxy port. When empty, SSH is on if ssh.bind_addr is set, or if the "
-        "node was first started with domain and without cluster.secret_keys.",
+        "Accept SSH clients, on the proxy port unless ssh.bind_addr is set. By default, SSH is on if ssh.bind_addr "
+        "is set, or if the node was first started with domain and without cluster.secret_keys.",
     ] = None
-    bind_addr: Annotated[ListenAddress, "Address of a port only for SSH, instead of the port for clients."] = ""
+    bind_addr: Annotated[
+        ListenAddress, "Address of a dedicated port for SSH, which is used instead of the proxy port."
+    ] = ""
     authorized_keys: Annotated[
         File,
-        "File of SSH public keys that need no token, in OpenSSH's format; permitlisten lists the endpoints of each "
-        "key.",
+        "File of SSH public keys that need no token, in OpenSSH's format. The permitlisten option of each key lists "
+        "the endpoints that the key may serve.",
     ] = ""
     max_connections: Annotated[
         Count,
-        "Maximum authenticated SSH connections. At the limit, a connection of the user with the most is closed.",
+        "Maximum number of authenticated SSH connections. At the limit, the node closes a connection of the user who "
+        "has the most connections.",
         Traits(least=1),
     ] = 1000
 

@@ -33,7 +33,7 @@ class HelpTests(SynchronousTestCase):
                     row = option.get_help_record(click.Context(command))
                     assert row is not None
                     self.assertGreater(len(row[1]), 10, (path, row))
-                    if not option.is_flag and "when empty" not in row[1]:
+                    if not option.is_flag and not any(words in row[1] for words in ("The default is", "By default")):
                         self.assertIn("[default: ", row[1], (path, row))
 
     def test_defaults_are_not_wrapped(self) -> None:
