@@ -15,6 +15,7 @@ author = "The Pico maintainers"
 version = release = __version__
 extensions = ["myst_parser", "sphinx_copybutton"]
 exclude_patterns = ["_build"]
+myst_enable_extensions = ["colon_fence"]
 myst_heading_anchors = 4
 html_theme = "furo"
 html_title = "Pico"
@@ -31,6 +32,9 @@ copybutton_copy_empty_lines = False
 
 #: Pairs of a former address and the present address of a page or section.
 MOVED = [line.split() for line in Path(__file__).with_name("moved.txt").read_text().splitlines() if line[:1] != "#"]
+
+#: The elements in which a page can mention a file.
+_VISIBLE = (nodes.literal, nodes.literal_block)
 
 #: Words for which the search lists a page first.
 SEARCH = {
@@ -79,11 +83,15 @@ def add_navigation(app, name, source):
 
 
 def add_file_names(app, page):
-    """Show the name of each example file, which the comment for the tests contains, as the caption of its block."""
+    """Show the name of each example file, which the comment for the tests contains, as the caption of its block.
+
+    A relative name that the page never mentions exists only for the tests, and is not shown.
+    """
+    text = " ".join(node.astext() for node in page.findall(lambda node: isinstance(node, _VISIBLE)))
     for comment in list(page.findall(nodes.raw)):
         name = re.search(r"<!-- test: (?:file|config) (\S+) -->", comment.astext())
         block = comment.next_node(descend=False, siblings=True)
-        if name and isinstance(block, nodes.literal_block):
+        if name and isinstance(block, nodes.literal_block) and ("/" in name[1] or name[1] in text):
             wrapper = nodes.container(literal_block=True, classes=["literal-block-wrapper"])
             block.replace_self(wrapper)
             wrapper += [nodes.caption("", name[1]), block]

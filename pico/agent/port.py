@@ -97,8 +97,13 @@ _Figure = tuple[str, str, str, Callable[[_Source], float]]
 _ENDPOINT_FIGURES: Sequence[_Figure[EndpointStatus]] = [
     ("tunnels", Kind.GAUGE, "Established tunnels.", lambda status: len(status.tunnels)),
     ("tunnels_wanted", Kind.GAUGE, "Configured number of tunnels.", lambda status: status.wanted),
-    ("nodes", Kind.GAUGE, "Different nodes that tunnels lead to.", lambda status: status.nodes),
-    ("reconnects_total", Kind.COUNTER, "Tunnels established after the first ones.", lambda status: status.reconnects),
+    ("nodes", Kind.GAUGE, "Number of different nodes to which the agent has tunnels.", lambda status: status.nodes),
+    (
+        "reconnects_total",
+        Kind.COUNTER,
+        "Tunnels established to replace earlier tunnels.",
+        lambda status: status.reconnects,
+    ),
     (
         "disconnects_total",
         Kind.COUNTER,
@@ -116,7 +121,7 @@ _ENDPOINT_FIGURES: Sequence[_Figure[EndpointStatus]] = [
     (
         "service_up",
         Kind.GAUGE,
-        "Services that work, as far as that is checked.",
+        "Services that are up, according to their health checks if they have any.",
         lambda status: 0 if status.service_problem else 1,
     ),
     (

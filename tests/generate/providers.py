@@ -15,8 +15,8 @@ _PAGE = """\
 This page lists what each provider sends when people [log in](howto/logins.md), and the
 settings that Pico needs for it.
 
-Pico's tests run a real server of these providers: {real}. The other providers have not been run. For them, the tests
-simulate the claims that their documentation or source code describes.
+Pico's tests log in at real servers of the following providers: {real}. The other providers have not been run. For them,
+the tests simulate the claims that their documentation or source code describes.
 
 ## Email addresses
 
@@ -24,8 +24,8 @@ Pico requests the scopes `openid` and `email`. It reads the ID token, and asks t
 
 {addresses}
 
-Where addresses do not count by default, only `group:` rules allow anyone in. If people cannot choose their own address
-at the provider, you can list your domains in `login.trusted_email_domains`.
+If Pico does not accept a provider's email addresses by default, visitors can log in only through `group:` rules. If
+people cannot choose their own address at the provider, you can list your domains in `login.trusted_email_domains`.
 
 ## Groups
 
@@ -59,7 +59,7 @@ def page() -> str:
     ]
     return _PAGE.format(
         real=", ".join(each.name for each in PROVIDERS if each.real_test),
-        addresses=_table(("Provider", "`login.issuer`", "Claims", "Address counts by default"), addresses),
+        addresses=_table(("Provider", "`login.issuer`", "Claims", "Address accepted by default"), addresses),
         groups=_table(
             ("Provider", "`login.scopes`", "`login.groups_claim`", "At the provider", "Example rule"), groups
         ),

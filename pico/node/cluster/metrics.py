@@ -103,25 +103,29 @@ MAX_NODES = 256
 
 #: The suffix of a counter's name, its help text, and its attribute of :class:`Counters`.
 _COUNTED = (
-    ("connections_inbound", "Push-pulls that other nodes began.", "push_pulls_in"),
-    ("connections_outbound", "Push-pulls that this node began.", "push_pulls_out"),
+    ("connections_inbound", "Exchanges of state over TCP (push-pulls) that other nodes began.", "push_pulls_in"),
+    ("connections_outbound", "Exchanges of state over TCP (push-pulls) that this node began.", "push_pulls_out"),
     ("stream_bytes_inbound", "Bytes received in push-pulls.", "stream_bytes_in"),
     ("stream_bytes_outbound", "Bytes sent in push-pulls.", "stream_bytes_out"),
     ("packets_inbound", "Datagrams received, including invalid ones.", "datagrams_in"),
     ("packets_outbound", "Datagrams sent.", "datagrams_out"),
     ("packet_bytes_inbound", "Bytes of datagrams received.", "bytes_in"),
     ("packet_bytes_outbound", "Bytes of datagrams sent.", "bytes_out"),
-    ("digest_entries_inbound", "Digest entries received: a node and its version.", "digest_entries_in"),
+    (
+        "digest_entries_inbound",
+        "Digest entries received; each entry names a node and the version of its state.",
+        "digest_entries_in",
+    ),
     ("digest_entries_outbound", "Digest entries sent.", "digest_entries_out"),
     ("delta_entries_inbound", "Changed keys received, including known ones.", "records_in"),
     ("delta_entries_outbound", "Changed keys sent.", "records_out"),
     ("probes", "Nodes probed.", "probes"),
-    ("failed_probes", "Nodes that responded neither to a probe nor to indirect ones.", "failed_probes"),
+    ("failed_probes", "Probes to which a node responded neither directly nor through other nodes.", "failed_probes"),
     ("suspicions", "Nodes that became suspect.", "suspicions"),
-    ("refutations", "Times that this node refuted a suspicion of itself.", "refutations"),
+    ("refutations", "Times that this node refuted the suspicion that it had failed.", "refutations"),
     ("deaths", "Nodes that became unreachable.", "deaths"),
-    ("tcp_responses", "Responses over TCP of nodes that did not respond over UDP.", "reached_by_stream"),
-    ("refused_nodes", "Nodes refused because the cluster has too many.", "refused_members"),
+    ("tcp_responses", "Responses over TCP from nodes that did not respond over UDP.", "reached_by_stream"),
+    ("refused_nodes", "Nodes refused because the cluster has reached its maximum size.", "refused_members"),
 )
 
 #: Reasons for dropping a datagram, and their attributes of :class:`Counters`.
@@ -157,7 +161,7 @@ def watch_links(metrics: Metrics, server: LinkServer, remotes: RemoteUpstreams) 
     )
     metrics.gauge(
         "pico_cluster_links_backing_off",
-        "Nodes that recently could not be reached, and are not dialled for now.",
+        "Nodes that recently could not be reached, and to which this node does not connect for now.",
         lambda: sum(link.backing_off for link in remotes.links),
     )
     metrics.totals(
@@ -177,7 +181,9 @@ def watch_links(metrics: Metrics, server: LinkServer, remotes: RemoteUpstreams) 
         lambda: [((refusal.name.lower(),), count) for refusal, count in server.counters.refused.items()],
     )
     metrics.counter(
-        "pico_cluster_link_bytes_received", "Bytes from other nodes for tunnels of this one.", lambda: server.passed[0]
+        "pico_cluster_link_bytes_received",
+        "Bytes received from other nodes for this node's tunnels.",
+        lambda: server.passed[0],
     )
     metrics.counter(
         "pico_cluster_link_bytes_sent", "Bytes from tunnels of this node to other nodes.", lambda: server.passed[1]
@@ -211,19 +217,21 @@ def watch_gossip(
         metrics.counter(f"pico_gossip_{suffix}", text, count_of(attribute))
     metrics.totals(
         "pico_gossip_packets_dropped",
-        "Datagrams dropped; unverified ones come from nodes with other secrets, or from strangers.",
+        "Datagrams dropped; unverified datagrams come from nodes with other secrets, or from machines outside the "
+        "cluster.",
         ["reason"],
         lambda: [((reason,), getattr(counters(), attribute)) for reason, attribute in _DROPPED.items()],
     )
     metrics.counter("pico_gossip_packets_unsent", "Datagrams that could not be sent.", lambda: gossip.unsent)
     metrics.gauge(
         "pico_gossip_health_score",
-        "How unreliable this node's own network seems: 0 is healthy; the higher, the longer it waits for responses.",
+        "How unreliable this node's own network seems: 0 is healthy, and a higher score makes the node wait longer "
+        "for responses.",
         lambda: gossip.member.health_score if gossip.has_member else 0,
     )
     metrics.gauge(
         "pico_cluster_unpublished_endpoints",
-        "Endpoints of this node that other nodes cannot find, because there are too many.",
+        "Endpoints of this node that other nodes cannot find, because this node has too many endpoints to publish.",
         lambda: local_state.left_out,
     )
     metrics.counter(
@@ -239,7 +247,7 @@ def watch_gossip(
     )
     metrics.gauges(
         "pico_gossip_version",
-        "Version of each node's newest known change. Nodes that show a lower one are behind.",
+        "Version of each node's newest known change. A node that reports a lower version is behind.",
         ["node_id"],
         lambda: [((peer.id,), peer.keys.version) for peer in peers()],
     )

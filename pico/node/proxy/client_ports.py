@@ -328,7 +328,7 @@ class UDPPorts(PortList):
         super().__init__(rules, endpoints)
         self._dropped = metrics.counters(
             "pico_proxy_datagrams_dropped",
-            "Datagrams of UDP clients, and for them, that were dropped.",
+            "Dropped datagrams from and to UDP clients.",
             ["reason"],
             [(reason,) for reason in REASONS],
         )

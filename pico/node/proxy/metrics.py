@@ -51,14 +51,14 @@ class ProxyMetrics:
             [(outcome,) for outcome in WAITS],
         )
         self._malformed = metrics.counters(
-            "pico_proxy_malformed_requests", "Data that is not a valid request, by response status.", ["status"]
+            "pico_proxy_malformed_requests", "Malformed requests, by response status.", ["status"]
         )
         self.connections_refused = metrics.counter(
-            "pico_proxy_connections_refused", "Connections over proxy.http.max_connections."
+            "pico_proxy_connections_refused", "Connections refused because proxy.http.max_connections was reached."
         )
         self.idle_connections_closed = metrics.counter(
             "pico_proxy_idle_connections_closed",
-            "Idle connections that were closed for new ones because of proxy.http.max_connections.",
+            "Idle connections that were closed to accept new connections at the limit proxy.http.max_connections.",
         )
 
     def finished(self, exchange: Exchange, now: float) -> None:

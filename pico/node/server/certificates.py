@@ -226,12 +226,12 @@ def watch_certificates(metrics: Metrics, certificates: AutomaticCertificates | N
     """Export metrics about certificate orders. Expiry is exported with the metrics of each TLS port."""
     metrics.gauge(
         "pico_certificates_failing",
-        "Automatic certificates that could not be obtained or renewed when that was tried last.",
+        "Automatic certificates whose latest order or renewal failed.",
         lambda: len(certificates.problems()) if certificates is not None else 0,
     )
     metrics.totals(
         "pico_certificate_orders",
-        "Orders of automatic certificates, on the node that orders for all.",
+        "Orders of automatic certificates, counted on the node that places the cluster's orders.",
         ["result"],
         lambda: [
             ((result,), certificates.orders[result] if certificates is not None else 0)

@@ -193,7 +193,7 @@ class UpstreamPort(Application):
         )
         metrics.gauge(
             "pico_upstreams_down_services",
-            "Agents that keep a tunnel to say that their service is down.",
+            "Agents that keep a tunnel open only to report that their service is down.",
             lambda: sum(registry.down.values()),
         )
         self.traffic = Traffic(metrics, self._upstreams.keys(), clock, settings.traffic, self.max_endpoints)
