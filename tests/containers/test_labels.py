@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.containers.engine import IMAGE, Engine
 from tests.executables import tool
-from tests.system.case import SystemTestCase, flags
+from tests.system.case import SystemTestCase, flags, leave_shared_scene
 from tests.system.processes import PICO, eventually, free_port
 
 _PROXY = """
@@ -30,6 +30,7 @@ class EngineTestCase(SystemTestCase):
 
     def setUp(self):
         super().setUp()
+        leave_shared_scene()  # Two engines cannot share the network namespace.
         self.engine = Engine(podman=self.podman)
         self.addCleanup(self.engine.close)
         self.engine.start()
