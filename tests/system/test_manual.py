@@ -377,6 +377,9 @@ class ManualTests(SystemTestCase):
     def test_how_to_run_in_containers(self) -> None:
         self.follow("howto/containers.md")
 
+    def test_how_to_run_a_public_node_in_docker(self) -> None:
+        self.follow("howto/public-node-in-docker.md")
+
     def test_how_to_expose_containers_by_label(self) -> None:
         self.follow("howto/docker-labels.md")
 
