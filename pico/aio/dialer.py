@@ -57,6 +57,7 @@ class DialSettings:
     :ivar tls: makes the context for ``https`` URLs.
     :ivar find_proxy: returns the HTTP proxy for a node.
     :ivar tls_settings: the settings that ``tls`` uses, for error messages.
+    :ivar pacing: see :class:`pico.aio.tunnel.Tunnel`, like ``bbr``.
     """
 
     urls: Sequence[NodeURL]
@@ -68,6 +69,8 @@ class DialSettings:
     find_proxy: Callable[[NodeURL], Proxy | None] = lambda url: None
     token_interval: float = inf
     tls_settings: ClientTLS = attrs.field(factory=ClientTLS)
+    pacing: bool = True
+    bbr: bool = True
 
 
 def describe(error: Exception) -> str:

@@ -295,7 +295,10 @@ class Listener:
             _log.warning("%s: still no connection; retrying in %.1fs", self.endpoint, delay)
 
     def _open(self, accepted: Accepted, url: NodeURL) -> Tunnel:
-        return Tunnel(accepted, url, self._accept, self._settings.keepalive, self._notices)
+        settings = self._settings
+        return Tunnel(
+            accepted, url, self._accept, settings.keepalive, self._notices, pacing=settings.pacing, bbr=settings.bbr
+        )
 
     def _drain(self, tunnel: Tunnel, grace: float, after: float = 0.0) -> None:
         """Close a tunnel once its connections have ended."""

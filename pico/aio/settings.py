@@ -50,6 +50,8 @@ def dial_settings(connect: NodeConnection, port: int = UPSTREAM_PORT, token_file
         find_proxy=lambda url: find_proxy(url, connect.proxy_url, os.environ),
         token_interval=FILE_INTERVAL if token_file else inf,
         tls_settings=connect.tls,
+        pacing=isinstance(connect, Connect) and connect.pacing,
+        bbr=isinstance(connect, Connect) and connect.bbr,
     )
 
 

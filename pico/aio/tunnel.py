@@ -6,12 +6,14 @@ import asyncio
 import logging
 import os
 from collections.abc import Callable
+from math import inf
 from typing import cast
 
 from pico.agent.connect.core import NoticeFilter
 from pico.aio.transport import StreamHost, StreamTransport
 from pico.base.names import CLIENTS, NO_REQUESTS
 from pico.config.addresses import NodeURL
+from pico.net.congestion import prefer_bbr
 from pico.tunnel.handshake import Accepted, shown
 from pico.wire.events import Failed
 from pico.wire.keepalive import Action, KeepAlive
@@ -44,18 +46,26 @@ class Tunnel(asyncio.Protocol, StreamHost):
         on_stream: Callable[[StreamTransport], None],
         keepalive: tuple[float, float],
         notices: NoticeFilter,
+        *,
+        pacing: bool = True,
+        bbr: bool = True,
     ) -> None:
-        """:param keepalive: the seconds of silence before a ping is sent, and the seconds to wait for its answer."""
+        """:param keepalive: the seconds of silence before a ping is sent, and the seconds to wait for its answer.
+        :param pacing: whether to limit the data in flight; see :mod:`pico.wire.yamux.pacer`.
+        :param bbr: whether to ask for BBR; see :mod:`pico.net.congestion`.
+        """
+        self._bbr = bbr
         self._flush_due = False
         self._keepalive = KeepAlive(*keepalive)
         self._notices = notices
         self._on_stream = on_stream
+        self._pace_timer: asyncio.TimerHandle | None = None
         self._paused = False
         self._timer: asyncio.TimerHandle | None = None
         self._websocket = ByteStream(Side.CLIENT, masks=no_masks if url.is_private else os.urandom)
         self.accepted = accepted
         self.closed = asyncio.Event()
-        self.core = YamuxSession(Role.CLIENT)
+        self.core = YamuxSession(Role.CLIENT, pacing=pacing)
         self.ended = asyncio.Event()
         self.is_protected = False
         self.leaving = asyncio.Event()
@@ -99,6 +109,8 @@ class Tunnel(asyncio.Protocol, StreamHost):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
+        if self._bbr:
+            prefer_bbr(transport.get_extra_info("socket"))
         self._keepalive.received(self.loop.time())
         self._set_timer()
 
@@ -126,8 +138,9 @@ class Tunnel(asyncio.Protocol, StreamHost):
             self.flush_soon()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
+        for timer in (self._timer, self._pace_timer):
+            if timer is not None:
+                timer.cancel()
         self._end(str(exc) if exc is not None else "the node closed the tunnel")
         self.closed.set()
 
@@ -145,21 +158,29 @@ class Tunnel(asyncio.Protocol, StreamHost):
             self._flush_due = True
             self.loop.call_soon(self._flush)
 
-    def _flush(self) -> None:
+    def _flush(self, *, paced: bool = True) -> None:
         self._flush_due = False
         if self.lost is not None:
             return
+        now = self.loop.time() if paced and self.core.pacer is not None else None
         while not self._paused:
-            pieces = self.core.pieces_to_send(FLUSH_SIZE)
+            pieces = self.core.pieces_to_send(FLUSH_SIZE, now)
             if not pieces:
                 break
             self._transport.write(b"".join(self._websocket.send_pieces(pieces)))
+        pacer = self.core.pacer
+        if pacer is not None and pacer.resume_at != inf and paced and not self._paused and self._pace_timer is None:
+            self._pace_timer = self.loop.call_at(pacer.resume_at, self._resume_pacing)
         for event in self.core.take_sent():
             stream = cast(StreamTransport, event.stream.owner)
             if isinstance(event, yamux.FinishSent):
                 stream.finish_sent()
             else:
                 stream.queue_drained()
+
+    def _resume_pacing(self) -> None:
+        self._pace_timer = None
+        self._flush()
 
     def _handle(self, event: yamux.Event) -> None:
         if isinstance(event, yamux.DataReceived):
@@ -184,7 +205,7 @@ class Tunnel(asyncio.Protocol, StreamHost):
     def _end(self, reason: str) -> None:
         if self.lost is not None:
             return
-        self._flush()
+        self._flush(paced=False)
         self.lost = reason
         self.leaving.set()
         self.ended.set()

@@ -16,6 +16,7 @@ from pico.cli.admin import Reply
 from pico.cli.command import printable
 from pico.errors import PicoError
 from pico.node.admin.problems import age
+from pico.wire.throughput import format_rate, format_round_trip
 
 #: The format of times in a node's status.
 _TIMESTAMP = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}Z")
@@ -193,6 +194,8 @@ def _tunnels_table(reply: Reply, rates: Rates | None) -> Table:
     if rates is not None:
         numbers = ("STREAMS", "BUSY", "REQUESTS", "REQ/S", "IN", "IN/S", "OUT", "OUT/S")
         spare = ["VERSION", "IN", "OUT", *spare[1:], "REQUESTS"]
+    numbers = (*numbers, "RTT", "PEAK IN", "PEAK OUT")
+    spare = [spare[0], "PEAK OUT", *spare[1:], "PEAK IN", "RTT"]
     rows = []
     for tunnel in tunnels:
         key = _tunnel_key(tunnel)
@@ -210,6 +213,9 @@ def _tunnels_table(reply: Reply, rates: Rates | None) -> Table:
             "REQUESTS": _text(tunnel, "requests"),
             "IN": size(tunnel.get("bytes_received")),
             "OUT": size(tunnel.get("bytes_sent")),
+            "RTT": _number(tunnel.get("rtt_ms"), format_round_trip),
+            "PEAK IN": _number(tunnel.get("peak_bytes_received_per_second"), format_rate),
+            "PEAK OUT": _number(tunnel.get("peak_bytes_sent_per_second"), format_rate),
         }
         if rates is not None:
             requests = rates.get((key, "requests"))
@@ -323,6 +329,10 @@ def size(value: object) -> str:
             break
         number /= 1024
     return f"{number:.0f} {unit}" if unit == "B" or number >= 100 else f"{number:.1f} {unit}"
+
+
+def _number(value: object, show: Callable[[float], str]) -> str:
+    return show(value) if isinstance(value, int | float) else "-"
 
 
 def _span(begin: object, end: object) -> str:

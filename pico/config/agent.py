@@ -401,6 +401,10 @@ class Connect(NodeConnection, frozen=True, kw_only=True):
     keepalive_timeout: Annotated[
         Duration, "Reconnect if the node does not answer a probe within this time.", Traits(least=0.001)
     ] = 5.0
+    pacing: Annotated[
+        Bool, "Send only as much data as the line holds, so that small responses do not wait behind downloads."
+    ] = True
+    bbr: Annotated[Bool, "Use BBR congestion control for tunnels if the system allows it (Linux)."] = True
 
 
 class AgentServer(msgspec.Struct, frozen=True, kw_only=True):

@@ -354,6 +354,10 @@ class Upstream(msgspec.Struct, frozen=True, kw_only=True):
     keepalive_timeout: Annotated[
         Duration, "Close a tunnel if a probe is not answered within this time.", Traits(least=0.001)
     ] = 8.0
+    pacing: Annotated[
+        Bool, "Send only as much data as an agent's line holds, so that small requests do not wait behind uploads."
+    ] = True
+    bbr: Annotated[Bool, "Use BBR congestion control for tunnels if the system allows it (Linux)."] = True
     max_tunnels: Annotated[
         Count, "Maximum number of tunnels. Further agents get status 503 and try again.", Traits(least=1)
     ] = 20_000

@@ -145,6 +145,12 @@ def quick_acknowledger(transport: object) -> Callable[[], None] | None:
     return partial(_enable, connection.socket, option)
 
 
+def socket_of(transport: object) -> socket.socket | None:
+    """Return the socket below a transport, or ``None`` if the transport is not one of this module."""
+    connection = _connection_below(transport)
+    return None if connection is None else getattr(connection, "socket", None)  # a closed connection has no socket
+
+
 def _enable(connected: socket.socket, option: int) -> None:
     with suppress(OSError):  # The socket may have been closed meanwhile.
         connected.setsockopt(socket.IPPROTO_TCP, option, 1)

@@ -115,6 +115,7 @@ class TunnelStatus:
     :ivar agent: an ID that all tunnels of one agent process share; empty if unknown.
     :ivar of_previous_process: whether a process that was replaced holds the tunnel. Then only ``key`` is known.
     :ivar subject: the subject of the agent's token; may be empty.
+    :ivar peak_received: the highest recent rate from the agent, in bytes per second; ``peak_sent`` is the rate to it.
     """
 
     number: int
@@ -135,6 +136,8 @@ class TunnelStatus:
     agent: str = ""
     of_previous_process: bool = False
     subject: str = ""
+    peak_received: float = 0.0
+    peak_sent: float = 0.0
 
 
 class ITunnels(Interface):

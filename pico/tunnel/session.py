@@ -7,7 +7,8 @@
   buffer is full, the rest stays queued in the yamux state machine. Streams are therefore still served round-robin when
   the carrier drains, and each stream's producer is paused according to that stream's queue.
 - A single timer handles keep-alive, the open and close timeouts of streams, and the closing of the session. The timer
-  is rescheduled only for an earlier deadline; firing too early is harmless.
+  is rescheduled only for an earlier deadline; firing too early is harmless. A second timer runs only while the pacer
+  spreads data over time.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ from pico.tunnel.errors import StreamOverflowed, StreamRefused, StreamReset, Tun
 from pico.tunnel.stream import DONE, StreamHost, TunnelStream
 from pico.wire.events import Failed
 from pico.wire.keepalive import Action, KeepAlive
+from pico.wire.throughput import INTERVAL, PeakRate
 from pico.wire.yamux import stream as yamux
 from pico.wire.yamux.session import Role, YamuxSession
 from pico.wire.yamux.stream import DEFAULT_LIMITS, GO_AWAY_REASONS, DataReceived, GoAwayCode, State, Stream, YamuxLimits
@@ -63,6 +65,8 @@ class TunnelSettings:
         may take.
     :ivar close_timeout: reset a stream if the peer does not end it after ``loseConnection``; 0 disables.
     :ivar open_timeout: reset a stream if the peer does not accept it; 0 disables.
+    :ivar pacing: whether to limit the data in flight; see :mod:`pico.wire.yamux.pacer`.
+    :ivar bbr: whether the owner of the connection asks for BBR; see :mod:`pico.net.congestion`.
     """
 
     keepalive_interval: float = 30.0
@@ -70,6 +74,8 @@ class TunnelSettings:
     close_timeout: float = 300.0
     open_timeout: float = 75.0
     limits: YamuxLimits = DEFAULT_LIMITS
+    pacing: bool = False
+    bbr: bool = False
 
 
 class Phase(enum.Enum):
@@ -109,8 +115,12 @@ class TunnelSession(StreamHost):
         "_on_going_away",
         "_on_room",
         "_on_stream",
+        "_pace_timer",
         "_paused",
+        "_peak_received",
+        "_peak_sent",
         "_phase",
+        "_rates_due",
         "_reason",
         "_settings",
         "_timer",
@@ -145,12 +155,13 @@ class TunnelSession(StreamHost):
         self._close_code = 0
         #: When to abort the carrier if it has not closed.
         self._close_deadline = inf
-        self._core = YamuxSession(role, settings.limits)
+        self._core = YamuxSession(role, settings.limits, pacing=settings.pacing)
         self._keepalive = KeepAlive(settings.keepalive_interval, settings.keepalive_timeout)
         self._on_closed = on_closed
         self._on_going_away = on_going_away
         self._on_room = on_room
         self._on_stream = on_stream
+        self._pace_timer: IDelayedCall | None = None
         self._paused = False
         self._phase = Phase.NEW
         self._reason: Failure | None = None
@@ -165,7 +176,9 @@ class TunnelSession(StreamHost):
         self.capabilities = frozenset()
         self.flush_due = False
         self.full: list[TunnelStream] = []
-        self.now = self.opened_at = clock.seconds()
+        self.now = self.opened_at = self._rates_due = clock.seconds()
+        self._peak_received = PeakRate(self.now)
+        self._peak_sent = PeakRate(self.now)
 
     @property
     def streams(self) -> int:
@@ -201,6 +214,13 @@ class TunnelSession(StreamHost):
     def go_away_received(self) -> bool:
         """Whether the peer has read our GOAWAY, and the streams that it opened before have arrived."""
         return self._core.go_away_received
+
+    def peak_rates(self) -> tuple[float, float]:
+        """Update and return the highest recent rates of receiving and of sending, in bytes per second."""
+        now = self._clock.seconds()
+        if now >= self._rates_due:
+            self._rates_due = now + INTERVAL
+        return self._peak_received.read(self.bytes_received, now), self._peak_sent.read(self.bytes_sent, now)
 
     def find(self, stream_id: int) -> TunnelStream | None:
         """Return an open stream by its ID."""
@@ -302,6 +322,8 @@ class TunnelSession(StreamHost):
         self.bytes_received += len(data)
         self.now = now = self._clock.seconds()
         self._keepalive.received(now)
+        if now >= self._rates_due:
+            self.peak_rates()
         core = self._core
         for event in core.receive_data(data, now):
             if self._phase is not _OPEN:
@@ -322,9 +344,10 @@ class TunnelSession(StreamHost):
         if self._phase is Phase.CLOSED:
             return
         self._phase = Phase.CLOSED
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        for timer in (self._timer, self._pace_timer):
+            if timer is not None:
+                timer.cancel()
+        self._timer = self._pace_timer = None
         self._notify(lambda: self._on_closed(self._reason or reason))
         self._lose_streams()
         self._core.receive_eof()
@@ -430,6 +453,10 @@ class TunnelSession(StreamHost):
         self.flush_due = False
         self._flush()
 
+    def _resume_pacing(self) -> None:
+        self._pace_timer = None
+        self._flush()
+
     def _flush(self) -> None:
         """Write as much queued data as the underlying connection accepts, then pause or resume the streams'
         producers.
@@ -442,8 +469,10 @@ class TunnelSession(StreamHost):
             self._wanted = False
             if self._on_room is not None:
                 self._notify(self._on_room)
+        # A closing session reads no more pongs, so it sends the rest without the pacer.
+        now = None if core.pacer is None or self._phase is not _OPEN or self._paused else self._clock.seconds()
         while not self._paused:
-            pieces = core.pieces_to_send(FLUSH_SIZE)
+            pieces = core.pieces_to_send(FLUSH_SIZE, now)
             if not pieces:
                 break
             size = 0
@@ -455,7 +484,9 @@ class TunnelSession(StreamHost):
             else:
                 carrier.writeSequence(pieces)
             if size < FLUSH_SIZE:
-                break  # nothing is left
+                break  # nothing is left, or the pacer holds the rest back
+        if core.pacer is not None and core.pacer.resume_at != inf and now is not None and self._pace_timer is None:
+            self._pace_timer = self._clock.callLater(max(0.0, core.pacer.resume_at - now), self._resume_pacing)
         for event in core.take_sent():
             if isinstance(event, yamux.FinishSent):
                 self._call(event.stream, lambda stream: stream.writeConnectionLost(DONE))

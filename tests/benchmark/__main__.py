@@ -29,15 +29,15 @@ import attrs
 from tests.benchmark.access import start_access
 from tests.benchmark.applications import start_applications
 from tests.benchmark.bodies import transfer
-from tests.benchmark.figures import Load, make_table, parse_h2load, parse_wrk, replace_figures
+from tests.benchmark.figures import Load, make_table, parse_h2load, parse_wrk
 from tests.benchmark.handshakes import connect
+from tests.benchmark.lines import make_lines_table, measure_lines
 from tests.benchmark.programs import HERE, NGINX, Bench, Route, cpu_seconds, start_all, start_inspected, start_node
 from tests.benchmark.streams import measure_passthrough, measure_tcp, start_streams
 from tests.executables import tool
 from tests.system.case import Testbed
 from tests.system.processes import ROOT
 
-PAGE = ROOT / "docs" / "benchmarks.md"
 RESULTS = ROOT / "bench-results" / "latest.json"
 
 _UPGRADE = (
@@ -220,6 +220,7 @@ MEASUREMENTS = {
     "variants": measure_variants,
     "nodes": measure_two_nodes,
     "tunnels": measure_tunnels,
+    "lines": measure_lines,
 }
 
 
@@ -228,7 +229,8 @@ MEASUREMENTS = {
 
 def run(bench: Bench, rounds: int, measurements: Sequence[str]) -> None:
     say("starting all programs")
-    start_all(bench, measurements)
+    if set(measurements) != {"lines"}:  # which starts its programs for each sample
+        start_all(bench, measurements)
     if not {"tcp", "passthrough"}.isdisjoint(measurements):
         start_streams(bench)
     if "embedded" in measurements:
@@ -265,6 +267,8 @@ def main() -> None:
     )
     parser.add_argument("--base", nargs="*", default=[], metavar="PROGRAM", help="compare with these builds, in order")
     parser.add_argument("--only", nargs="*", default=[], choices=MEASUREMENTS, help="measure nothing else")
+    parser.add_argument("--frp", type=Path, metavar="FOLDER", help="compare slow lines with its frps and frpc")
+    parser.add_argument("--rounds", type=int, help="the number of rounds (5, or 3 with --only lines)")
     parser.add_argument("--quick", action="store_true", help="one short round")
     parser.add_argument("--results", type=Path, default=RESULTS, help="file for all samples (%(default)s)")
     options = parser.parse_args()
@@ -287,7 +291,9 @@ def main() -> None:
     testbed = Testbed()
     try:
         bench = Bench(testbed, builds, *((1, 2, 8, 300) if options.quick else (4, 8, 64, 3000)))
-        run(bench, 1 if options.quick else 5, options.only or list(MEASUREMENTS))
+        bench.frp = options.frp and options.frp.absolute()
+        rounds = options.rounds or (1 if options.quick else 3 if options.only == ["lines"] else 5)
+        run(bench, rounds, options.only or list(MEASUREMENTS))
     except SkipTest as missing:
         sys.exit(f"make bench: {missing}")
     except Exception:
@@ -296,14 +302,16 @@ def main() -> None:
     finally:
         testbed.close()
 
-    figures = f"{machine}\n\n{make_table(bench.samples, tables)}"
-    print(figures)
+    print(machine)
+    if bench.samples:
+        print(f"\n{make_table(bench.samples, tables)}")
+    if bench.line_samples:
+        print(f"\n{make_lines_table(bench.line_samples)}")
     options.results.parent.mkdir(exist_ok=True)
     options.results.write_text(
-        json.dumps({"machine": machine, "samples": bench.samples}, indent=2, ensure_ascii=False), "utf-8"
+        json.dumps({"machine": machine, "samples": bench.samples | bench.line_samples}, indent=2, ensure_ascii=False),
+        "utf-8",
     )
-    if not (options.quick or options.only or options.base):
-        PAGE.write_text(replace_figures(PAGE.read_text("utf-8"), figures), "utf-8")
 
 
 if __name__ == "__main__":

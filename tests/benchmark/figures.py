@@ -106,15 +106,11 @@ def make_table(samples: Samples, subjects: Mapping[str, Sequence[str]]) -> str:
             row.append(show(own, spread=not any(found)) if own else "")
             row += [show(ratios(own, other)) if own and other else "" for other in found]
         rows.append(row)
+    return format_table(rows)
+
+
+def format_table(rows: Sequence[Sequence[str]]) -> str:
+    """Format a heading and its rows as a Markdown table with aligned columns."""
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    rows.insert(1, ["-" * widths[0], *("-" * (width - 1) + ":" for width in widths[1:])])
+    rows = [rows[0], ["-" * widths[0], *("-" * (width - 1) + ":" for width in widths[1:])], *rows[1:]]
     return "".join(f"| {row[0]:{widths[0]}} | {' | '.join(map(str.rjust, row[1:], widths[1:]))} |\n" for row in rows)
-
-
-def replace_figures(page: str, figures: str) -> str:
-    """Replace the figures between the markers of a page."""
-    before, mark, rest = page.partition("<!-- figures -->\n")
-    _, end, after = rest.partition("<!-- end of figures -->\n")
-    if not end:
-        raise ValueError("the page has no marks for figures")
-    return f"{before}{mark}\n{figures}\n{end}{after}"

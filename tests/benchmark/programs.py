@@ -87,6 +87,8 @@ class Bench:
     :ivar streams: routes to services that do not speak HTTP, by service.
     :ivar embedded: routes to an application in `pico run`, and to the same behind an agent, by build.
     :ivar inspected: routes over an agent without and with its inspector, by build.
+    :ivar frp: the folder that contains frps and frpc, if slow lines are compared with frp.
+    :ivar line_samples: the samples of slow lines, which are compared with a direct connection instead of nginx.
     :ivar round: the number of the current round, from 0.
     """
 
@@ -106,6 +108,8 @@ class Bench:
     embedded: dict[str, tuple[Route, Route]] = attrs.field(factory=dict)
     inspected: dict[str, tuple[Route, Route]] = attrs.field(factory=dict)
     access: dict[str, tuple[Route, Route]] = attrs.field(factory=dict)
+    frp: Path | None = None
+    line_samples: Samples = attrs.field(factory=dict)
     round: int = 0
     samples: Samples = attrs.field(factory=dict)
 

@@ -9,7 +9,6 @@ from tests.benchmark.figures import (
     parse_redis_benchmark,
     parse_wrk,
     ratios,
-    replace_figures,
     show,
 )
 
@@ -117,10 +116,3 @@ class TableTests(SynchronousTestCase):
             [cell.strip() for cell in head.split("|")][2:-1], ["nginx", "base", "Pico", "÷ nginx", "÷ base"]
         )
         self.assertTrue(row.endswith("| 1.00 (0.50…1.50) |"), row)
-
-    def test_only_the_figures_of_a_page_are_replaced(self) -> None:
-        page = "before\n<!-- figures -->\nold\n<!-- end of figures -->\nafter\n"
-        once = replace_figures(page, "new\n")
-        self.assertEqual(once, "before\n<!-- figures -->\n\nnew\n\n<!-- end of figures -->\nafter\n")
-        self.assertEqual(replace_figures(once, "new\n"), once)
-        self.assertRaises(ValueError, replace_figures, "no marks", "new\n")

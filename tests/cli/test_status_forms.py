@@ -243,7 +243,8 @@ class TableTests(SynchronousTestCase):
         self.assertEqual(table.rows, [["4", "endpoint:e", "1 0", ""], ["5", "i", "", "internal deleted"]])
 
     def test_table_of_tunnels_has_a_tenant_column_only_if_needed(self) -> None:
-        table = _table(TUNNELS, {"total": 1, "tunnels": [_tunnel(1)]}, None, 1_000_000_090.0)
+        tunnel = _tunnel(1, rtt_ms=41.3, peak_bytes_received_per_second=1_200_000)
+        table = _table(TUNNELS, {"total": 1, "tunnels": [tunnel]}, None, 1_000_000_090.0)
         self.assertEqual(
             dict(zip(table.columns, table.rows[0], strict=True)),
             {
@@ -258,6 +259,9 @@ class TableTests(SynchronousTestCase):
                 "REQUESTS": "100",
                 "IN": "2.0 KiB",
                 "OUT": "500 B",
+                "RTT": "41 ms",
+                "PEAK IN": "9.6 Mbit/s",
+                "PEAK OUT": "-",
             },
         )
         with_tenant = _table(TUNNELS, {"total": 1, "tunnels": [_tunnel(1, tenant="t", agent_version="")]})

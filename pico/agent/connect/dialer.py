@@ -35,6 +35,7 @@ from pico.config.addresses import UPSTREAM_PORT, NodeURL, parse_node_url
 from pico.config.agent import Connect, NodeConnection
 from pico.config.sections import ClientTLS
 from pico.errors import ConfigError, PicoError, describe_error
+from pico.net.congestion import prefer_bbr
 from pico.net.deadlines import Deadlines
 from pico.net.find_proxy import Proxy, find_proxy
 from pico.net.first_message import FirstReply
@@ -43,6 +44,7 @@ from pico.net.ports import Race, make_client_endpoint
 from pico.net.proxy import ProxyEndpoint
 from pico.net.tls_advice import with_advice
 from pico.net.tls_endpoint import TLSEndpoint, TLSFailed, Trust, make_trust, system_trust
+from pico.net.transport import socket_of
 from pico.net.turn import Turn
 from pico.net.waiters import SingleProtocolFactory
 from pico.net.websocket import WebSocketTransport
@@ -77,7 +79,7 @@ PATHS = (TUNNEL_PATH, "/pico/v1/upstream/")
 ATTEMPT_DELAY = 1.5
 
 #: The default keep-alive settings. An agent must notice a dead tunnel quickly, because only the agent can reconnect.
-_TUNNEL = TunnelSettings(keepalive_interval=5.0, keepalive_timeout=5.0)
+_TUNNEL = TunnelSettings(keepalive_interval=5.0, keepalive_timeout=5.0, pacing=True, bbr=True)
 
 
 def _header_value(instance: object, attribute: attrs.Attribute[Any], value: str | RenewingToken) -> None:
@@ -405,6 +407,8 @@ class NodeClient:
         except Exception:
             reply.transport.abortConnection()
             raise
+        if settings.tunnel.bbr:
+            prefer_bbr(socket_of(reply.transport))
         hand_over(reply.transport, carrier)
         return result
 
@@ -557,7 +561,9 @@ def make_dialers(
     :raises ConfigError: a setting cannot be used.
     """
     notices = NoticeFilter()
-    tunnel = TunnelSettings(keepalive_interval=connect.keepalive_interval, keepalive_timeout=connect.keepalive_timeout)
+    tunnel = TunnelSettings(
+        connect.keepalive_interval, connect.keepalive_timeout, pacing=connect.pacing, bbr=connect.bbr
+    )
     return [
         Dialer(
             attrs.evolve(

@@ -23,6 +23,9 @@ _RECENT = 5
 _FAILING = 0.2
 _MIN_ERRORS = 3
 
+#: The maximum number of tunnels of an endpoint whose speed is shown.
+_MAX_SPEEDS = 4
+
 #: The number of sampling intervals in a minute.
 _PER_MINUTE = 60 // INTERVAL
 
@@ -51,6 +54,25 @@ class DownService(msgspec.Struct, frozen=True):
     problem: str
 
 
+class TunnelSpeed(msgspec.Struct, frozen=True):
+    """The speed of a tunnel.
+
+    :ivar agent: the address from which the tunnel is connected.
+    :ivar rtt_ms: the round-trip time in milliseconds.
+    :ivar peak_received: the highest recent rate from the agent, in bytes per second; ``peak_sent`` is the rate to it.
+    """
+
+    agent: str
+    rtt_ms: float
+    peak_received: int
+    peak_sent: int
+
+
+def slowest(speeds: Iterable[TunnelSpeed]) -> list[TunnelSpeed]:
+    """Return the tunnels with the longest round-trip times, as many as the dashboard shows for an endpoint."""
+    return sorted(speeds, key=lambda speed: -speed.rtt_ms)[:_MAX_SPEEDS]
+
+
 class Report(msgspec.Struct, frozen=True):
     """A node's report about itself (``GET /status/overview``). A tenant sees only its own endpoints and errors.
 
@@ -62,6 +84,7 @@ class Report(msgspec.Struct, frozen=True):
     :ivar errors: the number of failed requests in the same intervals.
     :ivar last_errors: the most recent failed requests, newest first.
     :ivar agents: for each endpoint, the agent ID of each of its tunnels. Tunnels without an ID are left out.
+    :ivar speeds: for each endpoint, the speeds of its :func:`slowest` tunnels.
     """
 
     id: str
@@ -75,6 +98,7 @@ class Report(msgspec.Struct, frozen=True):
     down: Sequence[DownService] = ()
     certificates: Sequence[Certificate] = ()
     agents: Mapping[str, Sequence[str]] = {}
+    speeds: Mapping[str, Sequence[TunnelSpeed]] = {}
 
 
 @attrs.frozen
@@ -107,6 +131,7 @@ class EndpointRow:
     :ivar down: the agents that report their service as down.
     :ivar offline: the seconds since the endpoint last had a tunnel to any node; ``None`` if it has a tunnel now.
     :ivar agents: the IDs of its agents; ``None`` if the agent of some tunnel is unknown.
+    :ivar speeds: the speeds of its tunnels, as reported by all nodes.
     """
 
     name: str
@@ -116,6 +141,7 @@ class EndpointRow:
     down: Sequence[DownService] = ()
     offline: float | None = None
     agents: frozenset[str] | None = None
+    speeds: Sequence[TunnelSpeed] = ()
 
     @property
     def tunnels(self) -> int:
@@ -341,6 +367,7 @@ def _endpoints(
                     down=down.get(name, ()),
                     offline=None if name in served or name in down else max(0.0, now - since),
                     agents=_agents(name, served.get(name, {}), reports),
+                    speeds=[each for report in reports.values() for each in report.speeds.get(name, ())],
                 )
             )
     return rows

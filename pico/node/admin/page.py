@@ -15,8 +15,9 @@ from urllib.parse import urlencode
 
 import attrs
 
-from pico.node.admin.overview import Certificate, EndpointRow, NodeRow, Overview, Problem, attention, share
+from pico.node.admin.overview import Certificate, EndpointRow, NodeRow, Overview, Problem, attention, share, slowest
 from pico.node.admin.traffic import INTERVAL, MAX_INTERVALS, FailedRequest
+from pico.wire.throughput import format_rate, format_round_trip
 
 #: The number of endpoints per page, and the maximum numbers of rows in the tables of errors and certificates.
 PAGE_SIZE = 100
@@ -349,6 +350,7 @@ def _list(overview: Overview, frame: Frame, selection: Selection) -> str:
         f"{(' aria-sort=' + ('ascending' if name == 'name' else 'descending')) if name == selection.sort else ''}>"
         f'<a href="{escape(selection.link(name))}">{title}</a></th>'
         + ('<th scope="col" class="wide">Last hour</th>' if name == "requests" else "")
+        + ('<th scope="col" class="wide n">Round trip, peak rate</th>' if name == "errors" else "")
         for name, (title, _) in _SORTS.items()
     )
     rows = "".join(_endpoint(row, frame, nodes=bool(overview.nodes)) for row in shown)
@@ -401,8 +403,20 @@ def _endpoint(row: EndpointRow, frame: Frame, *, nodes: bool) -> str:
         f'<tr id="endpoint-{name}"><td>{link}</td>'
         f'<td class="n">{_NONE if row.offline is not None else _rate(row.rate)}</td>'
         f'<td class="wide">{_spark(row.requests, row.errors, 5)}</td>'
-        f'<td class="n{" bad" * failing}">{_NONE if quiet else errors}</td><td>{agents}</td></tr>'
+        f'<td class="n{" bad" * failing}">{_NONE if quiet else errors}</td>'
+        f'<td class="wide n">{_speeds(row)}</td><td>{agents}</td></tr>'
     )
+
+
+def _speeds(row: EndpointRow) -> str:
+    """Render a line for each of an endpoint's slowest tunnels, with the peak rate of its busier direction."""
+    lines = [
+        f'<span title="{escape(each.agent)}: {format_rate(each.peak_received)} from the agent, '
+        f'{format_rate(each.peak_sent)} to it">{format_round_trip(each.rtt_ms)}, '
+        f"{format_rate(max(each.peak_received, each.peak_sent))}</span>"
+        for each in slowest(row.speeds)
+    ]
+    return "<br>".join(lines) or _NONE
 
 
 def _icon(name: str) -> str:

@@ -380,6 +380,8 @@ def _tunnel(tunnel: TunnelStatus, now: float) -> dict[str, object]:
         "requests": tunnel.requests,
         "bytes_received": tunnel.bytes_received,
         "bytes_sent": tunnel.bytes_sent,
+        "peak_bytes_received_per_second": round(tunnel.peak_received),
+        "peak_bytes_sent_per_second": round(tunnel.peak_sent),
     }
 
 

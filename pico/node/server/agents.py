@@ -111,6 +111,8 @@ def upstream_settings(config: ServerConfig, node_id: str = "") -> UpstreamPortSe
             limits=YamuxLimits(
                 max_window=upstream.max_window, max_streams=upstream.max_streams, max_buffered=upstream.max_buffered
             ),
+            pacing=upstream.pacing,
+            bbr=upstream.bbr,
         ),
         pool=stream_pool_settings(config),
         node_id=node_id,

@@ -17,13 +17,14 @@ from pico.net.pages.routes import Handler
 from pico.node.admin.dashboard import Dashboard
 from pico.node.admin.debug import debug_actions
 from pico.node.admin.forward import Forwarder
-from pico.node.admin.overview import DownService, Report
+from pico.node.admin.overview import DownService, Report, TunnelSpeed, slowest
 from pico.node.admin.port import AdminAccess, make_admin_site, parse_networks
 from pico.node.admin.problems import METRICS, problems_in
 from pico.node.admin.sessions import DashboardSessions
 from pico.node.admin.traffic import INTERVAL, FailedRequest, Traffic
 from pico.node.cluster.metrics import GossipView
 from pico.node.cluster.published import Fact
+from pico.node.interfaces import TunnelStatus
 from pico.node.proxy.responses import reason_of
 from pico.node.server.agents import Agents
 from pico.node.server.base import Node, Part
@@ -191,10 +192,19 @@ class Reports:
         """
         node, now, traffic = self._node, self._node.time_of_day(), self._traffic
         endpoints, last_errors = traffic.endpoints(tenant), traffic.errors(tenant)
-        down, agents = self._down(tenant), self._agent_ids(tenant)
+        tunnels, _ = self._agents.tunnels(None, 0, _MAX_TUNNELS, TenantId(tenant) if tenant else None)
+        down = [DownService(each.key.name, each.address, each.problem) for each in tunnels if each.problem]
+        agents, speeds = _agent_ids(tunnels), _speeds(tunnels)
         if tenant:
             return Report(
-                node.id, now, self._since, endpoints=endpoints, last_errors=last_errors, down=down, agents=agents
+                node.id,
+                now,
+                self._since,
+                endpoints=endpoints,
+                last_errors=last_errors,
+                down=down,
+                agents=agents,
+                speeds=speeds,
             )
         return Report(
             node.id,
@@ -207,22 +217,9 @@ class Reports:
             last_errors=last_errors,
             down=down,
             agents=agents,
+            speeds=speeds,
             certificates=self._certificates.listed(),
         )
-
-    def _agent_ids(self, tenant: str) -> dict[str, list[str]]:
-        tunnels, _ = self._agents.tunnels(None, 0, _MAX_TUNNELS, TenantId(tenant) if tenant else None)
-        agents: dict[str, list[str]] = {}
-        for each in tunnels:
-            if each.agent and not each.problem:
-                agents.setdefault(each.key.name, []).append(each.agent)
-        return agents
-
-    def _down(self, tenant: str) -> Sequence[DownService]:
-        if not self._node.registry.down:
-            return []
-        tunnels, _ = self._agents.tunnels(None, 0, _MAX_TUNNELS, TenantId(tenant) if tenant else None)
-        return [DownService(each.key.name, each.address, each.problem) for each in tunnels if each.problem]
 
     def url_of(self, name: str, node: str) -> str:
         """Return the URL at which browsers reach an endpoint, or an empty string if there is no such URL.
@@ -278,3 +275,20 @@ class Reports:
                 request_id=exchange.request_id.decode("ascii", "replace"),
             ),
         )
+
+
+def _agent_ids(tunnels: Sequence[TunnelStatus]) -> dict[str, list[str]]:
+    agents: dict[str, list[str]] = {}
+    for each in tunnels:
+        if each.agent and not each.problem:
+            agents.setdefault(each.key.name, []).append(each.agent)
+    return agents
+
+
+def _speeds(tunnels: Sequence[TunnelStatus]) -> dict[str, list[TunnelSpeed]]:
+    speeds: dict[str, list[TunnelSpeed]] = {}
+    for each in tunnels:
+        if each.rtt is not None:
+            speed = TunnelSpeed(each.address, round(each.rtt * 1000, 1), int(each.peak_received), int(each.peak_sent))
+            speeds.setdefault(each.key.name, []).append(speed)
+    return {name: slowest(found) for name, found in speeds.items()}

@@ -35,12 +35,13 @@ from pico.base.names import (
 from pico.config.server import AdminMetrics
 from pico.errors import RemoteProtocolError
 from pico.net.addresses import format_address
+from pico.net.congestion import prefer_bbr
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.http.headers import header_value
 from pico.net.http.responses import Response, error_response
 from pico.net.http.server import Application, HTTPServerProtocol, RequestHandler, ServerSettings, host_of
 from pico.net.http1.server import HTTP1ServerProtocol
-from pico.net.transport import reset_on_exit
+from pico.net.transport import reset_on_exit, socket_of
 from pico.net.waiters import wait_until
 from pico.net.websocket import WebSocketTransport
 from pico.node.fair_table import FairTable
@@ -444,6 +445,8 @@ class UpstreamPort(Application):
         self.traffic.opened(upstream)
         if self._rebalancer is not None:
             self._rebalancer.added(upstream)
+        if self._settings.tunnel.bbr:
+            prefer_bbr(socket_of(server.transport))
         carrier = WebSocketTransport(session, ByteStream(Side.SERVER))
         if agent.is_piko:
             # Piko's agents exit after an orderly end, and reconnect after a reset.
@@ -580,6 +583,7 @@ class UpstreamPort(Application):
 
 def _status_of(upstream: TunnelUpstream, identity: Identity | None, now: float) -> TunnelStatus:
     session = upstream.session
+    peak_received, peak_sent = session.peak_rates() if session is not None else (0.0, 0.0)
     return TunnelStatus(
         number=upstream.number,
         key=upstream.key,
@@ -598,4 +602,6 @@ def _status_of(upstream: TunnelUpstream, identity: Identity | None, now: float) 
         problem=upstream.problem,
         agent=upstream.agent.id,
         subject=identity.subject if identity is not None else "",
+        peak_received=peak_received,
+        peak_sent=peak_sent,
     )

@@ -11,12 +11,14 @@ from pico.config.addresses import Address, parse_address
 from pico.config.agent import AgentConfig
 from pico.config.exposure import OpenPort, open_client_ports, open_ports, with_addresses
 from pico.config.server import GOSSIP_PORT, ServerConfig
+from pico.net.congestion import algorithm_for_tunnels
 from pico.net.process import max_open_files
 from pico.tools.doctor.finding import Check, Finding, Level, ok, warn
 from pico.tools.doctor.machine import (
     check_supervisor,
     files_of_node,
     judge_clock,
+    judge_congestion_control,
 )
 from pico.tools.doctor.open_files import OpenFiles, files_of_agent, judge_open_files
 from pico.tools.doctor.ports import (
@@ -95,7 +97,7 @@ def checks_of_server(config: ServerConfig, limit: float) -> Sequence[Check]:
         Check("domains", partial(check_domains, config)),
         *([Check("DNS records", partial(check_dns_records, config, look_up))] if needs_dns_records(config) else []),
         *([Check("other nodes", seeds)] if cluster.join else []),
-        *_checks_of_machine(files_of_node(config)),
+        *_checks_of_machine(files_of_node(config), bbr=config.upstream.bbr),
     ]
 
 
@@ -123,7 +125,7 @@ def checks_of_agent(config: AgentConfig, limit: float) -> tuple[Sequence[Check],
         *([] if config.listeners else [Check("listeners", lambda: [nothing])]),
         *([Check("ports", partial(check_ports, own, limit=step))] if own else []),
         *([Check("certificates", partial(check_certificates, own_certificate))] if own_certificate else []),
-        *_checks_of_machine(files_of_agent(config)),
+        *_checks_of_machine(files_of_agent(config), bbr=config.connect.bbr),
     ]
     second = [
         Check(f"endpoint {endpoint}", partial(check_endpoint, node, endpoint, step))
@@ -148,9 +150,10 @@ def _access_to_client_ports(config: ServerConfig) -> Iterable[Finding]:
     return (ok("access", f"{name} is open to {open_to}") for name, open_to in open_client_ports(config))
 
 
-def _checks_of_machine(needed: OpenFiles) -> list[Check]:
+def _checks_of_machine(needed: OpenFiles, *, bbr: bool) -> list[Check]:
     return [
         Check("open files", lambda: [judge_open_files(max_open_files(), needed)]),
         Check("clock", lambda: [judge_clock(time.time())]),
+        Check("congestion control", lambda: judge_congestion_control(algorithm_for_tunnels(bbr=bbr), bbr=bbr)),
         Check("supervisor", partial(check_supervisor, os.environ)),
     ]

@@ -1,4 +1,4 @@
-"""Checks of this machine and process: open files, clock, supervisor, and what the systemd unit can read."""
+"""Checks of this machine and process: open files, clock, congestion control, supervisor and the systemd unit."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ from pico.config.keys import SERVER, Program, keys_of
 from pico.config.kinds import Kind
 from pico.config.load import Loaded
 from pico.config.server import ServerConfig
+from pico.net.congestion import BBR
 from pico.tools.doctor.finding import Finding, fail, ok, warn
 from pico.tools.doctor.open_files import OTHER_FILES, OpenFiles
 
@@ -99,6 +100,23 @@ def judge_clock(now: float) -> Finding:
     moment = datetime.fromtimestamp(now, UTC)
     text = f"{moment:%Y-%m-%d %H:%M:%S} UTC"
     return fail("clock", f"not set: {text}", _SET_CLOCK) if moment < _EARLIEST else ok("clock", text)
+
+
+def judge_congestion_control(algorithm: str | None, *, bbr: bool) -> list[Finding]:
+    """Report the congestion control algorithm of tunnels. Tunnels work with any algorithm, so this never warns.
+
+    :param algorithm: ``None`` if the system does not say.
+    :param bbr: whether the configuration asks for BBR.
+    """
+    if algorithm is None:
+        return []
+    text = f"tunnels use {algorithm}"
+    if bbr and algorithm != BBR:
+        text += (
+            "; BBR is faster on lines that lose packets: run modprobe tcp_bbr, and make sure that "
+            "net.ipv4.tcp_allowed_congestion_control lists bbr"
+        )
+    return [ok("congestion control", text)]
 
 
 def compare_clocks(now: float, date: str) -> list[Finding]:

@@ -18,6 +18,9 @@ UNIT_NAMES: Final = {"agent": "pico-agent.service", "server": "pico-server.servi
 
 _PLAIN: Final = re.compile(r"[\w@+=:,./-]+", re.ASCII)
 
+#: The units that a system service waits for. The second loads BBR, and does nothing if the kernel lacks it.
+_STARTED_FIRST: Final = ("network-online.target", "modprobe@tcp_bbr.service")
+
 _COMMON: Final = """\
 RestartSec=1
 # Status 2 is a usage error, which restarting does not fix.
@@ -70,7 +73,7 @@ def render(plan: ServicePlan) -> str:
         MARKER,
         "[Unit]",
         f"Description=Pico {'node' if is_node else 'agent'}",
-        *(["After=network-online.target", "Wants=network-online.target"] if plan.user else []),
+        *([f"{relation}={unit}" for unit in _STARTED_FIRST for relation in ("After", "Wants")] if plan.user else []),
         "",
         "[Service]",
         "Type=notify",

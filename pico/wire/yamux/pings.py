@@ -7,6 +7,9 @@ from typing import Final
 #: The opaque value of the ping that follows a GOAWAY. All other pings have smaller values.
 GO_AWAY_PING: Final = 0xFFFF_FFFF
 
+#: The pings of :mod:`pico.wire.yamux.pacer` have values from this one up.
+FIRST_PACER_PING: Final = 0x8000_0000
+
 
 class Pings:
     """Tracks our single outstanding ping, and rate-limits the peer's pings.
@@ -41,12 +44,16 @@ class Pings:
             return None
         rtt = max(0.0, now - self._sent_at)
         self._sent_at = None
-        self._value = (value + 1) % GO_AWAY_PING
+        self._value = (value + 1) % FIRST_PACER_PING
+        self.record(rtt)
+        return rtt
+
+    def record(self, rtt: float) -> None:
+        """Update ``rtt`` with a measured round-trip time."""
         if self.rtt is None or rtt < self.rtt:
             self.rtt = rtt
         else:
             self.rtt += (rtt - self.rtt) / 8
-        return rtt
 
     def allow(self, now: float) -> bool:
         """Count a ping of the peer, and say whether it is within the limit."""

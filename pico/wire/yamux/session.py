@@ -13,7 +13,8 @@ What the specification leaves open; :class:`~pico.wire.yamux.stream.YamuxLimits`
 - A FIN is on an empty Window Update after the last byte.
 - A window doubles while it is used up in less than four round trips. Updates are sent when data is consumed, in steps
   of at least half a window, or of 16 KiB if the last one is a second ago.
-- Data frames have at most 64 KiB, and streams take turns.
+- Data frames have at most 64 KiB, and streams take turns. On a slow path, :mod:`pico.wire.yamux.pacer` makes the frames
+  smaller and limits the data in flight.
 - An unknown version or frame type, a duplicate SYN or FIN, a stream id of the wrong side, and more data than the window
   allows close the session with Go Away 1.
 """
@@ -27,6 +28,7 @@ from typing import Final
 
 from pico.errors import LocalProtocolError, RemoteProtocolError, TunnelBusy, TunnelError
 from pico.wire.events import Failed
+from pico.wire.yamux.pacer import Pacer
 from pico.wire.yamux.pings import GO_AWAY_PING, Pings
 from pico.wire.yamux.stream import (
     ACK,
@@ -106,6 +108,7 @@ class YamuxSession:
     :ivar going_away: whether we told the peer to open no more streams.
     :ivar go_away_received: whether the peer has confirmed our GOAWAY. All streams that it opened earlier have then
         arrived.
+    :ivar pacer: the pacer; ``None`` if pacing is turned off, or the path is too short to need it.
     :ivar remote_going_away: whether the peer has told us to open no more streams.
     """
 
@@ -127,11 +130,12 @@ class YamuxSession:
         "closed",
         "go_away_received",
         "going_away",
+        "pacer",
         "remote_going_away",
         "streams",
     )
 
-    def __init__(self, role: Role, limits: YamuxLimits = DEFAULT_LIMITS) -> None:
+    def __init__(self, role: Role, limits: YamuxLimits = DEFAULT_LIMITS, *, pacing: bool = False) -> None:
         self._limits = limits
         self._next_id = role.value
         self._now = 0.0
@@ -152,6 +156,7 @@ class YamuxSession:
         self.closed = False
         self.go_away_received = False
         self.going_away = False
+        self.pacer = Pacer(self._out) if pacing else None
         self.remote_going_away = False
         #: Whether new streams of the peer are reset.
         self._refuses = False
@@ -334,7 +339,8 @@ class YamuxSession:
         if stream.state is _RESET or self.closed:
             return
         if stream.state is not _CLOSED:
-            self._out.control.append(_pack(WINDOW, RST, stream.id, 0))
+            # Without its pending ACK, the peer would take the stream for refused, and send its request again.
+            self._out.control.append(_pack(WINDOW, stream.flags | RST, stream.id, 0))
         self._drop(stream)
 
     def consumed(self, stream: Stream, size: int, now: float) -> None:
@@ -395,10 +401,15 @@ class YamuxSession:
         """
         return b"".join(self.pieces_to_send(limit))
 
-    def pieces_to_send(self, limit: int = 262_144) -> list[bytes | memoryview]:
-        """Like :meth:`data_to_send`, but as buffers to send one after the other: payload is not copied."""
+    def pieces_to_send(self, limit: int = 262_144, now: float | None = None) -> list[bytes | memoryview]:
+        """Like :meth:`data_to_send`, but as buffers to send one after the other: payload is not copied.
+
+        :param now: the time, for the pacer, which may hold data back until more input has been received. Without the
+            time, nothing is held back.
+        """
         out = self._out
-        pieces = out.take(limit)
+        pacer = self.pacer
+        pieces = out.take(limit) if pacer is None or now is None else pacer.take(limit, now)
         if out.finished:
             for stream in out.finished:
                 if stream.state is _CLOSED:
@@ -442,9 +453,7 @@ class YamuxSession:
         if kind == PING:
             if not flags & SYN:
                 self.go_away_received |= self.going_away and value == GO_AWAY_PING
-                rtt = self._pings.pong_received(value, now)
-                if rtt is not None:
-                    events.append(PongReceived(rtt))
+                self._pong_received(value, now, events)
             elif self._pings.allow(now):
                 self._out.control.append(_pack(PING, ACK, 0, value))
             else:
@@ -458,6 +467,15 @@ class YamuxSession:
         elif not self.remote_going_away:
             self.remote_going_away = True
             events.append(GoAwayReceived())
+
+    def _pong_received(self, value: int, now: float, events: list[Event]) -> None:
+        rtt = self._pings.pong_received(value, now)
+        if rtt is not None:
+            events.append(PongReceived(rtt))
+        elif self.pacer is not None and (rtt := self.pacer.pong_received(value, now)) is not None:
+            self._pings.record(rtt)
+            if self.pacer.is_local:
+                self.pacer = None
 
     def _apply_flags(self, stream: Stream | None, stream_id: int, flags: int, events: list[Event]) -> Stream | None:
         """Apply SYN, ACK and RST, and check FIN, which takes effect after the payload.
@@ -574,6 +592,7 @@ class YamuxSession:
     def _end(self) -> None:
         """Reset every stream and discard all data. ``streams`` keeps them, so that their users can be told."""
         self.closed = True
+        self.pacer = None
         for stream in self.streams.values():
             stream.state = _RESET
             stream.unconsumed = 0

@@ -335,15 +335,16 @@ class Outbound:
 
     :ivar acks: accepted streams whose ACK was not sent yet.
     :ivar control: packed frames without payload.
+    :ivar max_frame: the largest payload of a Data frame, in bytes.
     :ivar ready: streams that may send, in order.
     :ivar drained: events for :meth:`pico.wire.yamux.session.YamuxSession.take_sent`.
     :ivar finished: streams whose FIN was sent.
     """
 
-    __slots__ = ("_max_frame", "acks", "control", "drained", "finished", "ready")
+    __slots__ = ("acks", "control", "drained", "finished", "max_frame", "ready")
 
     def __init__(self, max_frame: int) -> None:
-        self._max_frame = max_frame
+        self.max_frame = max_frame
         self.acks: list[Stream] = []
         self.control: list[bytes] = []
         self.drained: list[QueueDrained] = []
@@ -364,7 +365,7 @@ class Outbound:
     def take(self, limit: int) -> list[bytes | memoryview]:
         """Take frames, as buffers to send one after the other. No frame is begun after ``limit`` bytes."""
         if self.acks:
-            self._send_acks()
+            self.queue_acks(every=False)
         out: list[bytes | memoryview] = [*self.control]
         if out:
             self.control = []
@@ -372,7 +373,7 @@ class Outbound:
         if not ready:
             return out
         total = len(out) * HEADER_SIZE
-        max_frame = self._max_frame
+        max_frame = self.max_frame
         again: list[Stream] = []
         while True:
             for position, stream in enumerate(ready, 1):
@@ -417,10 +418,13 @@ class Outbound:
             ready = again
             again = []
 
-    def _send_acks(self) -> None:
-        """Queue the ACKs that no other frame of their stream will carry."""
+    def queue_acks(self, *, every: bool) -> None:
+        """Queue the ACKs that no other frame of their stream will carry.
+
+        :param every: whether to queue the other ACKs too, because the data of their streams may have to wait.
+        """
         for stream in self.acks:
-            if stream.flags and not stream.scheduled and stream.state is not _RESET:
+            if stream.flags and (every or not stream.scheduled) and stream.state is not _RESET:
                 self.control.append(_pack(WINDOW, stream.flags, stream.id, 0))
                 stream.flags = 0
         self.acks = []

@@ -3,7 +3,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.base.names import NodeId
-from pico.node.admin.overview import Certificate, DownService, Overview, Report, attention, combine, sums
+from pico.node.admin.overview import Certificate, DownService, Overview, Report, TunnelSpeed, attention, combine, sums
 from pico.node.admin.page import Frame, Selection, parts, span
 from pico.node.admin.traffic import EndpointTraffic, FailedRequest
 from pico.node.interfaces import NodeStatus
@@ -35,6 +35,14 @@ class OverviewTests(SynchronousTestCase):
             made = parts(overview, Frame("c", lambda name: ""), Selection())
             self.assertIn(shown, made["list"])
             self.assertIn(total, made["state"])
+
+    def test_tunnels_of_all_nodes_are_shown_with_their_speed_and_the_slowest_first(self):
+        overview = self.combine(
+            Report("a", 1000, 0, speeds={"shop": [TunnelSpeed("10.0.0.1:1", 3.2, 0, 12_500)]}),
+            Report("b", 1000, 0, speeds={"shop": [TunnelSpeed("<b>", 41.0, 1_200_000, 500)]}),
+        )
+        shown = parts(overview, Frame("c", lambda name: ""), Selection())["list"]
+        self.assertRegex(shown, r"&lt;b&gt;: 9.6 Mbit/s from the agent.*>41 ms, 9.6 Mbit/s<.*>3.2 ms, 100 kbit/s<")
 
     def test_series_that_end_together_are_added(self) -> None:
         self.assertEqual(sums([[1, 2, 3], [10], []]), [1, 2, 13])

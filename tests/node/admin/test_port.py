@@ -132,7 +132,7 @@ class AdminPortTests(SynchronousTestCase):
         details = (
             b'"endpoint":"e",%s"agent_addr":"10.0.0.1:4","agent_version":"0.1.0","capabilities":["go-away"],'
             b'"since":"2001-09-09T01:45:10Z","rtt_ms":%s,"streams":3,"idle_streams":2,"in_flight":1,"requests":7,'
-            b'"bytes_received":100,"bytes_sent":200}'
+            b'"bytes_received":100,"bytes_sent":200,"peak_bytes_received_per_second":0,"peak_bytes_sent_per_second":0}'
         )
         for status, expected in (
             (tunnel(4), details % (b'"status":"active",', b"12.5")),

@@ -20,6 +20,7 @@ from pico.tools.doctor.machine import (
     files_of_node,
     fit_connections,
     judge_clock,
+    judge_congestion_control,
     limits_on_connections,
     parse_unit,
 )
@@ -94,6 +95,17 @@ class ClockTests(SynchronousTestCase):
             self.assertEqual([(each.level, each.text) for each in found], [(WARN, text)] if text else [], now)
         for date in ("", "yesterday"):
             self.assertEqual(compare_clocks(0, date), [])
+
+
+class CongestionControlTests(SynchronousTestCase):
+    def test_algorithm_is_named_with_advice_only_if_bbr_is_wanted_and_missing(self):
+        for algorithm, bbr, advises in (("bbr", True, False), ("cubic", False, False), ("cubic", True, True)):
+            (finding,) = judge_congestion_control(algorithm, bbr=bbr)
+            self.assertIn(f"tunnels use {algorithm}", finding.text)
+            self.assertEqual("modprobe tcp_bbr" in finding.text, advises)
+
+    def test_nothing_is_reported_if_the_system_does_not_say(self):
+        self.assertEqual(judge_congestion_control(None, bbr=True), [])
 
 
 class SupervisorTests(SynchronousTestCase):

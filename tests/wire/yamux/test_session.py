@@ -208,7 +208,7 @@ class OpenTests(SynchronousTestCase):
             ("fin", window(1, 0, ACK | FIN)),
             ("both", data(1, b"abc", ACK) + fin(1)),
             ("credit", window(1, W, ACK)),
-            ("reset", rst(1)),
+            ("reset", window(1, 0, ACK | RST)),
         ]:
             session = server(YamuxLimits(max_window=W))
             session.receive_data(syn(1) + data(1, b"x" * W), 0.0)

@@ -1,0 +1,58 @@
+"""Chooses the TCP congestion control algorithm of a tunnel's socket.
+
+A tunnel carries all requests on one TCP connection. CUBIC, the default of most systems, takes every lost packet for
+congestion, so a line that loses one packet in a hundred slows the whole tunnel to a fraction of its rate. BBR measures
+the line instead. Only Linux lets a program choose.
+"""
+
+from __future__ import annotations
+
+import socket
+from contextlib import suppress
+from typing import Protocol
+
+from pico.config.addresses import is_local
+
+BBR = "bbr"
+
+#: The size of the buffer for an algorithm's name (``TCP_CA_NAME_MAX``).
+_NAME_BYTES = 16
+
+
+class ConnectedSocket(Protocol):
+    """The methods that the sockets of Twisted's and asyncio's transports share."""
+
+    def getpeername(self) -> object: ...
+
+    def setsockopt(self, level: int, option: int, value: bytes, /) -> None: ...
+
+
+def prefer_bbr(connected: ConnectedSocket | None) -> None:
+    """Switch a socket to BBR if the system allows it. A connection within this machine is left alone, because it loses
+    no packets, and BBR would only cost CPU time.
+    """
+    option: int | None = getattr(socket, "TCP_CONGESTION", None)
+    if connected is None or option is None:
+        return
+    with suppress(OSError):  # BBR is missing or not allowed, or the connection has ended.
+        peer = connected.getpeername()
+        if isinstance(peer, tuple) and not is_local(peer[0]):
+            connected.setsockopt(socket.IPPROTO_TCP, option, BBR.encode())
+
+
+def algorithm_for_tunnels(*, bbr: bool) -> str | None:
+    """Return the algorithm that this process's tunnels get, or ``None`` if the system does not say.
+
+    :param bbr: whether tunnels ask for BBR.
+    """
+    option: int | None = getattr(socket, "TCP_CONGESTION", None)
+    if option is None:
+        return None
+    try:
+        with socket.socket() as trial:
+            if bbr:
+                with suppress(OSError):
+                    trial.setsockopt(socket.IPPROTO_TCP, option, BBR.encode())
+            return trial.getsockopt(socket.IPPROTO_TCP, option, _NAME_BYTES).rstrip(b"\0").decode("ascii", "replace")
+    except OSError:
+        return None
