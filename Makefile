@@ -342,15 +342,16 @@ $(SYSTEMD_ROOT):
 	@mkdir -p $(dir $@) && mmdebstrap --quiet --variant=minbase \
 	  --include=systemd-sysv,dbus,libpam-systemd,sudo,python3,curl,openssl,ca-certificates bookworm $@
 
-# An earlier version, from which test-systemd upgrades.
-FORMER := 2df2180b
-FORMER_PACKAGE := .clean-root/$(FORMER)/package
-$(FORMER_PACKAGE):
-	@rm -rf $(dir $@) && mkdir -p $(dir $@)source && git archive $(FORMER) | tar -x -C $(dir $@)source
+# Earlier versions, from which test-systemd upgrades. A node of the first must restart; the second is replaced in place.
+FORMER := .clean-root/2df2180b/package
+REPLACEABLE := .clean-root/6bd709c5/package
+$(FORMER) $(REPLACEABLE): .clean-root/%/package:
+	@rm -rf $(dir $@) && mkdir -p $(dir $@)source && git archive $* | tar -x -C $(dir $@)source
 	@PICO_COMPILE=0 $(dir $@)source/etc/debian/build $@ $(PYTHON)
 
-test-systemd: $(SYSTEM_STAMP) $(SYSTEMD_ROOT) .clean-root/package $(FORMER_PACKAGE)
-	@SYSTEMD_ROOT=$(abspath $(SYSTEMD_ROOT)) $(TEST_PACKAGE) FORMER_PACKAGE=$$(ls $(abspath $(FORMER_PACKAGE))/*.deb) $(BIN)/python -m twisted.trial --reporter=verbose tests.systemd
+test-systemd: $(SYSTEM_STAMP) $(SYSTEMD_ROOT) .clean-root/package $(FORMER) $(REPLACEABLE)
+	@SYSTEMD_ROOT=$(abspath $(SYSTEMD_ROOT)) $(TEST_PACKAGE) FORMER_PACKAGE=$$(ls $(abspath $(FORMER))/*.deb) \
+	  REPLACEABLE_PACKAGE=$$(ls $(abspath $(REPLACEABLE))/*.deb) $(BIN)/python -m twisted.trial --reporter=verbose tests.systemd
 
 # Locks the packages in the image, and those that build its wheel, with hashes.
 LOCK := .venv-lock
