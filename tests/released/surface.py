@@ -1,7 +1,7 @@
 """Lists everything that users can use: what must stay when Pico changes.
 
-``python -m tests.released.surface`` adds what is new to the record. It removes nothing: to break a promise, delete its
-line by hand, where a review sees it.
+``make record`` adds what is new to the record. It removes nothing: to break a promise, delete its line by hand, where a
+review sees it.
 """
 
 from __future__ import annotations
@@ -261,6 +261,11 @@ def _add_call(surface: Surface, name: str, what: Callable[..., object], *, inter
     surface.offers |= {f"{name}({former})" for former in ARGUMENTS.get(f"{name.rpartition('.')[2]}.__init__", ())}
 
 
-if __name__ == "__main__":
+def extend_record() -> None:
+    """Add the surface of this version to the record."""
     now, before = collect(), read_record() if RECORD.exists() else Surface()
     write_record(Surface(before.offers | now.offers, {**now.needs, **before.needs}))
+
+
+if __name__ == "__main__":
+    extend_record()

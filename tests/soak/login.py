@@ -5,27 +5,35 @@ from __future__ import annotations
 import html
 import re
 from collections import defaultdict
+from typing import Protocol
 from urllib.parse import urljoin, urlsplit
 
-from tests.soak.connections import HTTP1Client, Reply, Request
+from tests.soak.connections import Reply, Request
 from tests.system.http_client import AsyncClient
 
 _MAX_STEPS = 12
 
 
-async def log_in(client: HTTP1Client, url: str) -> str:
+class Sender(Protocol):
+    """Sends requests to a node."""
+
+    async def send(self, request: Request) -> Reply: ...
+
+
+async def log_in(client: Sender, url: str) -> str:
     """Visit ``url`` without a session, log in, and return the Cookie header for the host of ``url``."""
     cookies: defaultdict[str, dict[str, str]] = defaultdict(dict)
+    host = urlsplit(url).netloc
     for _ in range(_MAX_STEPS):
         parts = urlsplit(url)
         target = f"{parts.path}?{parts.query}".rstrip("?")
         cookie = "; ".join(f"{name}={value}" for name, value in cookies[parts.netloc].items() if value)
-        if parts.scheme == "http":
+        if parts.hostname == "127.0.0.1":
             reply = await _choose_account(parts.port, target)
         else:
             headers = {"accept": "text/html", "sec-fetch-mode": "navigate", "sec-fetch-dest": "document"}
             reply = await client.send(Request("GET", parts.netloc, target, {**headers, "cookie": cookie}))
-        if reply.body == b"welcome":
+        if reply.status == 200 and parts.netloc == host:
             return cookie
         for name, value in reply.headers:
             if name == "set-cookie":

@@ -1,0 +1,4 @@
+default:
+  connect:
+    url: 127.0.0.1:8001
+    token: eyJhbGciOiJFUzI1NiIsInR5cCI6IkpXVCJ9.eyJzdWIiOiJhZ2VudCIsImp0aSI6ImFmN2NlY2E2ZDUyZDg5ZTciLCJpYXQiOjE3OTgyNjg4MDQsInBpY28iOnsiZW5kcG9pbnRzIjpbIioiXX19.Q7UuYVOJX5Bw5-on0JD2vxa8UfvwTugfeQjBPtcjWDVgvNLRrOSKGscoMg7k9_gQbSBJo9TUt6HYGC40yCSmsA
