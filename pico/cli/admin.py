@@ -233,6 +233,10 @@ def _tls_problem(error: ssl.SSLError, context: ssl.SSLContext | None) -> str:
 def _refusal(status: int, value: object) -> str:
     """Describe a response whose status is not 200, using the node's error message if there is one."""
     found = value if isinstance(value, Mapping) else {}
+    if status == 503 and found.get("status") == "not ready":
+        if "endpoints" in found:
+            return "not ready: the agent is stopping, or not all endpoints are connected; its log gives the reason"
+        return "not ready: the node is starting, draining or stopping; its log gives the reason"
     error, detail = found.get("error"), found.get("detail")
     text = printable(": ".join(each[:_MAX_ERROR] for each in (error, detail) if isinstance(each, str)))
     if status == 400 and "needs TLS" in text:

@@ -17,7 +17,7 @@ from tests.net.tls import Authority
 
 ANSWERS: Mapping[str, tuple[int, object]] = {
     "GET /health": (200, {}),
-    "GET /ready": (503, {"error": "not ready", "detail": "the node is draining"}),
+    "GET /ready": (503, {"status": "not ready"}),
     "GET /status/upstream/endpoints": (200, {"e": 2}),
     "GET /status/upstream/endpoints?forward=n2": (404, {"error": "not found", "detail": "no node n2"}),
     "GET /status/upstream/tunnels?limit=1": (200, {"total": 3, "tunnels": [{"id": 1, "endpoint": "e"}]}),
@@ -130,7 +130,10 @@ class RequestTests(SynchronousTestCase):
                 "status gossip nodes",
                 f"/status/gossip/nodes: the response is not JSON; {hint}",
             ),
-            ("health --ready", "/ready: not ready: the node is draining"),
+            (
+                "health --ready",
+                "/ready: not ready: the node is starting, draining or stopping; its log gives the reason",
+            ),
         ):
             self.assertEqual(self.run_command(line), Outcome(1, "", f"pico: {self.url}{expected}\n"), line)
 

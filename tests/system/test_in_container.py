@@ -73,6 +73,17 @@ class HealthTests(SystemTestCase):
             self.assertEqual(self.check(f"--server.url=http://localhost:{port}"), (1, "", True))
         self.assertNotEqual(self.check("--server.url=http://localhost:99999")[0], 0)
 
+    def test_check_of_readiness_says_that_a_node_or_an_agent_is_not_ready(self):
+        node, port = self.testbed.node(), free_port()
+        self.assertEqual(pico("drain", f"--server.url=http://localhost:{node.admin}").returncode, 0)
+        options = [f"--connect.url=http://127.0.0.1:{free_port()}", "--server.enabled", f"--server.bind-addr=:{port}"]
+        agent = self.testbed.start("agent", [*PICO, "agent", "http", "e", "4000", *options])
+        agent.wait_for_log("health and metrics")
+        for number, reason in ((node.admin, "the node is starting, draining"), (port, "the agent is stopping, or not")):
+            done = pico("health", "--ready", f"--server.url=http://localhost:{number}")
+            self.assertEqual(done.returncode, 1)
+            self.assertIn(f"/ready: not ready: {reason}", done.stderr)
+
 
 class OutputTests(SystemTestCase):
     def test_agent_with_a_json_log_prints_its_link_only_if_it_is_asked_for_or_needed(self):
