@@ -60,8 +60,10 @@ class Sandbox:
     :ivar environment: the whole environment of the commands.
     """
 
-    def __init__(self, *, own_network: bool) -> None:
-        """:param own_network: whether to create a network namespace, instead of sharing this process's."""
+    def __init__(self, *, own_network: bool, processes: int = 4) -> None:
+        """:param own_network: whether to create a network namespace, instead of sharing this process's.
+        :param processes: on a busy machine, the sandbox gets as much CPU time as this many processes.
+        """
         if os.geteuid() != 0:
             raise SkipTest("namespaces for containers need root")
         self._init = [tool("tini"), "--", "sleep", "infinity"]
@@ -69,6 +71,7 @@ class Sandbox:
         # The path of a socket must be short.
         self.directory = Path(tempfile.mkdtemp(prefix="pico-sandbox-", dir="/tmp"))
         self.environment = {"PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin", "HOME": str(self.directory)}
+        self._cpu_shares = 1024 * processes
         self._cgroups: list[Path] = []
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._pid = 0
@@ -154,7 +157,7 @@ class Sandbox:
                 (child / setting).write_text((child.parent / setting).read_text())
             if kind in ("cpu", "cpu,cpuacct"):
                 # On a busy machine, all processes of the sandbox would otherwise share the CPU time of one process.
-                (child / "cpu.shares").write_text("4096")
+                (child / "cpu.shares").write_text(str(self._cpu_shares))
 
     def _remove_cgroups(self) -> bool:
         for top in self._cgroups:

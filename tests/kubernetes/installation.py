@@ -134,7 +134,8 @@ class Installation:
         after = self.wait_for_requests()
         failed, sent = (after[name] - before[name] for name in ("failed", "requests"))
         if failed:
-            raise AssertionError(f"{failed} of {sent} requests failed; the latest:\n" + "\n".join(after["latest"]))
+            latest = "\n".join(after["latest"][-failed:])
+            raise AssertionError(f"{failed} of {sent} requests failed; the latest:\n{latest}")
         print(f"0 of {sent} requests failed", flush=True)
 
     def wait_for_requests(self) -> Any:

@@ -117,7 +117,7 @@ class LocalCluster(Cluster):
             raise SkipTest(
                 f"{self._plugins} has no plugins: apt-get install containernetworking-plugins, or set CNI_PATH"
             )
-        self.sandbox = Sandbox(own_network=True)
+        self.sandbox = Sandbox(own_network=True, processes=16)
         self.sandbox.environment["KUBECONFIG"] = _ADMIN
 
     def start(self) -> None:
