@@ -27,7 +27,7 @@ STARTUP_WINDOW: Final = 262_144
 MIN_WINDOW: Final = 16_384
 
 #: The window is this many times larger until the rate has not grown by a quarter in ``_STARTUP_SAMPLES`` samples.
-_STARTUP_GAIN: Final = 2.0
+_STARTUP_GAIN: Final = 2.5
 _STARTUP_SAMPLES: Final = 3
 
 #: A sample of the rate lasts at least this many seconds, and at least one delay.
