@@ -10,9 +10,9 @@ proxy:                          # the port for clients
   bind_addr: ""                 # port 8000
   advertise_addr: ""            # address for others; detected when empty
   timeout: 30s                  # for an upstream to start its response; then clients get 504
-  attempts: 3                   # upstreams to try per request
+  attempts: 3                   # tunnels or other nodes to try per request
   retry_buffer: 64KiB           # request body buffered for a retry
-  wait_for_upstream: 1s         # after an endpoint loses its last upstream (0 = no wait)
+  wait_for_upstream: 1s         # after an endpoint loses its last tunnel (0 = no wait)
   max_pending: 1024             # requests waiting for a lost upstream; further ones get 502 at once
   trusted_proxies: []           # proxies whose X-Forwarded-* headers are trusted, such as 10.0.0.0/8
   access_log:

@@ -148,12 +148,17 @@ _ResponseTimeout = Annotated[
     "How long the service may take to begin a response, up to the node's proxy.max_timeout (0 = the node's "
     "proxy.timeout).",
 ]
-_RewriteHost = Annotated[Bool, "Send the service's own address as Host, and translate the headers that name the host."]
+_RewriteHost = Annotated[
+    Bool,
+    "Send the service's own address as Host. The agent also puts that address in request headers such as Origin, and "
+    "restores the client's host in response headers such as Location.",
+]
 _HostHeader = Annotated[
     str,
     Kind.HOST,
-    "Send this host as Host, and translate the headers that name the host. The value rewrite means the service's "
-    "own address, and preserve means the client's host.",
+    "Send this host as Host. The agent also puts this host in request headers such as Origin, and restores the "
+    "client's host in response headers such as Location. The value rewrite means the service's own address, and "
+    "preserve means the client's host.",
     Traits(excludes="rewrite_host"),
 ]
 _SPA = Annotated[Bool, "For a folder, answer requests for missing pages with its index.html (single-page application)."]
@@ -402,7 +407,7 @@ class Connect(NodeConnection, frozen=True, kw_only=True):
         Duration, "Reconnect if the node does not answer a probe within this time.", Traits(least=0.001)
     ] = 5.0
     pacing: Annotated[
-        Bool, "Send only as much data as the line holds, so that small responses do not wait behind downloads."
+        Bool, "Send data no faster than the network carries it, so that small responses do not wait for downloads."
     ] = True
     bbr: Annotated[Bool, "Use BBR congestion control for tunnels if the system allows it (Linux)."] = True
 

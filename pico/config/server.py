@@ -252,11 +252,13 @@ class Proxy(msgspec.Struct, frozen=True, kw_only=True):
     ] = ""
     timeout: Annotated[Duration, "How long to wait for a service to start its response (0 = unlimited)."] = 30.0
     max_timeout: Annotated[Duration, "Highest response_timeout that an agent may ask for (0 = unlimited)."] = 600.0
-    attempts: Annotated[Count, "Maximum number of upstreams to try for one request.", Traits(least=1)] = 3
+    attempts: Annotated[
+        Count, "Maximum number of attempts to send a request through a tunnel or to another node.", Traits(least=1)
+    ] = 3
     retry_buffer: Annotated[Size, "How much of a request body to buffer for a retry."] = 65_536
     wait_for_upstream: Annotated[
         Duration,
-        "How long requests wait for an agent to reconnect after an endpoint loses its last upstream (0 = no wait).",
+        "How long requests wait for an agent to reconnect after an endpoint loses its last tunnel (0 = no wait).",
     ] = 1.0
     max_pending: Annotated[
         Count, "Maximum number of requests that wait for an agent to reconnect. Further requests get status 502."
@@ -355,7 +357,7 @@ class Upstream(msgspec.Struct, frozen=True, kw_only=True):
         Duration, "Close a tunnel if a probe is not answered within this time.", Traits(least=0.001)
     ] = 8.0
     pacing: Annotated[
-        Bool, "Send only as much data as an agent's line holds, so that small requests do not wait behind uploads."
+        Bool, "Send data no faster than the network to an agent carries it, so small requests do not wait for uploads."
     ] = True
     bbr: Annotated[Bool, "Use BBR congestion control for tunnels if the system allows it (Linux)."] = True
     max_tunnels: Annotated[
@@ -499,7 +501,7 @@ class NodeTLS(msgspec.Struct, frozen=True, kw_only=True):
 class Cluster(msgspec.Struct, frozen=True, kw_only=True):
     """Settings for joining other nodes in a cluster."""
 
-    name: Annotated[Name, "Name of the cluster. Nodes with another name cannot join."] = ""
+    name: Annotated[Name, "Name of the cluster. Nodes with a different cluster.name cannot join."] = ""
     node_id: Annotated[Name, "Unique name of the node. By default, a name is generated."] = ""
     node_id_prefix: Annotated[Name, "Prefix for a generated node name."] = ""
     join: Annotated[
