@@ -23,3 +23,13 @@ class BenchmarkTests(SystemTestCase):
         self.assertEqual(set(samples["TLS: 8 MiB up, 8 at once, GB/s"]), {"nginx → nginx", "Pico, this"})
         self.assertEqual(set(samples["TLS: resumed connections per second"]), {"nginx → nginx", "Pico, this"})
         self.assertEqual(set(samples["from start to ready, s"]), {"Pico, this"})
+
+    def test_slow_lines_are_measured_beside_a_direct_connection(self):
+        results = self.testbed.directory / "results.json"
+        build = f"this={Path(sys.executable).with_name('pico')}"
+        options = ["--quick", "--only", "lines", f"--results={results}"]
+        ended = run([sys.executable, "-m", "tests.benchmark", build, *options], timeout=600)
+        self.assertEqual(ended.returncode, 0, ended.stderr)
+        samples = json.loads(results.read_text())["samples"]
+        self.assertEqual(set(samples["home: one upload, Mbit/s"]), {"no tunnel", "Pico, this"})
+        self.assertEqual(set(samples["lossy: page, s"]), {"no tunnel", "Pico, this", "Pico, this, without BBR"})
