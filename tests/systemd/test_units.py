@@ -15,8 +15,11 @@ from tests.systemd.machine import Machine
 #: Tar file of a Debian system with systemd, and the path of the package.
 SYSTEMD_ROOT, PACKAGE = os.environ.get("SYSTEMD_ROOT", ""), os.environ.get("PACKAGE", "")
 
-#: Path of the package of an earlier version.
+#: Path of the package of an earlier version, whose nodes must restart for an upgrade.
 FORMER_PACKAGE = os.environ.get("FORMER_PACKAGE", "")
+
+#: Path of the package of an earlier version, whose nodes an upgrade replaces in place.
+REPLACEABLE_PACKAGE = os.environ.get("REPLACEABLE_PACKAGE", "")
 
 _AGENT = """
 connect: {url: "http://localhost:8001"}
@@ -64,6 +67,18 @@ class UnitTests(SystemTestCase):
 
     def get(self, url: str) -> str:
         return self.machine.try_run(f"curl -ksS -H 'x-pico-endpoint: my-app' {url}/hello.txt").stdout
+
+    def replace_package(self, path: str) -> None:
+        """Remove the package under test, and install the package of an earlier version."""
+        shutil.copy(path, self.machine.root.inside("/root/former.deb"))
+        self.machine.run("dpkg --purge pico-proxy\ndpkg --install former.deb")
+
+    def wait_for_requests(self, count: int) -> None:
+        """Wait until the unit ``asking`` has finished this many more requests."""
+        asked = self.machine.root.inside("/root/asked")
+        eventually(asked.exists, "the first request")
+        enough = asked.read_text().count("\n") + count
+        eventually(lambda: asked.read_text().count("\n") >= enough, "more requests")
 
     def test_manual_leads_to_a_running_system(self) -> None:
         self.machine.run(_PREPARE)
@@ -134,8 +149,8 @@ class UnitTests(SystemTestCase):
         self.assertEqual(self.machine.run("sort asked | uniq -c | awk '{print $2}'"), "200\n")
 
     def test_upgrade_from_an_earlier_version_keeps_configuration_and_state(self) -> None:
-        shutil.copy(FORMER_PACKAGE, self.machine.root.inside("/root/former.deb"))
-        self.machine.run(f"{_PREPARE}\ndpkg --purge pico-proxy\ndpkg --install former.deb")
+        self.replace_package(FORMER_PACKAGE)
+        self.machine.run(_PREPARE)
         self.configure(_WITH_STATE)
         self.machine.run("systemctl start pico.service")
         token = self.machine.run("grep -o 'connect.token [^ ]*' /var/lib/private/pico/agent-command").split()[1]
@@ -152,3 +167,24 @@ class UnitTests(SystemTestCase):
         self.machine.run("dpkg --install pico.deb")
         self.assertEqual(self.machine.run(ask), "hello\n")
         self.assertEqual(self.machine.run("systemctl show -P MainPID pico.service"), after)
+
+    def test_upgrade_in_place_from_an_earlier_version_loses_no_request(self) -> None:
+        self.replace_package(REPLACEABLE_PACKAGE)
+        self.machine.run(f"{_PREPARE}\nsystemctl start pico.service")
+        self.machine.root.inside("/etc/pico/agents/my-app.yaml").write_text(_AGENT)
+        self.machine.run("systemd-run --quiet pico agent start --config.path /etc/pico/agents/my-app.yaml")
+        eventually(lambda: self.get("http://localhost:8000") == "hello\n", "the service to be reached")
+        pid = self.machine.run("systemctl show -P MainPID pico.service").strip()
+        (worker,) = self.machine.run(f"cat /proc/{pid}/task/{pid}/children").split()
+        self.machine.root.inside("/root/ask").write_text(_KEEP_ASKING)
+        self.machine.run("systemd-run --quiet --unit=asking bash /root/ask")
+        self.wait_for_requests(20)
+        self.machine.run("dpkg --install pico.deb")
+        eventually(lambda: self.machine.try_run(f"kill -0 {worker}").returncode, "the old process to exit", timeout=90)
+        self.wait_for_requests(20)
+        self.machine.run("systemctl stop asking.service")
+        self.assertEqual(self.machine.run("systemctl show -P MainPID pico.service").strip(), pid)
+        self.assertNotIn("Traceback", self.machine.run("journalctl -u pico.service"))
+        statuses = self.machine.run("cat asked").split()
+        self.assertEqual(set(statuses), {"200"})
+        print(f"0 of {len(statuses)} requests failed", flush=True)
