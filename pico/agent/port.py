@@ -107,21 +107,22 @@ _ENDPOINT_FIGURES: Sequence[_Figure[EndpointStatus]] = [
     (
         "disconnects_total",
         Kind.COUNTER,
-        "Tunnels that ended before they were replaced.",
+        "Tunnels that closed before the agent had opened a replacement.",
         lambda status: status.disconnects,
     ),
     ("failed_dials_total", Kind.COUNTER, "Failed attempts to connect to a node.", lambda status: status.failed_dials),
     (
         "refusals_total",
         Kind.COUNTER,
-        "Permanent rejections by nodes, each reason counted once until a node accepts.",
+        "Permanent refusals of the agent's tunnels by nodes. Repeated refusals for the same reason count once, "
+        "until a node accepts a tunnel.",
         lambda status: status.refusals,
     ),
     ("streams", Kind.GAUGE, "Open streams, including idle ones.", lambda status: status.streams),
     (
         "service_up",
         Kind.GAUGE,
-        "Services that are up, according to their health checks if they have any.",
+        "1 if the endpoint's service is up, according to its health check if it has one, else 0.",
         lambda status: 0 if status.service_problem else 1,
     ),
     (

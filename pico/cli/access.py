@@ -37,7 +37,7 @@ def access_flags(*, passwords: bool = False) -> Callable[[Decorated], Decorated]
         if passwords:
             command = flag("--password-file", "File with a password of your own.", metavar="FILE")(command)
             command = flag("--password", "Require a password, which is generated and printed.", is_flag=True)(command)
-            command = flag("--ask", "Let visitors request access, and approve or deny each request.", is_flag=True)(
+            command = flag("--ask", "Let visitors request access; you approve or deny each request.", is_flag=True)(
                 command
             )
             text = "Allow people who log in with one of these accounts, such as ada@example.com,*@example.org."

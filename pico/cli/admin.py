@@ -90,7 +90,11 @@ def parse_admin_url(text: str) -> AdminURL:
 
 def admin_flags(command: Decorated) -> Decorated:
     """Add the flag ``--forward``, which makes the node forward the request to another node."""
-    return option("--forward", metavar="ID", help="Forward the request to this node. [default: none]")(command)
+    return option(
+        "--forward",
+        metavar="ID",
+        help="ID of another node, to which the contacted node forwards the request. [default: none]",
+    )(command)
 
 
 def connection_options() -> list[TreeOption]:

@@ -94,7 +94,8 @@ def bench() -> None:
     "--rate",
     "NUMBER",
     0.0,
-    "Requests per second (0 = unlimited). Latency is measured from when a request is due.",
+    "Requests per second (0 = unlimited). Latency is measured from the time at which a request was scheduled"
+    " to be sent.",
     type=click.FloatRange(0),
 )
 @_option("--timeout", "DURATION", "30s", "Time limit for a response (0 = none).")
@@ -119,8 +120,9 @@ def http(
 ) -> None:
     """Send requests through a node and measure throughput and latency.
 
-    The command opens tunnels of its own, and checks that each response echoes its request. The command shares one CPU
-    core with its clients, agents and services, which may be the bottleneck. The exit status is 1 if a request failed.
+    The command opens tunnels of its own, and checks that each response echoes its request. The command runs its
+    clients, agents and services on one CPU core, so the command itself may be the bottleneck. The exit status is 1 if a
+    request failed.
 
     \b
     Example:

@@ -50,8 +50,9 @@ class _Doctor(SettingsCommand, Group):
 def doctor(timeout: str | None, output: str | None, show_all: bool, **values: object) -> None:
     """Diagnose problems with a node or agent, and suggest solutions. If there are no problems, print one line.
 
-    The file or the environment decides whether to check a node or an agent, unless you add "server" or "agent". Running
-    programs are not disturbed. The exit status is 1 if something will not work.
+    Unless you add "server" or "agent", the command infers from the configuration file or the environment variables
+    whether to check a node or an agent. Running programs are not disturbed. The exit status is 1 if something will not
+    work.
 
     \b
     Examples:

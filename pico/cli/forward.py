@@ -43,8 +43,8 @@ def forward() -> None:
 @argument(
     "addr",
     metavar="ADDR",
-    explanation="Where to listen: a port of this machine, or host:port to let others connect. With -, one connection "
-    "uses standard input and output.",
+    explanation="Where to listen: a port of this machine, or host:port to let others connect. With -, the command"
+    " relays one connection over standard input and output instead.",
 )
 @argument("endpoint", metavar="ENDPOINT", explanation="Name of the endpoint.")
 def tcp(addr: str, endpoint: str, **values: object) -> None:

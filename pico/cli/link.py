@@ -57,8 +57,8 @@ def link(
     """Print a link that opens an endpoint without its password.
 
     An agent on this machine must be serving the endpoint, or must have served it before. Everyone who has the link can
-    use it until it expires. The private address of a --device, for apps that cannot log in, works until you revoke it.
-    If several rules ask for a password or a login, a link satisfies only one of them.
+    use it until it expires. For apps that cannot log in, --device prints a secret URL (a private address) that works
+    until you revoke it. If several access rules require a password or a login, a link satisfies only one of them.
 
     \b
     Examples:

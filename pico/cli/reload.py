@@ -160,7 +160,8 @@ def accept_reloads(reload: Callable[[], Outcome], reactor: Reactor) -> None:
 def reload(process: int | None, agent: bool) -> None:
     """Reload the configuration of the nodes or agents on this machine, and report whether it was applied.
 
-    With "workers: 1", this also switches to a newly installed version, without closing any connection.
+    If a node has the setting "workers: 1", a reload also switches it to a newly installed version of Pico, without
+    closing any connection.
 
     If a configuration has an error, nothing changes, and the exit status is 1. Run this command as root, or as the user
     who runs the node or agent.

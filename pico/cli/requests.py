@@ -211,8 +211,9 @@ def _explain_nothing(query: str) -> str:
 def replay(what: str, last: int, diff: bool, all_methods: bool, endpoint: str, output: str) -> None:
     """Send requests to the service again.
 
-    Replays go from the agent to the service, not through a node. Requests that the agent refused are sent only if you
-    name their number. With --diff, each request is sent twice, and what differs between the two replays is ignored.
+    Replays go from the agent to the service, not through a node. A request that the agent refused is replayed only if
+    you give its number. With --diff, each request is replayed twice. Values that differ between the two new responses,
+    such as timestamps, are ignored in the comparison with the recorded response.
 
     \b
     Examples:

@@ -27,7 +27,7 @@ _NOT_FOR_APPLICATIONS = ("proxy_protocol", "timeout", "http2", "rewrite_host", "
 @access_flags(passwords=True)
 @output_flags
 def run(app: str, name: str | None, reload: bool, factory: bool, **values: object) -> None:
-    """Run an ASGI or WSGI application on an endpoint, without a port.
+    """Serve an ASGI or WSGI application as an endpoint, without opening a port.
 
     \b
     Examples:

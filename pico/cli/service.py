@@ -60,7 +60,8 @@ def service() -> None:
 def install(arguments: Sequence[str], file: str) -> None:
     """Install and start a service that runs as you, with your saved login and state.
 
-    With sudo, this installs a system service, and otherwise a service of your user. Run it again to change the service.
+    With sudo, this installs a system service, and otherwise a user service. Run the command again to change the
+    service.
 
     \b
     Examples:

@@ -270,7 +270,7 @@ def upstream_endpoints() -> Request:
 def tunnels(endpoint: str | None, limit: int) -> Request:
     """List the tunnels with their agent, age, streams, requests and bytes.
 
-    IN and OUT are from the node's point of view. While watching, the table shows rates per second as well.
+    The columns IN and OUT are from the node's point of view. With --watch, the table shows rates per second as well.
 
     \b
     Examples:

@@ -62,7 +62,8 @@ token.add_command(revoke)
     type=click.Choice(["ES256", "EdDSA", "RS256", "HS256"]),
     default="ES256",
     show_default=True,
-    help="Algorithm of the tokens. HS256 needs one secret, which nodes must have as well.",
+    help="Algorithm of the tokens. HS256 signs and verifies with the same secret, so nodes must have that secret "
+    "as well.",
 )
 @output_flag(["text", "json"], "Output format.")
 def keys(name: str, algorithm: str, output: str) -> None:
@@ -96,7 +97,7 @@ def keys(name: str, algorithm: str, output: str) -> None:
     "path",
     metavar="FILE",
     default="",
-    help="Signing key. [default: token.key, or the key of a node with a domain on this machine]",
+    help="Signing key. [default: token.key, or the key of this machine's node if it has the setting domain]",
 )
 @option(
     "--endpoint",
@@ -110,9 +111,8 @@ def keys(name: str, algorithm: str, output: str) -> None:
     "rights",
     type=click.Choice(_RIGHTS),
     multiple=True,
-    help="What the token allows: serve (agents), ports (a port for their TCP clients), connect (clients), status or "
-    "operate (operators). "
-    "[default: serve and connect]",
+    help="What the token allows: serve (agents), ports (agents may be assigned a TCP port), connect (clients), "
+    "status or operate (operators). [default: serve and connect]",
 )
 @option(
     "--expires",
@@ -122,7 +122,9 @@ def keys(name: str, algorithm: str, output: str) -> None:
     callback=read_duration,
     help="How long the token is valid (0 = forever).",
 )
-@option("--subject", metavar="TEXT", default="", help="Owner of the token, by which it can be revoked.")
+@option(
+    "--subject", metavar="TEXT", default="", help="Name of the token's owner. You can revoke the token by this name."
+)
 @option("--tenant", metavar="NAME", default="", help="Tenant that owns the endpoints.")
 @option("--audience", metavar="TEXT", default="", help="Audience claim, for nodes that require one.")
 @option("--issuer", metavar="TEXT", default="", help="Issuer claim, for nodes that require one.")
@@ -221,8 +223,8 @@ def _validity(expires: float | None) -> str:
     "path",
     metavar="FILE",
     default="",
-    help="Key that verifies the token, or the JSON Web Key Set of an issuer. [default: token.pub, or the key of a "
-    "node with a domain on this machine]",
+    help="Key that verifies the token, or the JSON Web Key Set of an issuer. [default: token.pub, or the key of "
+    "this machine's node if it has the setting domain]",
 )
 @option("--endpoint", metavar="NAME", default="", help="Endpoint that the token should permit.")
 @option("--right", type=click.Choice(_RIGHTS), help="Right that the token should have, as in 'pico token issue'.")

@@ -66,7 +66,8 @@ class _Result(_Revocation, frozen=True):
 def list_tokens(url: AdminURL, output: str) -> None:
     """List the tokens that the nodes have seen since they started, and the revoked subjects.
 
-    A token is in use if it has a tunnel or a WebSocket, or was sent in the last minute.
+    A token counts as in use if a tunnel or WebSocket that was opened with it is still open, or if the token was sent in
+    the last minute.
 
     \b
     Example:
@@ -92,10 +93,10 @@ def list_tokens(url: AdminURL, output: str) -> None:
 @option("--tenant", metavar="NAME", default="", help="Tenant of the tokens. [default: tokens without a tenant]")
 @output_flag(["text", "json"], "Output format.")
 def revoke(subject: str, tenant: str, url: AdminURL, output: str) -> None:
-    """Revoke all tokens that a subject has been given so far, and close their connections on all nodes.
+    """Revoke all tokens issued to a subject so far, and close their connections on all nodes.
 
     A token that is issued afterwards works. The command names the nodes that did not confirm the revocation, and fails
-    if no node could store it.
+    if no node could store the revocation.
 
     Nodes accept this command from their own machine and from the addresses in admin.allow_control_from.
 

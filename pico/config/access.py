@@ -46,11 +46,13 @@ class AccessRule(msgspec.Struct, frozen=True, kw_only=True):
         Kind.PASSWORD,
         "Allow clients that know this password: plain text, or a hash from pico access hash. Requires HTTPS.",
     ] = ""
-    ask: Annotated[Bool, "Let visitors request access, which the owner approves or denies."] = False
+    ask: Annotated[
+        Bool, "Let visitors request access. The person who runs the agent approves or denies each request."
+    ] = False
     check: Annotated[
         str,
         Kind.CHECK,
-        "Allow the clients that the forward authentication service at this URL accepts, such as Authelia.",
+        "URL of a forward authentication service, such as Authelia. Allow the clients that this service accepts.",
     ] = ""
     token: Annotated[Bool, "Allow clients that have a Pico token for the endpoint. Only nodes can check tokens."] = (
         False

@@ -78,7 +78,7 @@ class HealthConfig(msgspec.Struct, frozen=True, kw_only=True):
         "Status codes that count as healthy, such as 200,401. The default is 200-399.",
     ] = ()
     interval: Annotated[
-        Duration, "Interval between health checks (0 = every 10 seconds if there is a path, otherwise never)."
+        Duration, "Interval between health checks (0 = every 10 seconds if health.path is set, otherwise never)."
     ] = 0.0
 
     @property
@@ -107,12 +107,16 @@ class Redirect(msgspec.Struct, frozen=True, kw_only=True):
     """A path that has moved."""
 
     path: Annotated[
-        str, Kind.URL_PATH, "Path, such as /old, or /old/* for everything below it.", Traits(required=True)
+        str,
+        Kind.URL_PATH,
+        "Path to redirect, such as /old, or /old/* for everything below /old.",
+        Traits(required=True),
     ] = ""
     to: Annotated[
         str,
         Kind.TARGET,
-        "New path or URL. If it ends in /*, the part that the * in path matched is appended.",
+        "New path or URL. If this value ends in /*, the * is replaced by the part of the request's path that the"
+        " * in the key path matched.",
         Traits(required=True),
     ] = ""
     permanent: Annotated[Bool, "Make the redirect permanent (status 308 instead of 307)."] = False
@@ -131,7 +135,9 @@ class Redirect(msgspec.Struct, frozen=True, kw_only=True):
 class RequestLimit(msgspec.Struct, frozen=True, kw_only=True):
     """The rate limit of an endpoint. Requests above the limit get status 429."""
 
-    requests: Annotated[str, Kind.RATE, "Number of requests per second, minute or hour, such as 100/m."] = ""
+    requests: Annotated[
+        str, Kind.RATE, "Rate limit: the maximum number of requests per second, minute or hour, such as 100/m."
+    ] = ""
     per: Annotated[
         str, Kind.COUNTED, "Whether the rate limit applies to each client address or to the whole endpoint."
     ] = "address"
@@ -169,7 +175,10 @@ class RouteConfig(msgspec.Struct, frozen=True, kw_only=True):
     """A path of an endpoint that has a service of its own."""
 
     path: Annotated[
-        str, Kind.ROUTE_PATH, "Path, such as /graphql, or /api/* for everything below it.", Traits(required=True)
+        str,
+        Kind.ROUTE_PATH,
+        "Path to match, such as /graphql, or /api/* for everything below /api.",
+        Traits(required=True),
     ] = ""
     addr: Annotated[
         str,
@@ -268,7 +277,9 @@ class ListenerConfig(msgspec.Struct, frozen=True, kw_only=True):
         Traits(items=RouteConfig),
     ] = ()
     connections: Annotated[
-        Count, "Number of tunnels to keep open (0 = the agent's own setting).", Traits(most=MAX_CONNECTIONS)
+        Count,
+        "Number of tunnels to keep open for this endpoint (0 = use the top-level setting connections).",
+        Traits(most=MAX_CONNECTIONS),
     ] = 0
     access: Annotated[
         tuple[AccessRule, ...],
@@ -282,7 +293,8 @@ class ListenerConfig(msgspec.Struct, frozen=True, kw_only=True):
     cors: Annotated[
         tuple[str, ...],
         Kind.ORIGINS,
-        "Origins whose web pages may use the endpoint (CORS). The agent answers preflight requests.",
+        "Origins whose web pages may send cross-origin requests to the endpoint (CORS). The agent answers "
+        "preflight requests.",
     ] = ()
     redirects: Annotated[
         tuple[Redirect, ...],
@@ -377,8 +389,8 @@ class NodeConnection(msgspec.Struct, frozen=True, kw_only=True):
 
     url: Annotated[
         URLs,
-        "A node's upstream port: host, host:port or URL. Without a scheme, public names such as example.com mean "
-        "https://. Several nodes are used in turn.",
+        "A node's upstream port: host, host:port or URL. Without a scheme, public names such as example.com mean"
+        " https://. If you list several nodes, the agent uses them in turn.",
         Traits(aliases=("server.url",)),
     ] = ("http://localhost:8001",)
     token: Annotated[Token, "Token that authenticates the agent.", Traits(aliases=("auth.api_key",))] = ""
@@ -393,8 +405,8 @@ class NodeConnection(msgspec.Struct, frozen=True, kw_only=True):
     proxy_url: Annotated[
         str,
         Kind.PROXY,
-        "HTTP proxy, such as http://user:password@proxy:3128. If empty, HTTPS_PROXY and NO_PROXY apply to https:// "
-        "URLs.",
+        "HTTP proxy, such as http://user:password@proxy:3128. If this setting is empty, the variables "
+        "HTTPS_PROXY and NO_PROXY apply, but only to nodes with an https:// URL.",
     ] = ""
     tls: ClientTLS = ClientTLS()
 
@@ -407,7 +419,9 @@ class Connect(NodeConnection, frozen=True, kw_only=True):
         Duration, "Reconnect if the node does not answer a probe within this time.", Traits(least=0.001)
     ] = 5.0
     pacing: Annotated[
-        Bool, "Send data no faster than the network carries it, so that small responses do not wait for downloads."
+        Bool,
+        "Send data to the node no faster than the network can carry it, so that small responses are not queued "
+        "behind large downloads.",
     ] = True
     bbr: Annotated[Bool, "Use BBR congestion control for tunnels if the system allows it (Linux)."] = True
 
@@ -460,7 +474,9 @@ class AgentConfig(msgspec.Struct, frozen=True, kw_only=True):
         "Key that encrypts visitors' session cookies. Agents on several machines need the same key (openssl rand -hex "
         "32).",
     ] = ""
-    ttl: Annotated[Duration, "Stop the agent after this time, once requests in flight have finished (0 = never)."] = 0.0
+    ttl: Annotated[
+        Duration, "Stop the agent after it has run for this time, letting requests in flight finish first (0 = never)."
+    ] = 0.0
     connect: Connect = Connect()
     server: AgentServer = AgentServer()
     inspect: Inspect = Inspect()

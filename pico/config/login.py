@@ -21,20 +21,22 @@ class Login(msgspec.Struct, frozen=True, kw_only=True):
     client_secret: Annotated[str, Kind.SECRET, "Client secret that the provider has issued for client_id."] = ""
     url: Annotated[
         Text,
-        "URL at which visitors log in for all endpoints, such as https://login.example.com. By default, the node "
-        "detects this URL. Register the URL, followed by /_pico/callback, with the provider; the node logs the "
-        "complete address at startup.",
+        "The one URL that handles visitors' logins for all endpoints, such as https://login.example.com. By "
+        "default, the node detects this URL. Register the URL, followed by /_pico/callback, with the provider; "
+        "the node logs the complete address at startup.",
     ] = ""
     scopes: Annotated[
-        Words, "Scopes to request in addition to openid and email. Some providers need a scope to report groups."
+        Words,
+        "Scopes to request in addition to openid and email. Some providers report a person's groups only if a "
+        "certain scope is requested.",
     ] = ()
     groups_claim: Annotated[
         Text, "Claim that contains a person's groups. Dots select nested fields, as in realm_access.roles."
     ] = "groups"
     trusted_email_domains: Annotated[
         Words,
-        "Domains whose email addresses are accepted although the provider does not vouch for them, or * for all. Set "
-        "this only if people cannot choose their own address at the provider.",
+        "Domains whose email addresses are accepted even if the provider does not report them as verified, or * "
+        "for all. Set this only if people cannot choose their own address at the provider.",
     ] = ()
     session_time: Annotated[
         Duration,

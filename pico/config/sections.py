@@ -34,7 +34,10 @@ class TLS(msgspec.Struct, frozen=True, kw_only=True):
     seconds.
     """
 
-    auto: Annotated[Bool, "Obtain certificates automatically (see acme). Certificates in cert take precedence."] = False
+    auto: Annotated[
+        Bool,
+        "Obtain certificates automatically (see acme). Certificates that you list in the setting cert take precedence.",
+    ] = False
     cert: Annotated[
         tuple[str, ...],
         Kind.PATHS,
@@ -77,12 +80,16 @@ class Log(msgspec.Struct, frozen=True, kw_only=True):
 
     level: Annotated[str, Kind.LEVEL, "Lowest level to log."] = "info"
     format: Annotated[str, Kind.FORMAT, "Log format."] = "text"
-    subsystems: Annotated[Words, "Subsystems to log at every level, such as proxy.access."] = ()
+    subsystems: Annotated[
+        Words, "Subsystems whose messages are all logged regardless of the setting level, such as proxy.access."
+    ] = ()
     path: Annotated[
         File, "File to write the log to. By default, Pico logs to standard error. SIGUSR1 reopens the file."
     ] = ""
     repeat_limit: Annotated[
-        Count, "Log the same message at most this often in 10 seconds and count the rest (0 = no limit)."
+        Count,
+        "Log the same message at most this many times in 10 seconds, and only count further repetitions (0 = no "
+        "limit).",
     ] = 10
     redact: Annotated[Words, "Headers and query parameters whose values are hidden in logs; * matches any text."] = (
         "*assertion*",

@@ -52,7 +52,8 @@ class KeySet(msgspec.Struct, frozen=True, kw_only=True):
         "forged.",
     ] = ""
     cache_ttl: Annotated[
-        Duration, "How long to cache the issuer's keys (0 = 1h). An unknown key also causes a refresh."
+        Duration,
+        "How long to cache the issuer's keys (0 = 1h). A token that names an unknown key also causes a refresh.",
     ] = 0.0
     timeout: Annotated[Duration, "Timeout for fetching the issuer's keys (0 = 10s)."] = 0.0
 
@@ -66,7 +67,7 @@ class Auth(msgspec.Struct, frozen=True, kw_only=True):
     audience: Annotated[Text, "Accept only tokens for this audience (aud)."] = ""
     issuer: Annotated[Text, "Accept only tokens from this issuer (iss)."] = ""
     allow_unscoped_tokens: Annotated[
-        Bool, "Treat a token that names no endpoints as valid for all endpoints, as Piko does."
+        Bool, "Treat a token that names no endpoints as valid for all endpoints, as the reverse proxy Piko does."
     ] = False
     jwks: KeySet = KeySet()
 
@@ -129,8 +130,8 @@ class ProxyHTTP(msgspec.Struct, frozen=True, kw_only=True):
     ] = 1_048_576
     max_headers: Annotated[
         Count,
-        "Maximum number of headers in a request. A request with more headers gets status 431. A response may have "
-        "four times as many.",
+        "Maximum number of headers in a request. A request with more headers gets status 431. A response may "
+        "have four times this number of headers.",
         Traits(least=1),
     ] = 256
     max_connections: Annotated[
@@ -150,9 +151,9 @@ class ProxyHTTP(msgspec.Struct, frozen=True, kw_only=True):
 class Pages(msgspec.Struct, frozen=True, kw_only=True):
     """Error pages for browsers. ``{{endpoint}}``, ``{{status}}``, ``{{error}}`` and ``{{request_id}}`` are replaced."""
 
-    offline: Annotated[File, "HTML file for endpoints without an agent."] = ""
-    maintenance: Annotated[File, "HTML file for endpoints whose agent cannot reach the service."] = ""
-    error: Annotated[File, "HTML file for all other errors of the node."] = ""
+    offline: Annotated[File, "HTML error page for endpoints without an agent."] = ""
+    maintenance: Annotated[File, "HTML error page for endpoints whose agent cannot reach the service."] = ""
+    error: Annotated[File, "HTML error page for all other errors of the node."] = ""
 
 
 class ClientPort(msgspec.Struct, frozen=True, kw_only=True):
@@ -163,7 +164,8 @@ class ClientPort(msgspec.Struct, frozen=True, kw_only=True):
     ] = ""
     endpoint_id: Annotated[
         Endpoint,
-        "Endpoint that the port leads to. By default, the node assigns the port to an agent that needs a port.",
+        "Endpoint to which the node forwards the port's traffic. By default, the node assigns the port to an "
+        "agent that needs a port.",
     ] = ""
     tenant_id: Annotated[Header, "Tenant that owns the endpoint."] = ""
     allow: Annotated[
@@ -227,14 +229,15 @@ class TLSPassthrough(msgspec.Struct, frozen=True, kw_only=True):
 
     bind_addr: Annotated[
         ListenAddress,
-        "Address of a dedicated port for TLS passthrough, which needs no certificate. Clients can also use a proxy "
-        "port with TLS.",
+        "Address of a dedicated port for TLS passthrough, in which the node forwards TLS connections without "
+        "decrypting them and so needs no certificate. Passthrough also works on the proxy port if that port has "
+        "TLS.",
     ] = ""
     allow: Annotated[
         tuple[str, ...],
         Kind.CLIENTS,
-        "Clients that may use TLS passthrough, in the same form as in tcp_ports. By default, everyone may, unless "
-        "the proxy port requires a token or certificate, in which case no one may.",
+        "Clients that may use TLS passthrough, in the same form as in tcp_ports. By default, all clients are "
+        "allowed. If the proxy port requires a token or certificate, the default is to allow no client.",
     ] = ()
     idle_timeout: Annotated[Duration, "Close a connection after this time without data (0 = never)."] = 0.0
 
@@ -251,7 +254,10 @@ class Proxy(msgspec.Struct, frozen=True, kw_only=True):
         OwnAddress, "Address that the node advertises for this port. By default, the node detects its address."
     ] = ""
     timeout: Annotated[Duration, "How long to wait for a service to start its response (0 = unlimited)."] = 30.0
-    max_timeout: Annotated[Duration, "Highest response_timeout that an agent may ask for (0 = unlimited)."] = 600.0
+    max_timeout: Annotated[
+        Duration,
+        "Highest response_timeout that an agent may set for its service in place of proxy.timeout (0 = unlimited).",
+    ] = 600.0
     attempts: Annotated[
         Count, "Maximum number of attempts to send a request through a tunnel or to another node.", Traits(least=1)
     ] = 3
@@ -266,8 +272,9 @@ class Proxy(msgspec.Struct, frozen=True, kw_only=True):
     trusted_proxies: Annotated[Networks, "Proxies whose X-Forwarded-* headers are trusted."] = ()
     redirect_addr: Annotated[
         ListenAddress,
-        "Address that redirects clients to https:// and answers ACME challenges. The default is :80 if the proxy "
-        "port is 443 or has tls.auto; otherwise, there is no such port.",
+        "Address on which the node redirects HTTP clients to https:// and answers ACME challenges. The default "
+        "is :80 if the proxy port is 443 or proxy.tls.auto is set; otherwise, the node opens no port for "
+        "redirects.",
     ] = ""
     http2: Annotated[Bool, "Offer HTTP/2 to clients that connect with TLS."] = True
     hsts_max_age: Annotated[
@@ -278,14 +285,15 @@ class Proxy(msgspec.Struct, frozen=True, kw_only=True):
     domains: Annotated[
         tuple[str, ...],
         Kind.DOMAINS,
-        "Hosts of endpoints, such as *.example.com and app.customer.com=my-endpoint. If set, other hosts are not "
-        "routed to any endpoint.",
+        "Host names at which clients reach endpoints, such as *.example.com and app.customer.com=my-endpoint. If"
+        " set, other hosts are not routed to any endpoint.",
     ] = ()
     public_url: Annotated[
         str,
         Kind.PUBLIC_URL,
-        "Public URL of the endpoints if it differs from bind_addr, as behind a load balancer that adds TLS. Agents "
-        "show this URL, and endpoint names must be valid in a host name.",
+        "Public URL of the endpoints if it differs from bind_addr, for example behind a load balancer that "
+        "terminates TLS. Agents show this URL to their users. If this is set, endpoint names must be valid in a "
+        "host name.",
     ] = ""
     tcp_ports: Annotated[
         tuple[ClientPort, ...],
@@ -331,8 +339,8 @@ class Rebalance(msgspec.Struct, frozen=True, kw_only=True):
 
     threshold: Annotated[
         Factor,
-        "Move tunnels to other nodes when this node exceeds the average number of tunnels by this fraction (0.1 = 10 "
-        "%; 0 = never).",
+        "Move tunnels to other nodes when this node's number of tunnels exceeds the average per node by this "
+        "fraction (0.1 = 10 %; 0 = never).",
     ] = 0.0
     shed_rate: Annotated[
         Factor,
@@ -351,13 +359,17 @@ class Upstream(msgspec.Struct, frozen=True, kw_only=True):
         "127.0.0.1:8001 otherwise.",
     ] = ""
     advertise_addr: Annotated[OwnAddress, "Address at which agents reach this port (informational)."] = ""
-    handshake_timeout: Annotated[Duration, "Timeout for an agent's upgrade request (0 = unlimited)."] = 10.0
+    handshake_timeout: Annotated[
+        Duration, "Timeout for the WebSocket upgrade request with which an agent opens a tunnel (0 = unlimited)."
+    ] = 10.0
     keepalive_interval: Annotated[Duration, "Probe a tunnel after this much inactivity (0 = never)."] = 10.0
     keepalive_timeout: Annotated[
         Duration, "Close a tunnel if a probe is not answered within this time.", Traits(least=0.001)
     ] = 8.0
     pacing: Annotated[
-        Bool, "Send data no faster than the network to an agent carries it, so small requests do not wait for uploads."
+        Bool,
+        "Send data to an agent no faster than the network can carry it, so that small requests are not queued "
+        "behind large uploads.",
     ] = True
     bbr: Annotated[Bool, "Use BBR congestion control for tunnels if the system allows it (Linux)."] = True
     max_tunnels: Annotated[
@@ -365,8 +377,8 @@ class Upstream(msgspec.Struct, frozen=True, kw_only=True):
     ] = 20_000
     max_handshakes: Annotated[
         Count,
-        "Maximum number of concurrent handshakes with agents. At the limit, the node closes a handshake from the IP "
-        "address that has the most handshakes.",
+        "Maximum number of concurrent handshakes with agents. At the limit, the node closes a connection from "
+        "the IP address that has the most unfinished handshakes.",
         Traits(least=1),
     ] = 1000
     max_streams: Annotated[
@@ -398,7 +410,11 @@ class Upstream(msgspec.Struct, frozen=True, kw_only=True):
 class AdminMetrics(msgspec.Struct, frozen=True, kw_only=True):
     """Settings for the metrics that are kept for each endpoint."""
 
-    max_endpoints: Annotated[Count, "Maximum number of endpoints that have their own metrics."] = 1000
+    max_endpoints: Annotated[
+        Count,
+        "Maximum number of endpoints that have their own metrics. Further endpoints are counted together under "
+        "the label value other.",
+    ] = 1000
     retention: Annotated[Duration, "How long to keep an endpoint's metrics after its last tunnel closes."] = 600.0
 
 
@@ -452,8 +468,14 @@ class Links(msgspec.Struct, frozen=True, kw_only=True):
     """Settings for the connections that carry requests between nodes."""
 
     dial_timeout: Annotated[Duration, "Timeout for connecting to another node.", Traits(least=0.001)] = 3.0
-    idle_timeout: Annotated[Duration, "Close a link after this time without traffic.", Traits(least=1)] = 300.0
-    keepalive_interval: Annotated[Duration, "Probe a link after this much inactivity (0 = never)."] = 10.0
+    idle_timeout: Annotated[
+        Duration,
+        "Close a link (a connection that carries requests between two nodes) after this time without traffic.",
+        Traits(least=1),
+    ] = 300.0
+    keepalive_interval: Annotated[Duration, "Probe a link to another node after this much inactivity (0 = never)."] = (
+        10.0
+    )
     keepalive_timeout: Annotated[
         Duration, "Close a link if a probe is not answered within this time.", Traits(least=0.001)
     ] = 5.0
@@ -462,8 +484,8 @@ class Links(msgspec.Struct, frozen=True, kw_only=True):
     ] = 2.0
     max_handshakes: Annotated[
         Count,
-        "Maximum number of concurrent handshakes with other nodes. At the limit, the node closes a handshake from "
-        "the IP address that has the most handshakes.",
+        "Maximum number of concurrent handshakes with other nodes. At the limit, the node closes a connection "
+        "from the IP address that has the most unfinished handshakes.",
         Traits(least=1),
     ] = 512
     max_links: Annotated[
@@ -524,7 +546,8 @@ class Cluster(msgspec.Struct, frozen=True, kw_only=True):
     node_expiry: Annotated[Duration, "Forget unreachable nodes after this time.", Traits(least=1)] = 60.0
     local_preference: Annotated[
         Factor,
-        "Prefer a tunnel to this node until that tunnel is this many times as busy as a tunnel to another node.",
+        "Prefer an endpoint's tunnel on this node to forwarding requests to another node, until the local tunnel"
+        " is this many times as busy as the endpoint's tunnels on the other node.",
         Traits(least=1),
     ] = 2.0
     gossip: Gossip = Gossip()
@@ -619,8 +642,8 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     ] = ()
     revoked_tokens: Annotated[
         Words,
-        "IDs (jti) and subjects (sub) of tokens to refuse, on all ports and for all tenants. To log a person out, "
-        "list that person's email address or subject.",
+        "IDs (jti) and subjects (sub) of tokens to refuse, on all ports and for all tenants. To end a visitor's "
+        "login, list that person's email address or subject.",
     ] = ()
     log: Log = Log()
     state_dir: Annotated[
@@ -636,11 +659,12 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     ] = True
     workers: Annotated[
         Count,
-        "Set to 1 to change any setting, or upgrade Pico, without closing connections: a reload then starts a new "
-        "process if needed. With 0, a reload applies only the settings that the running process can change.",
+        "With 1, a reload starts a new worker process if needed, so that you can change any setting or upgrade "
+        "Pico without closing connections. With 0, a reload applies only the settings that the running process "
+        "can change.",
     ] = 0
     drain_delay: Annotated[
-        Duration, "On shutdown, how long to keep accepting clients after the node reports not ready."
+        Duration, "On shutdown, how long to keep accepting clients after the node's readiness check starts to fail."
     ] = 0.0
     grace_period: Annotated[Duration, "On shutdown, how long to wait for requests in flight."] = 60.0
 

@@ -128,7 +128,8 @@ setting in a file, as a flag, or as an environment variable:
 
 Flags override variables, and variables override the file. `etc/pico.yaml` and `etc/agent.yaml` in the source are
 annotated examples. `pico config check FILE` finds all errors, and `pico config show` prints every value in effect with
-its origin.
+its origin. [Concepts](explanation/concepts.md) defines the terms node, agent, endpoint, listener, tunnel, stream and
+tenant.
 
 - **Durations** need a unit: `500ms`, `10s`, `1m30s`, `2 hours`. **Sizes** may have a unit: `65536`, `64KiB`, `1MB`.
 - **Lists** are `[a, b]` in a file, and `a,b` in flags and variables. You can also repeat the flag.
@@ -149,28 +150,30 @@ the value: `connect.token_file`, `--connect.token-file` or `PICO_CONNECT__TOKEN_
 lines and environments.
 
 - Pico ignores the characters that editors and shells put around a token or key in a file or variable: a byte order
-  mark, spaces, quotes and line endings. Nodes accept tokens that were signed with or without those characters in the
-  key. The exception is `cluster.secret_keys`, where the characters are part of the secret, and Pico logs a warning.
+  mark, spaces, quotes and line endings. If a signing key has such characters, nodes accept a token whether its issuer
+  used the key with or without them. Only in `cluster.secret_keys` are these characters not ignored: there they are part
+  of the secret, and Pico logs a warning.
 - An HMAC key can consist of any bytes. In YAML, write a binary key as `!!binary`, followed by the key in base64.
 - An empty file counts as unset, so a systemd unit or a container can name a secret's file even if the secret is not
-  used. The keys that protect a port (`…auth`) are an exception: an empty file or variable is an error.
+  used. The keys that protect a port (`…auth`) are an exception: for these keys, an empty file or variable is an error.
 - Pico warns if every user of the machine can read a secret's file. It is an error to set both a secret and its `_file`
   setting in the same source, such as the configuration file.
 """
 
 _TENANTS = """\
-A list of sections with these keys, which only a file can set. `upstream.tenants` is another name for this setting. See
-the [guide to tenants](howto/tenants.md).
+A list of sections with the keys below. The list can be set only in the configuration file. `upstream.tenants` is
+another name for this setting. See the [guide to tenants](howto/tenants.md).
 """
 
 _OAUTH = """\
-A list of sections with these keys, which only a file can set. See [how users log in to an MCP
-server](howto/mcp.md#let-users-log-in).
+A list of sections with the keys below. The list can be set only in the configuration file. See [how users log in to an
+MCP server](howto/mcp.md#let-users-log-in).
 """
 
 _ACCESS = """\
-A list of rules with these keys, which only a file can set. `path`, `method` and `address` are conditions. The first
-matching rule wins. If no rule matches, the request is denied. See the [guide to access rules](howto/access-rules.md).
+A list of rules with the keys below. The list can be set only in the configuration file. The keys `path`, `method` and
+`address` are conditions that select the requests which a rule matches. The first matching rule wins. If no rule
+matches, the request is denied. See the [guide to access rules](howto/access-rules.md).
 """
 
 _ROUTES = """\
@@ -179,21 +182,22 @@ inherits none of these settings from its listener. See the [guide to routes](how
 """
 
 _REDIRECTS = """\
-A list of sections with these keys, which only a file can set. The first match wins. See the [guide to
-redirects](howto/change-requests.md).
+A list of sections with the keys below. The list can be set only in the configuration file. The first match wins. See
+the [guide to redirects](howto/change-requests.md).
 """
 
 _NODE_ACCESS = """\
 A section that maps the name of an endpoint, or a pattern such as `*-internal`, to a list of access rules. The rules
-have the same [keys as an agent's rules](#access-of-a-listener), except for `ask`. If several names match, the first
-match wins. `tenants[].access` has the same form, and applies to the tenant's endpoints in addition to `access`. See the
-[guide to the operator's rules](howto/access-rules.md#rules-of-the-operator).
+have the same [keys as an agent's rules](#access-of-a-listener), except for `ask`. If several names or patterns match an
+endpoint, the first match wins. `tenants[].access` has the same form, and applies to the tenant's endpoints in addition
+to `access`. See the [guide to the operator's rules](howto/access-rules.md#rules-of-the-operator).
 """
 
 _CLIENT_PORTS = """\
-Each item is `PORT/ENDPOINT`, a port or range from which the node assigns ports to agents, or a section with these keys.
-`{5432: my-postgres}` is the same as `[5432/my-postgres]`. `10.0.0.1:5432/my-postgres` listens on that address only.
-See the [guide to TCP and UDP services](howto/expose-a-database.md).
+Each item has one of three forms: `PORT/ENDPOINT`; a port or range without an endpoint, from which the node assigns
+ports to agents; or a section with the keys below. `{5432: my-postgres}` is the same as `[5432/my-postgres]`.
+`10.0.0.1:5432/my-postgres` listens on that address only. See the [guide to TCP and UDP
+services](howto/expose-a-database.md).
 """
 
 _FORWARDS = """\

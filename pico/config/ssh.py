@@ -17,8 +17,9 @@ class SSH(msgspec.Struct, frozen=True, kw_only=True):
     enabled: Annotated[
         bool | None,
         Kind.BOOL,
-        "Accept SSH clients, on the proxy port unless ssh.bind_addr is set. By default, SSH is on if ssh.bind_addr "
-        "is set, or if the node was first started with domain and without cluster.secret_keys.",
+        "Accept SSH clients, on the proxy port unless ssh.bind_addr is set. By default, SSH is on if "
+        "ssh.bind_addr is set, or if, when the node was first started, the setting domain was set and "
+        "cluster.secret_keys was not.",
     ] = None
     bind_addr: Annotated[
         ListenAddress, "Address of a dedicated port for SSH, which is used instead of the proxy port."

@@ -477,7 +477,7 @@ def watch_tls(metrics: Metrics, ports: Mapping[str, TLSPortFactory | None]) -> N
     secured = {name: port for name, port in ports.items() if port is not None}
     metrics.gauges(
         "pico_tls_certificate_expiry_timestamp_seconds",
-        "When the first certificate of a port expires, in seconds since the epoch.",
+        "Earliest expiry time among the certificates of a port, in seconds since the epoch.",
         ["port"],
         lambda: [
             ((name,), expires.timestamp()) for name, port in secured.items() if (expires := port.expires) is not None

@@ -49,11 +49,13 @@ _HEAD = """\
 - `--url` and `--token` are short for `--connect.url` and `--connect.token`, or for `--server.url` and `--server.token`.
 - `--health` is short for `--health.path`, `--tls-ca` for `--tls.root-cas`, and `--tls-skip-verify` for
   `--tls.insecure-skip-verify`. These flags are [settings of a service](configuration.md#an-agents-listeners).
-- `ENDPOINT` is the name of an endpoint. `ADDR` is the address of a service, or an address to listen on: a port or
-  `host:port`.
+- `ENDPOINT` is the name of an [endpoint](explanation/concepts.md#endpoint). `ADDR` is the address of a service, or an
+  address to listen on: a port or `host:port`.
 - Results go to standard output, and messages go to standard error. Most commands accept `-o` (`--output`) to choose
   between `text` and `json`. Commands that print data offer `yaml`, `json` and `table`.
 - Output is coloured only in a terminal. `NO_COLOR=1` disables colours.
+- In the listings below, a row `Also` names further flags that the command accepts; the links after the listing lead to
+  their descriptions. A row `As for` names flags that work as they do in the command that the row names.
 
 ## Exit status
 

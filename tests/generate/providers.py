@@ -15,8 +15,8 @@ _PAGE = """\
 This page lists what each provider sends when people [log in](howto/logins.md), and the
 settings that Pico needs for it.
 
-Pico's tests log in at real servers of the following providers: {real}. The other providers have not been run. For them,
-the tests simulate the claims that their documentation or source code describes.
+Pico's tests log in at real servers of the following providers: {real}. For the other providers, the tests use no real
+server, and simulate the claims that their documentation or source code describes.
 
 ## Email addresses
 
@@ -30,7 +30,8 @@ people cannot choose their own address at the provider, you can list your domain
 ## Groups
 
 A name in a rule must match the provider's name exactly, so `group:shop` matches neither `/shop` nor `/other/shop`. If a
-person is only in such a similar group, the node's log shows both names. Only GitHub's names ignore case.
+person is only in a group with such a similar name, the node's log shows the name in the rule and the name that the
+provider sent. Names are case-sensitive, except with GitHub.
 
 {groups}
 

@@ -117,11 +117,15 @@ _COUNTED = (
         "digest_entries_in",
     ),
     ("digest_entries_outbound", "Digest entries sent.", "digest_entries_out"),
-    ("delta_entries_inbound", "Changed keys received, including known ones.", "records_in"),
-    ("delta_entries_outbound", "Changed keys sent.", "records_out"),
+    (
+        "delta_entries_inbound",
+        "Changed entries of gossip state received, including entries that this node already had.",
+        "records_in",
+    ),
+    ("delta_entries_outbound", "Changed entries of gossip state sent.", "records_out"),
     ("probes", "Nodes probed.", "probes"),
     ("failed_probes", "Probes to which a node responded neither directly nor through other nodes.", "failed_probes"),
-    ("suspicions", "Nodes that became suspect.", "suspicions"),
+    ("suspicions", "Times that a node was suspected of having failed.", "suspicions"),
     ("refutations", "Times that this node refuted the suspicion that it had failed.", "refutations"),
     ("deaths", "Nodes that became unreachable.", "deaths"),
     ("tcp_responses", "Responses over TCP from nodes that did not respond over UDP.", "reached_by_stream"),
@@ -166,7 +170,7 @@ def watch_links(metrics: Metrics, server: LinkServer, remotes: RemoteUpstreams) 
     )
     metrics.totals(
         "pico_cluster_link_answers",
-        "New streams over links, by the answer of the node that has the tunnels.",
+        "New streams over links between nodes, by whether the receiving node accepted the stream or why it refused.",
         ["direction", "verdict"],
         lambda: [
             ((direction, verdict.name.lower()), count)
@@ -176,7 +180,7 @@ def watch_links(metrics: Metrics, server: LinkServer, remotes: RemoteUpstreams) 
     )
     metrics.totals(
         "pico_cluster_link_refusals",
-        "Incoming connections whose handshake failed.",
+        "Incoming connections from other nodes whose handshake failed.",
         ["reason"],
         lambda: [((refusal.name.lower(),), count) for refusal, count in server.counters.refused.items()],
     )
@@ -236,18 +240,19 @@ def watch_gossip(
     )
     metrics.counter(
         "pico_cluster_unknown_entries",
-        "Keys and values of other nodes that this version does not understand.",
+        "Entries in the gossip state of other nodes that this version of Pico does not understand.",
         lambda: table.skipped,
     )
     metrics.gauges(
         "pico_gossip_entries",
-        "Known keys of each node.",
+        "Entries (keys) that this node holds of each node's gossip state.",
         ["node_id", "deleted", "internal"],
         lambda: [sample for peer in peers() for sample in _entries(peer)],
     )
     metrics.gauges(
         "pico_gossip_version",
-        "Version of each node's newest known change. A node that reports a lower version is behind.",
+        "Version of the newest change that this node has of each node's gossip state. Of two nodes, the node "
+        "that reports the lower version for the same node_id has the older copy.",
         ["node_id"],
         lambda: [((peer.id,), peer.keys.version) for peer in peers()],
     )

@@ -176,7 +176,7 @@ class UpstreamPort(Application):
         )
         self._connections_refused = metrics.counter(
             "pico_upstreams_connections_refused",
-            "Connections to the upstream port that were closed because of its limit.",
+            "Connections to the upstream port that were closed because the port's connection limit was reached.",
         )
         self._stalls = metrics.counter(
             "pico_upstreams_stalled",

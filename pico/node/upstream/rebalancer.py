@@ -193,7 +193,8 @@ class Rebalancer:
         self._shed = metrics.counter("pico_upstreams_shed", "Tunnels whose agents were asked to move to another node.")
         self._returned = metrics.counter(
             "pico_upstreams_shed_returned",
-            "Tunnels whose agents were asked to move and connected to this node again, judged by endpoint and address.",
+            "Tunnels whose agents were asked to move to another node but reconnected to this node. An agent is "
+            "recognized by its endpoint and address.",
         )
 
     def configure(self, settings: Rebalance) -> None:

@@ -71,8 +71,8 @@ KEYCLOAK: Final = KnownProvider(
     issuer="https://id.example.com/realms/REALM",
     id_token=_VERIFIED,
     groups=Groups(id_token={"groups": ["/shop"]}, name="/shop", setup="Add a *Group Membership* mapper"),
-    note="The mapper sends full paths unless you turn off *Full group path*. Without paths, `/other/shop` is also sent "
-    "as `shop`.",
+    note="The mapper sends full paths unless you turn off *Full group path*. With that option off, the groups "
+    "`/shop` and `/other/shop` are both sent as `shop`.",
     real_test="tests/compat/test_keycloak.py",
     sources={
         "group mapper": _file(
@@ -181,7 +181,8 @@ PROVIDERS: Final = (
             claim="urn:zitadel:iam:org:project:roles",
             setup="Select *Assert Roles on Authentication* in the project",
         ),
-        note="Roles are the keys of an object. Pico accepts a role regardless of the organization that has granted it.",
+        note="The roles claim is a JSON object whose keys are the names of the roles. Pico accepts a role regardless "
+        "of the organization that has granted it.",
         sources={
             "claims": _file(
                 "zitadel/zitadel", "079018ecd44d24c5109dc747da6e2ec51898a05e", "docs/docs/apis/openidoauth/claims.md"
@@ -219,7 +220,7 @@ PROVIDERS: Final = (
         issuer="https://id.example.com/dex",
         id_token=_VERIFIED,
         groups=Groups(id_token=_SHOP, scope="groups"),
-        note="`email_verified` repeats what the upstream provider says.",
+        note="`email_verified` repeats the value from the identity provider to which Dex delegates the login.",
         sources={
             "scopes and claims": _file(
                 "dexidp/website",
