@@ -93,7 +93,7 @@ def admin_flags(command: Decorated) -> Decorated:
     return option(
         "--forward",
         metavar="ID",
-        help="ID of another node, to which the contacted node forwards the request. [default: none]",
+        help="Forward the request from the contacted node to the node with this ID. [default: none]",
     )(command)
 
 

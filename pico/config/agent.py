@@ -390,7 +390,7 @@ class NodeConnection(msgspec.Struct, frozen=True, kw_only=True):
     url: Annotated[
         URLs,
         "A node's upstream port: host, host:port or URL. Without a scheme, public names such as example.com mean"
-        " https://. If you list several nodes, the agent uses them in turn.",
+        " https://. If you list several nodes, the agent tries one node after the other.",
         Traits(aliases=("server.url",)),
     ] = ("http://localhost:8001",)
     token: Annotated[Token, "Token that authenticates the agent.", Traits(aliases=("auth.api_key",))] = ""
