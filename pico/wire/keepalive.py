@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 import enum
+from typing import Final
+
+#: A timer that fires this many seconds late shows that this process was not running.
+_LATE: Final = 1.0
 
 
 class Action(enum.Enum):
@@ -19,7 +23,7 @@ class KeepAlive:
     Any byte is a sign of life. :meth:`received` only notes the time, so it may be called for each read; the owner keeps
     one timer for :meth:`next_deadline`.
 
-    If a timer fires far too late, this process was suspended, and what the peer sent meanwhile has not been read yet.
+    If a timer fires a second late, this process was stalled, and what the peer sent meanwhile has not been read yet.
     The peer is then pinged once more.
     """
 
@@ -72,7 +76,7 @@ class KeepAlive:
         deadline = self.next_deadline()
         if deadline is None or now < deadline:
             return Action.NONE
-        if self._pinged is not None and now < deadline + self._timeout:
+        if self._pinged is not None and now < deadline + min(self._timeout, _LATE):
             return Action.DEAD
         self._pinged = now
         return Action.PING

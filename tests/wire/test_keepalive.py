@@ -58,7 +58,8 @@ class KeepAliveTests(SynchronousTestCase):
 
     def test_late_timer_pings_again_only_if_this_process_was_suspended(self) -> None:
         self.keepalive.handle_timer(30)
-        self.assertIs(self.keepalive.handle_timer(49), Action.DEAD)
+        self.assertIs(self.keepalive.handle_timer(40.9), Action.DEAD)
+        self.assertIs(self.keepalive.handle_timer(42), Action.PING)
         self.assertIs(self.keepalive.handle_timer(3600), Action.PING)
         self.assertEqual(self.keepalive.next_deadline(), 3610)
         self.assertIs(self.keepalive.handle_timer(3610.2), Action.DEAD)
