@@ -49,7 +49,7 @@ class DashboardTests(ProgramTestCase):
             },
             cwd=self.directory,
         )
-        gradio.wait_for_log("is public until you press Enter")
+        gradio.wait_for_log("is public until you press Enter", timeout=300)  # the first import compiles all of Gradio
         browser = self.browser()
         browser.headers["X-Pico-Endpoint"] = "my-demo"
         self.assertIn("gradio", browser.get("/").text)

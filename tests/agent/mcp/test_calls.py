@@ -157,7 +157,7 @@ class MessageTests(SynchronousTestCase):
             self.assertEqual(json.loads(encode(found))["result"], {"a": corrected})
 
     def test_text_that_cannot_be_passed_on_is_refused(self) -> None:
-        for value in (b'"\xff"', b"[" * 2000 + b"]" * 2000, b"[NaN," + b"[" * 2000, b"{a:1}", b'"\n"'):
+        for value in (b'"\xff"', b"[" * 500_000 + b"]" * 500_000, b"[NaN," + b"[" * 2000, b"{a:1}", b'"\n"'):
             with self.assertRaises(ValueError):
                 parse(b'{"jsonrpc":"2.0","method":"m","params":{"a":%b}}' % value)
 
