@@ -101,7 +101,10 @@ def with_original_tags(request: RequestHead, lines: list[bytes]) -> list[bytes]:
     if request.method not in (b"GET", b"HEAD"):
         names: tuple[bytes, ...] = (b"if-match:", b"if-none-match:", b"if:")
     elif request.fields.value(b"range"):
-        return lines
+        if TAG_SUFFIX not in _joined(request, b"if-range"):
+            return lines
+        # The condition is false, but some services would ignore it and send the range.
+        return [line for line in lines if not line.lower().startswith((b"range:", b"if-range:"))]
     else:
         # A client that does not accept gzip must not be told to use a compressed copy.
         names = (b"if-match:", b"if-none-match:", b"if:") if accepts_gzip(request) else (b"if-match:", b"if:")

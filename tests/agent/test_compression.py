@@ -200,6 +200,11 @@ class ConditionTests(CompressionCase):
             self.fetch(response(), *lines, line=method + b" /a.js")
             self.assertEqual(b'"v1"' in self.sent, restored, lines)
 
+    def test_range_of_a_compressed_copy_is_not_requested_because_services_may_ignore_if_range(self):
+        for tag, kept in ((b'"v1-pico-gzip"', False), (b'"v1"', True)):
+            self.fetch(response(), GZIP, b"Range: bytes=9-", b"If-Range: " + tag)
+            self.assertEqual((b"\nRange:" in self.sent, b"If-Range:" in self.sent), (kept, kept))
+
     def test_range_is_not_compressed(self) -> None:
         answer = response(SCRIPT, b'ETag: "v1"', b"Content-Range: bytes 0-4399/9000", status=b"206 Partial Content")
         found = self.fetch(answer, GZIP, b"Range: bytes=0-4399")
