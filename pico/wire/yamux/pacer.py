@@ -20,7 +20,7 @@ from __future__ import annotations
 from math import inf
 from typing import Final
 
-from pico.wire.yamux.path import STARTUP_WINDOW, PathEstimate
+from pico.wire.yamux.path import PathEstimate
 from pico.wire.yamux.pings import FIRST_PACER_PING, GO_AWAY_PING
 from pico.wire.yamux.stream import HEADER, HEADER_SIZE, PING, SYN, Outbound, Stream
 
@@ -41,6 +41,12 @@ _MAX_OUTSTANDING: Final = 20
 _SEARCHED_STREAMS: Final = 32
 
 _MIN_FRAME: Final = 1024
+
+#: An idle path is sent up to this many bytes at once, if the window allows.
+_IDLE_BURST: Final = 262_144
+
+#: A tunnel without data to send postpones its probe by this many seconds, and then adds it to a keep-alive.
+_IDLE_PROBE_SECONDS: Final = 30.0
 
 #: Data is sent at most this many times faster than one window in its time.
 _PACE_GAIN: Final = 1.25
@@ -121,7 +127,7 @@ class Pacer:
         self.resume_at = inf
         if not unknown:
             self._refill_burst(now)
-        wants_probe = now >= self.path.probe_at and (unknown or bool(out.ready))
+        wants_probe = now >= self.path.probe_at + (0.0 if out.ready else _IDLE_PROBE_SECONDS)
         if wants_probe and not self._outstanding:
             self._ping(pieces, now, probe=True)
         # A probe needs an empty path, so no data is added until the outstanding pings have been answered.
@@ -180,7 +186,7 @@ class Pacer:
         if self._outstanding:
             self._burst = max(self._burst, min(most, self._burst + (now - self._burst_at) * self._pace))
         else:
-            self._burst = max(most, float(min(self.path.window, STARTUP_WINDOW)))
+            self._burst = max(most, float(min(self.path.window, _IDLE_BURST)))
         self._burst_at = now
 
     def _take_short(self, pieces: list[bytes | memoryview]) -> None:

@@ -21,7 +21,7 @@ from typing import Final
 QUEUE_SECONDS: Final = 0.05
 
 #: The smallest window while the rate is still unknown, in bytes.
-STARTUP_WINDOW: Final = 262_144
+STARTUP_WINDOW: Final = 65_536
 
 #: The smallest window at any time, in bytes. With fewer packets in flight, TCP is slow to notice a lost packet.
 MIN_WINDOW: Final = 16_384
@@ -30,7 +30,7 @@ MIN_WINDOW: Final = 16_384
 _STARTUP_GAIN: Final = 2.5
 _STARTUP_SAMPLES: Final = 3
 
-#: A sample of the rate lasts at least this many seconds, and at least one delay.
+#: A sample of the rate lasts at least one delay and, once the path has been full, at least this many seconds.
 _SAMPLE_SECONDS: Final = 0.1
 _SAMPLES_KEPT: Final = 10
 
@@ -95,8 +95,8 @@ class PathEstimate:
         """
         delay = max(0.0, now - sent_at)
         self._update_delay(delay, now, probe)
-        if probe or sent_at > self._last_pong_at:
-            self._start_sample(offset, sent_at, now)  # the line may have been idle since the last pong
+        if probe or sent_at > self._last_pong_at + QUEUE_SECONDS / 2:
+            self._start_sample(offset, sent_at, now)  # the line has been idle since the last pong
         else:
             self._continue_sample(offset, sent_at, now)
         self._last_pong_at = now
@@ -138,12 +138,13 @@ class PathEstimate:
 
     def _continue_sample(self, offset: int, sent_at: float, now: float) -> None:
         self._sample_delay = min(self._sample_delay, now - sent_at)
-        if now - self._sample_at < max(_SAMPLE_SECONDS, self.delay):
+        queued = self._sample_delay > self.delay + QUEUE_SECONDS / 2
+        starting = self._flat_samples < _STARTUP_SAMPLES
+        if now - self._sample_at < max(0.001 if starting and not queued else _SAMPLE_SECONDS, self.delay):
             return
         # After a lost packet, pongs arrive in a bunch, but the data has not travelled faster than it was sent.
         rate = (offset - self._sample_offset) / max(now - self._sample_at, sent_at - self._sample_sent_at)
-        queued = self._sample_delay > self.delay + QUEUE_SECONDS / 2
-        if self._flat_samples < _STARTUP_SAMPLES:
+        if starting:
             self._flat_samples = 0 if rate > self.rate * 1.25 else self._flat_samples + int(queued)
         else:
             late = self._sample_delay > self.window_seconds * 1.3

@@ -20,12 +20,14 @@ class SimulatedLine:
 
     :ivar rate: bytes per second.
     :ivar delay: the round-trip time without a queue.
+    :ivar read_interval: the sender reads its pongs in one piece, at most once in this many seconds.
     :ivar interrupted: whether the line holds all data back, as TCP does after a lost packet.
     """
 
     def __init__(self, rate, delay, *, pacing=True):
         self.rate, self.delay, self.interrupted = rate, delay, False
-        self.now = 1000.0
+        self.now = self._read_at = 1000.0
+        self.read_interval = 0.0
         self.sender = YamuxSession(Role.CLIENT, pacing=pacing)
         self.receiver = YamuxSession(Role.SERVER)
         self.downloads = []
@@ -74,6 +76,9 @@ class SimulatedLine:
             self._receive(self._forward.popleft()[1])
         if reply := self.receiver.data_to_send():
             self._backward.append((self.now + self.delay / 2, reply))
+        if self.now < self._read_at + self.read_interval:
+            return
+        self._read_at = self.now
         while self._backward and self._backward[0][0] <= self.now:
             self.events += self.sender.receive_data(self._backward.popleft()[1], self.now)
 
@@ -134,6 +139,32 @@ class SteadyLineTests(SynchronousTestCase):
         session.receive_data(peer.data_to_send(), 1.0005)
         self.assertIsNone(session.pacer)
         self.assertAlmostEqual(session.rtt, 0.0005)
+
+
+class NewTunnelTests(SynchronousTestCase):
+    def test_first_downloads_do_not_flood_a_very_slow_line(self):
+        line = SimulatedLine(MBIT / 2, 0.08)
+        line.start_downloads(2)
+        share, queue = line.measure(8)
+        self.assertGreater(share, 0.9)
+        self.assertLess(queue, 1.2)
+        self.assertLess(line.measure(2)[1], 0.3)
+
+    def test_window_grows_even_if_all_pongs_of_a_window_are_read_together(self):
+        line = SimulatedLine(500 * MBIT, 0.02)
+        line.read_interval = 0.0115
+        line.start_downloads(8)
+        line.run(0.5)
+        self.assertGreater(line.measure(0.3)[0], 0.8)
+
+    def test_idle_tunnel_measures_its_round_trip_again(self):
+        line = busy_line()
+        line.downloads = []
+        line.run(2)
+        self.assertGreater(line.sender.rtt, 0.06)
+        line.now += 60
+        line.run(0.1)
+        self.assertLess(line.sender.rtt, 0.045)
 
 
 class ChangingLineTests(SynchronousTestCase):
