@@ -58,6 +58,7 @@ def _parse_body_size(text: str) -> int:
 _proxy_url = _option("--connect.proxy-url", "URL", "http://localhost:8000", "Proxy port of a node.")
 _upstream_url = _option("--connect.upstream-url", "URL", "http://localhost:8001", "Upstream port of a node.")
 _token = _option("--connect.token", "TOKEN", "", "Token to authenticate with.")
+_token_file = _option("--connect.token-file", "FILE", "", "File that contains the token.")
 _timeout = _option("--connect.timeout", "DURATION", "5s", "Time limit for connecting, and for opening the next tunnel.")
 _output = output_flag(["text", "json"], "Output format.")
 
@@ -102,6 +103,7 @@ def bench() -> None:
 @_proxy_url
 @_upstream_url
 @_token
+@_token_file
 @_timeout
 @_output
 def http(
@@ -115,6 +117,7 @@ def http(
     connect_proxy_url: str,
     connect_upstream_url: str,
     connect_token: str,
+    connect_token_file: str,
     connect_timeout: float,
     output: str,
 ) -> None:
@@ -134,7 +137,9 @@ def http(
     if upstreams:
         _check_spread(endpoints, upstreams)
     plan = Requests(requests, clients, endpoints, size, rate, timeout)
-    node = Node(connect_proxy_url, connect_upstream_url, connect_timeout, connect_token)
+    node = Node(
+        connect_proxy_url, connect_upstream_url, connect_timeout, _read_token(connect_token, connect_token_file)
+    )
 
     async def measure(run: Run) -> int:
         tunnels = await run.open(upstreams, endpoints, node) if upstreams else None
@@ -161,6 +166,7 @@ def http(
 @_option("--duration", "DURATION", "0", "How long to keep the tunnels open (0 = until Ctrl-C).")
 @_upstream_url
 @_token
+@_token_file
 @_timeout
 @_output
 def upstreams(
@@ -169,6 +175,7 @@ def upstreams(
     duration: float,
     connect_upstream_url: str,
     connect_token: str,
+    connect_token_file: str,
     connect_timeout: float,
     output: str,
 ) -> None:
@@ -184,7 +191,7 @@ def upstreams(
     from pico.tools.bench.run import Node
 
     _check_spread(endpoints, upstreams)
-    node = Node("", connect_upstream_url, connect_timeout, connect_token)
+    node = Node("", connect_upstream_url, connect_timeout, _read_token(connect_token, connect_token_file))
 
     async def measure(run: Run) -> int:
         load = await run.open(upstreams, endpoints, node)
@@ -201,6 +208,14 @@ def upstreams(
         return 130 if interrupted else 1 if load.lost or load.tally.failed else 0
 
     _run(measure)
+
+
+def _read_token(token: str, file: str) -> str:
+    from pico.agent.connect.settings import read_token_file
+
+    if token and file:
+        raise click.UsageError("--connect.token and --connect.token-file cannot be used together; remove one of them")
+    return read_token_file(file) if file else token
 
 
 def _check_spread(endpoints: int, upstreams: int) -> None:

@@ -352,6 +352,8 @@ CASES: Mapping[str, Sequence[Use]] = {
         Use("--upstreams=5 --endpoints=5 --duration=1ms -o json " + _BENCH, out=JSON),
         Use("--upstreams=5 --endpoints=5 " + _BENCH, until="failures    0"),
         wrong("--duration=soon", "Invalid value for '--duration': 'soon' is not a duration"),
+        Use("--connect.token-file={folder}/none", 1, "", "^pico: cannot read .*none: .*\n$"),
+        wrong("--connect.token=a --connect.token-file=b", "--connect.token and --connect.token-file cannot be used"),
         wrong("--upstreams=many", "Invalid value for '--upstreams'"),
     ),
     "reload": (
