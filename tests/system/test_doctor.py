@@ -207,7 +207,9 @@ class DoctorTests(SystemTestCase):
         found = self.look(*flags, status=1)
         self.assertEqual(found["node"], ("fail", f"cannot connect to 127.0.0.1:{node}: connection refused"))
         self.assertEqual(found["service of e"][0], "fail")
-        self.assertEqual(list(found), ["configuration", "node", "service of e", "open files", "clock"])
+        self.assertEqual(
+            list(found), ["configuration", "node", "service of e", "open files", "clock", "congestion control"]
+        )
         self.assertEqual(pico("doctor", *flags).stdout.count("cannot connect to"), 2)
 
     def test_port_of_the_agent_is_checked(self) -> None:

@@ -123,8 +123,8 @@ KEEPALIVE: Machine[Watched] = Machine(
         Input("probe", "`probe(now)`", lambda watched: watched.keepalive.probe(watched.now)),
         Input("timer, early", "before the deadline", _timer(-0.5)),
         Input("timer", "at the deadline", _timer(0)),
-        Input("timer, late", "less than `timeout` after the deadline", _timer(9.9)),
-        Input("timer, very late", "later, because this process was suspended", _timer(10)),
+        Input("timer, late", "less than a second after the deadline", _timer(0.9)),
+        Input("timer, very late", "later, because this process was stalled", _timer(1)),
     ),
     _action,
 )
