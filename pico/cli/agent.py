@@ -422,7 +422,7 @@ def start(endpoints: Sequence[str], **values: object) -> None:
     """Expose the services in the section "listeners" of a file.
 
     Without -c, the file is agent.yaml in your configuration directory, such as ~/.config/pico. "pico reload --agent"
-    applies changes to the file.
+    makes a running agent reload the file.
 
     \b
     Examples:

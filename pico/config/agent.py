@@ -48,8 +48,10 @@ _ANY_ADDRESS = AccessRule(allow=("0.0.0.0/0", "::/0"), origin="limits")
 class HTTPClient(msgspec.Struct, frozen=True, kw_only=True):
     """Connections to the service."""
 
-    idle_conn_timeout: Annotated[Duration, "How long to keep an idle connection open (0 = unlimited)."] = 90.0
-    max_idle_conns: Annotated[Count, "Maximum number of idle connections to keep open."] = 256
+    idle_conn_timeout: Annotated[
+        Duration, "How long the agent keeps an idle connection to the service open (0 = unlimited)."
+    ] = 90.0
+    max_idle_conns: Annotated[Count, "Maximum number of idle connections to the service."] = 256
 
 
 class ServiceTLS(ClientTLS, frozen=True, kw_only=True):

@@ -383,7 +383,8 @@ class Upstream(msgspec.Struct, frozen=True, kw_only=True):
     ] = 1000
     max_streams: Annotated[
         Count,
-        "Maximum number of streams per tunnel. Further requests use another tunnel, or get status 503.",
+        "Maximum number of streams per tunnel. Further requests use another tunnel of the endpoint, and get status "
+        "503 if no other tunnel can take them.",
         Traits(least=1),
     ] = 10_000
     max_pending: Annotated[
@@ -493,7 +494,8 @@ class Links(msgspec.Struct, frozen=True, kw_only=True):
     ] = 1024
     max_streams: Annotated[
         Count,
-        "Maximum number of streams per link. At the limit, idle streams are closed, or another node is used.",
+        "Maximum number of streams per link. At the limit, the node closes idle streams. If no stream is idle, "
+        "further requests go to another node.",
         Traits(least=1),
     ] = 10_000
     max_window: Annotated[
@@ -575,7 +577,7 @@ class ACME(msgspec.Struct, frozen=True, kw_only=True):
     ] = "auto"
     max_orders: Annotated[
         Count,
-        "Maximum number of new certificates per registered domain and week.",
+        "Maximum number of new certificates per week for each registered domain (example.com and its subdomains).",
         Traits(least=1),
     ] = 50
     dns_bind_addr: Annotated[

@@ -71,8 +71,8 @@ KEYCLOAK: Final = KnownProvider(
     issuer="https://id.example.com/realms/REALM",
     id_token=_VERIFIED,
     groups=Groups(id_token={"groups": ["/shop"]}, name="/shop", setup="Add a *Group Membership* mapper"),
-    note="The mapper sends full paths unless you turn off *Full group path*. With that option off, the groups "
-    "`/shop` and `/other/shop` are both sent as `shop`.",
+    note="The *Group Membership* mapper sends each group's full path unless you turn off *Full group path*. "
+    "With that option off, the groups `/shop` and `/other/shop` are both sent as `shop`.",
     real_test="tests/compat/test_keycloak.py",
     sources={
         "group mapper": _file(
@@ -236,7 +236,8 @@ PROVIDERS: Final = (
         groups=Groups(
             id_token={"groups_direct": ["acme"]}, userinfo={"groups": ["acme", "acme/shop"]}, name="acme/shop"
         ),
-        note="`groups` includes memberships through an ancestor group. `groups_direct` has only direct memberships.",
+        note="The claim `groups` lists the groups that a person is a direct member of, and all of their subgroups. "
+        "The claim `groups_direct` lists only the groups that the person is a direct member of.",
         sources={
             "shared information": _file(
                 "gitlabhq/gitlabhq",
