@@ -326,11 +326,12 @@ wheels:
 deb:
 	@etc/debian/build dist $(PYTHON)
 
-# Without compiling, which takes long and is tested by test-compiled.
+# Packages for tests are neither compiled nor strongly compressed, which would take minutes.
+FOR_TESTS := PICO_COMPILE=0 DPKG_DEB_COMPRESSOR_TYPE=gzip DPKG_DEB_COMPRESSOR_LEVEL=1
 TEST_PACKAGE = PACKAGE=$$(ls $(abspath .clean-root)/package/*.deb)
 .PHONY: .clean-root/package
 .clean-root/package:
-	@rm -rf $@ && PICO_COMPILE=0 etc/debian/build $@ $(PYTHON)
+	@rm -rf $@ && $(FOR_TESTS) etc/debian/build $@ $(PYTHON)
 
 test-package: $(STAMP) $(CLEAN_ROOT) .clean-root/package
 	@CLEAN_ROOT=$(abspath $(CLEAN_ROOT)) $(TEST_PACKAGE) $(BIN)/python -m twisted.trial --reporter=verbose tests.package
@@ -347,7 +348,7 @@ FORMER := .clean-root/2df2180b/package
 REPLACEABLE := .clean-root/6bd709c5/package
 $(FORMER) $(REPLACEABLE): .clean-root/%/package:
 	@rm -rf $(dir $@) && mkdir -p $(dir $@)source && git archive $* | tar -x -C $(dir $@)source
-	@PICO_COMPILE=0 $(dir $@)source/etc/debian/build $@ $(PYTHON)
+	@$(FOR_TESTS) $(dir $@)source/etc/debian/build $@ $(PYTHON)
 
 test-systemd: $(SYSTEM_STAMP) $(SYSTEMD_ROOT) .clean-root/package $(FORMER) $(REPLACEABLE)
 	@SYSTEMD_ROOT=$(abspath $(SYSTEMD_ROOT)) $(TEST_PACKAGE) FORMER_PACKAGE=$$(ls $(abspath $(FORMER))/*.deb) \
