@@ -97,7 +97,7 @@ def keys(name: str, algorithm: str, output: str) -> None:
     "path",
     metavar="FILE",
     default="",
-    help="Signing key. [default: token.key, or the key of this machine's node if it has the setting domain]",
+    help="Signing key. [default: token.key, or the key of a node with a domain on this machine]",
 )
 @option(
     "--endpoint",
@@ -224,7 +224,7 @@ def _validity(expires: float | None) -> str:
     metavar="FILE",
     default="",
     help="Key that verifies the token, or the JSON Web Key Set of an issuer. [default: token.pub, or the key of "
-    "this machine's node if it has the setting domain]",
+    "a node with a domain on this machine]",
 )
 @option("--endpoint", metavar="NAME", default="", help="Endpoint that the token should permit.")
 @option("--right", type=click.Choice(_RIGHTS), help="Right that the token should have, as in 'pico token issue'.")
