@@ -93,8 +93,10 @@ class Engine:
         """End the engine and its containers, and remove everything that they have left."""
         self.sandbox.close()
         for _, name in () if self._online else socket.if_nameindex():
-            if re.match("docker0|br-|cni-podman|podman", name):
-                subprocess.run([tool("ip", "iproute2"), "link", "delete", name], check=True)
+            if re.match("docker0|br-|cni-podman|podman|veth", name):
+                # The kernel removes a container's veth by itself, but only some time after the container has ended.
+                delete = [tool("ip", "iproute2"), "link", "delete", name]
+                subprocess.run(delete, check=not name.startswith("veth"), capture_output=True)
 
 
 def _in_new_network() -> bool:
