@@ -74,7 +74,14 @@ def measure_lines(bench: Bench) -> None:
     site = _make_site(bench.testbed.directory / "site")
     for name, (line, scenarios) in LINES.items():
         for column, tunnel in bench.in_turn(_routes(bench, site, line).items()):
-            for figure, value in _visit(bench, site, line, scenarios, tunnel).items():
+            try:
+                figures = _visit(bench, site, line, scenarios, tunnel)
+            except subprocess.CalledProcessError:
+                if not column.startswith(("Piko", "frp")):
+                    raise
+                print(f"{name}: {column} did not complete the scenario, and has no figures", file=sys.stderr)
+                continue
+            for figure, value in figures.items():
                 bench.line_samples.setdefault(f"{name}: {figure}", {}).setdefault(column, []).append(value)
 
 
@@ -105,8 +112,9 @@ def _pico(program: str, node_flags: Sequence[str] = (), agent_flags: Sequence[st
     """Return the commands of Pico or Piko, which have these flags in common."""
     token = jwt.encode({"piko": {"endpoints": ["app"]}}, _SECRET)
     node = [f"--upstream.bind-addr={CLOUD}:8001", f"--upstream.auth.hmac-secret-key={_SECRET}", *node_flags]
-    agent = [f"--connect.url=http://{CLOUD}:8001", f"--connect.token={token}", *agent_flags]
-    return [program, "server", *node], [program, "agent", "http", "app", "3000", *agent]
+    # Piko would end every transfer after ten seconds.
+    agent = [f"--connect.url=http://{CLOUD}:8001", f"--connect.token={token}", "--timeout=5m", *agent_flags]
+    return [program, "server", "--proxy.timeout=5m", *node], [program, "agent", "http", "app", "3000", *agent]
 
 
 def _frp(folder: Path, site: Path, protocol: str, *, compress: bool) -> Commands:
