@@ -146,7 +146,7 @@ def quick_acknowledger(transport: object) -> Callable[[], None] | None:
 
 
 def socket_of(transport: object) -> socket.socket | None:
-    """Return the socket below a transport, or ``None`` if the transport is not one of this module."""
+    """Return the socket of a :class:`DirectConnection`, with or without TLS, or ``None`` for any other transport."""
     connection = _connection_below(transport)
     return None if connection is None else getattr(connection, "socket", None)  # a closed connection has no socket
 

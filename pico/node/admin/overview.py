@@ -55,7 +55,7 @@ class DownService(msgspec.Struct, frozen=True):
 
 
 class TunnelSpeed(msgspec.Struct, frozen=True):
-    """The speed of a tunnel.
+    """The round-trip time and the peak transfer rates of a tunnel, as the dashboard shows them.
 
     :ivar agent: the address from which the tunnel is connected.
     :ivar rtt_ms: the round-trip time in milliseconds.

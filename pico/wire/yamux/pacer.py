@@ -30,7 +30,7 @@ LOCAL_DELAY: Final = 0.002
 #: A stream with at most this many queued bytes goes first.
 SHORT_BYTES: Final = 4096
 
-#: Pings are as many bytes apart as the path carries in this many seconds.
+#: A ping is sent after about this many seconds of data, at the estimated rate of the path.
 _PING_SPACING_SECONDS: Final = 0.02
 
 _PINGS_PER_SECOND: Final = 60
@@ -42,13 +42,13 @@ _SEARCHED_STREAMS: Final = 32
 
 _MIN_FRAME: Final = 1024
 
-#: An idle path is sent up to this many bytes at once, if the window allows.
+#: If no ping is outstanding, up to this many bytes are sent in one burst, as far as the window allows.
 _IDLE_BURST: Final = 262_144
 
 #: A tunnel without data to send postpones its probe by this many seconds, and then adds it to a keep-alive.
 _IDLE_PROBE_SECONDS: Final = 30.0
 
-#: Data is sent at most this many times faster than one window in its time.
+#: The sending rate is limited to this multiple of ``window / window_seconds``.
 _PACE_GAIN: Final = 1.25
 
 #: The shortest wait for the caller's timer, in seconds.
@@ -56,7 +56,7 @@ _MIN_WAIT: Final = 0.005
 
 
 class _Ping:
-    """An outstanding ping. ``offset`` is the number of bytes that were sent before it."""
+    """A ping that awaits its pong. ``offset`` is the number of bytes that the session sent before the ping."""
 
     __slots__ = ("offset", "probe", "sent_at", "value")
 
@@ -181,7 +181,7 @@ class Pacer:
         return _PACE_GAIN * self.path.window / self.path.window_seconds
 
     def _refill_burst(self, now: float) -> None:
-        """Allow more data for the time that has passed. An idle path takes a medium-sized response at once."""
+        """Refill the token bucket that limits bursts. The bucket is larger while no ping is outstanding."""
         most = 2.0 * self._spacing
         if self._outstanding:
             self._burst = max(self._burst, min(most, self._burst + (now - self._burst_at) * self._pace))
@@ -190,7 +190,7 @@ class Pacer:
         self._burst_at = now
 
     def _take_short(self, pieces: list[bytes | memoryview]) -> None:
-        """Take the frames without payload, and all data of the streams that have little."""
+        """Append control frames to ``pieces``, and the data of streams that have at most ``SHORT_BYTES`` queued."""
         out = self._out
         others = out.ready
         recent = others[-_SEARCHED_STREAMS:]

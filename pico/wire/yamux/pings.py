@@ -49,7 +49,7 @@ class Pings:
         return rtt
 
     def record(self, rtt: float) -> None:
-        """Update ``rtt`` with a measured round-trip time."""
+        """Update the smoothed round-trip time, ``self.rtt``, with a new measurement in seconds."""
         if self.rtt is None or rtt < self.rtt:
             self.rtt = rtt
         else:
