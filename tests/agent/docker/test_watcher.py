@@ -6,7 +6,7 @@ import json
 from itertools import count
 from pathlib import Path
 
-from hypothesis import given, settings
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 from twisted.web.resource import Resource
@@ -125,7 +125,7 @@ class WatcherTests(SynchronousTestCase):
     def exposed(self):
         return [each.config for each in self.net.agent.endpoints.current if each.config != LISTENER]
 
-    @settings(max_examples=60, derandomize=True, deadline=None)
+    @settings(max_examples=60, derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
     @given(st.lists(_STEPS, min_size=3, max_size=12))
     def test_no_container_is_exposed_with_weaker_rules_than_it_or_its_replicas_ask_for(self, steps):
         self.start()

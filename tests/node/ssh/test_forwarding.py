@@ -40,6 +40,16 @@ class PortTests(SynchronousTestCase):
         network.pump()
         self.assertIn(b"200 OK", visitor.received)
 
+    def test_response_is_not_compressed_because_it_has_already_crossed_the_line(self) -> None:
+        network = SSHNetwork()
+        client = network.forward()
+        visitor = network.request(b"GET /app.js HTTP/1.1\r\nHost: myapp\r\nAccept-Encoding: gzip\r\n\r\n")
+        (service,) = client.connection.services
+        script = b"alert(1);" * 1000
+        service.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/javascript\r\nContent-Length: 9000\r\n\r\n" + script)
+        network.pump()
+        self.assertTrue(visitor.received.endswith(b"\r\n\r\n" + script))
+
     def test_upgraded_connection_passes_in_both_directions_until_both_end(self) -> None:
         network = SSHNetwork()
         client = network.forward()
