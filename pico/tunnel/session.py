@@ -26,6 +26,7 @@ from twisted.python.failure import Failure
 from zope.interface import classImplements
 
 from pico.errors import TunnelBusy, TunnelError
+from pico.net.addresses import format_address
 from pico.net.http.transport import JOINED
 from pico.net.transport import StreamTransport
 from pico.net.turn import Turn
@@ -575,7 +576,7 @@ class TunnelSession(StreamHost):
         if self._phase is _OPEN:
             action = self._keepalive.handle_timer(now)
             if action is Action.DEAD:
-                _log.info("tunnel with {peer} timed out", peer=self.get_peer())
+                _log.info("tunnel with {peer} timed out", peer=format_address(self.get_peer()))
                 self._reason = Failure(TunnelTimedOut())
                 self.abort()
                 return

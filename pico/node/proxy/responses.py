@@ -63,7 +63,11 @@ FAILURES: Final = {
         heading="is overloaded",
         lines=(b"Retry-After: 1",),
     ),
-    FailureKind.DECLINED: FailureText(502, "upstream unreachable", "the agent could not reach its service"),
+    FailureKind.DECLINED: FailureText(
+        502,
+        "upstream unreachable",
+        "the agent could not reach its service; start the service, or see the agent's log",
+    ),
     FailureKind.WRONG_PROTOCOL: FailureText(
         502,
         "upstream unreachable",

@@ -274,7 +274,10 @@ class UpstreamTests(StreamTestCase):
         self.assertFalse(client.transport.connected)
         self.assertEqual([len(agent.streams) for agent in agents], [1, 1, 0])
         self.assertEqual((self.record().status, self.record().ended), (502, "declined"))
-        self.assertEqual(self.log.messages("proxy"), ["warn: t/e: the agent could not reach its service"])
+        self.assertEqual(
+            self.log.messages("proxy"),
+            ["warn: t/e: the agent could not reach its service; start the service, or see the agent's log"],
+        )
 
     def test_endpoint_without_an_agent_is_named_in_the_log(self) -> None:
         client, connection = self.connect(EndpointKey(DEFAULT_TENANT, "unknown"))

@@ -154,7 +154,11 @@ class ClientEndpointTests(TCPTestCase):
         self.begin(listener=ListenerConfig(endpoint_id="e", addr="4001", protocol="tcp"))
         for name, expected in (
             ("x", "502: no available upstreams: no agent serves this endpoint now; start one, or check its name"),
-            ("e", "502: upstream unreachable: the agent could not reach its service"),
+            (
+                "e",
+                "502: upstream unreachable: the agent could not reach its service; "
+                "start the service, or see the agent's log",
+            ),
         ):
             self.assertEqual(self.refusal(self.make_endpoint(name)), expected)
         self.net.kill("node")
