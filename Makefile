@@ -183,7 +183,8 @@ demo: $(RUN_STAMP)
 
 # The link makes bin/pico work from any directory, because Pico is installed in the virtual environment.
 pico: $(RUN_STAMP)
-	@test -x $(BIN)/pico || $(BIN)/pip install -q --disable-pip-version-check --no-deps --config-settings editable_mode=compat -e .
+	@test -x $(BIN)/pico || $(BIN)/pip install -q --disable-pip-version-check --no-deps --config-settings editable_mode=compat -e . \
+	  >$(VENV)/install.log 2>&1 || { cat $(VENV)/install.log; exit 1; }
 	@mkdir -p bin && ln -sf ../$(BIN)/pico bin/pico
 	@echo "created bin/pico"
 
