@@ -35,7 +35,7 @@ def probable_mistakes(rules: Sequence[Rule]) -> Iterator[str]:
 
 def _restricts(rule: Rule, later: Sequence[Rule]) -> bool:
     """Whether a rule is stricter than some later rule, so that requests that it fails to match get easier access."""
-    if rule.verdict is Verdict.ALLOW or any(isinstance(auth_method, WebhookAuth) for auth_method in rule.auth_methods):
+    if rule.verdict is Verdict.ALLOW or rule.asks_for((WebhookAuth,)):
         return False
     return any(each.verdict is not Verdict.DENY for each in later)
 

@@ -103,8 +103,8 @@ class PathPattern:
         """Read a path as people write it, with or without percent-encoding."""
         path = text.removesuffix("/*")
         composed, written = (_literal(quote(each, safe=_NOT_ENCODED)) for each in (normalize("NFC", path), path))
-        # A rule has to encode the colon at the start of a segment, which browsers do not encode.
-        spellings = {composed, written, composed.replace("/%3A", "/:")}
+        # Browsers do not encode a colon or a dollar sign, but a rule has to if it looks like a placeholder.
+        spellings = {composed, written, composed.replace("/%3A", "/:").replace("%24", "$")}
         return cls(composed, spellings, _fold(composed), path != text, text.endswith("/"))
 
     def __str__(self) -> str:

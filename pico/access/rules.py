@@ -75,6 +75,10 @@ class Rule:
             return Match.NEVER
         return max((pattern.match(path) for pattern in self.paths), default=Match.ALWAYS)
 
+    def asks_for(self, auth_methods: tuple[type[AuthMethod], ...]) -> bool:
+        """Whether this rule uses one of these authentication methods."""
+        return any(isinstance(auth_method, auth_methods) for auth_method in self.auth_methods)
+
     def hides(self, later: Rule) -> bool:
         """Whether this rule matches every request that a later rule matches, so that the later rule never applies."""
         if self.methods and not (later.methods and later.methods <= self.methods):
@@ -137,7 +141,7 @@ class Rules:
 
     def ask_for(self, auth_methods: tuple[type[AuthMethod], ...]) -> bool:
         """Whether any rule uses one of these authentication methods."""
-        return any(isinstance(auth_method, auth_methods) for rule in self.rules for auth_method in rule.auth_methods)
+        return any(rule.asks_for(auth_methods) for rule in self.rules)
 
     def decide(self, method: bytes, target: bytes, client: str) -> Decision:
         """Decide whether a request is allowed, denied, or needs credentials.
@@ -160,7 +164,11 @@ class Rules:
             return _NO_ADDRESS
         # Some services accept methods in any case.
         name = method.decode("latin-1").upper()
-        decision, *others = self._possible(RequestPath.parse(path), name, address)
+        parsed = RequestPath.parse(path)
+        decision, *others = self._possible(parsed, name, address)
+        # An authentication service has path rules of its own, and may take /public/../admin for a public path.
+        if not parsed.prefix and decision.rule is not None and decision.rule.asks_for((CheckAuth,)):
+            return _AMBIGUOUS
         return decision if all(_agree(decision, other) for other in others) else _AMBIGUOUS
 
     def decide_stream(self, client: str) -> Decision:

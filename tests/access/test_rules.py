@@ -191,6 +191,24 @@ class DecisionTests(SynchronousTestCase):
         self.assertEqual(verdicts, [ALLOW, DENY, DENY])
 
 
+class UnusualPathTests(SynchronousTestCase):
+    def test_authentication_service_is_not_asked_about_a_path_that_could_lead_anywhere(self) -> None:
+        rules = _rules(AccessRule(check="http://localhost:9091/"))
+        for path, verdict in (
+            (b"/public/../admin", AMBIGUOUS),
+            (b"/public/%2e%2e/admin", AMBIGUOUS),
+            (b"/public/..%2fadmin", AMBIGUOUS),
+            (b"/public/..;/admin", AMBIGUOUS),
+            (b"/compare/main...next?from=../a", ASK),
+            (b"/projects/group%2Fname;v=1", ASK),
+        ):
+            self.assertEqual(rules.decide(b"GET", path, STRANGER).verdict, verdict, path)
+
+    def test_dollar_sign_that_a_rule_encodes_matches_what_browsers_send(self) -> None:
+        rules = _rules(AccessRule(allow=("everyone",), path=("/%24DATA/*",)))
+        self.assertEqual(rules.decide(b"GET", b"/$DATA/a", STRANGER).verdict, ALLOW)
+
+
 class MakingTests(SynchronousTestCase):
     def test_rule_that_makes_no_sense_is_refused_with_its_line(self) -> None:
         error = self.assertRaises(ConfigError, make_rule, AccessRule(path=("/x",), origin="a.yaml:7"))
