@@ -220,6 +220,8 @@ def replay(what: str, last: int, diff: bool, all_methods: bool, endpoint: str, o
       pico replay 17
       pico replay shop --last 50 --diff
     """
+    if not what:
+        raise click.UsageError("the argument is empty; write the number of a request, or the name of an endpoint")
     if what.isdecimal():
         agent, numbers = _find_agent(endpoint), [int(what)]
         former = json.loads(agent.ask(f"/requests/{what}"))

@@ -51,8 +51,6 @@ _BLANK_LINE: Final = re.compile(r"\n\r?\n")
 _NAMED: Final = [
     re.compile(pattern, re.MULTILINE)
     for pattern in (
-        # The query or fragment of a URL. Values may contain further URLs, so only the separator is consumed.
-        r"""[?&#](?=(?:amp;)?([\w.%\[\]-]{1,128}+)=([^&#\s"'<>\\]{1,8192}+))""",
         # Lines of YAML, STOMP and environment files, and forms without their type.
         r"""^(?>data:|)[ \t-]*+([\w.\[\]-]{1,128}+)(?:=([^\s"'&][^&\r\n]*+)|:[ \t]*+([^\s"'{\[][^\r\n]*+))""",
         # Attributes of XML, arguments of GraphQL, and the literals of programming languages.
@@ -63,6 +61,21 @@ _NAMED: Final = [
         r"""\bname=["']([^"'<>]{1,128}+)["'][^<>]{0,200}?\b(?:value|content)=["']([^"']++)""",
     )
 ]
+
+#: The name and the value of a parameter in the query string or fragment of a URL.
+_PARAMETER_NAME: Final = re.compile(r"[?&#;]([\w.%\[\]-]{1,128}+)=")
+_PARAMETER_VALUE: Final = re.compile(r"""[^&#\s"'<>\\]++""")
+
+#: A YAML key whose value is in the following lines. The groups are the indentation, the name, and ``|`` or ``>``.
+_YAML_KEY: Final = re.compile(r"^([ -]*+)([\w.-]{1,128}+): *+([|>][\d+-]{0,2}+)?+ *+\r?\n", re.MULTILINE)
+_YAML_LINE: Final = re.compile(r"[\r\n]*+( *+)(- ++)?+([^\r\n]*+)")
+
+#: A key and its value in YAML's flow style. A list or mapping is masked up to the end of its line.
+_FLOW_KEY: Final = re.compile(r"""(?<![\w.-])([\w.-]{1,128}+): ++(?=[^\s"',}])""")
+_FLOW_VALUE: Final = re.compile(r"[\[{][^\r\n]*+|[^,}\r\n]*+")
+
+#: The start tag of an XML element that contains further elements.
+_PARENT_ELEMENT: Final = re.compile(r"<([\w.:-]{1,128}+)(?:\s[^<>]*+)?(?<!/)>\s*+(?=<\w)")
 
 #: Values that are secret under any name: bearer tokens, JWTs, passwords in URLs, and the keys of private addresses.
 _UNNAMED: Final = re.compile(
@@ -237,7 +250,9 @@ def _in_body(text: str, content_type: str) -> list[_Secret]:
     # curl sends JSON as a form unless it is told otherwise.
     is_form = "x-www-form-urlencoded" in kind and not text.startswith(("{", "[", "<"))
     fields = _in_form(text, 0) if is_form else ()
-    return _merged([*fields, *_in_parts(text, content_type), *_in_text(text, _DEPTH)])
+    # In other texts, such as scripts and GraphQL, the same notation refers to variables.
+    flow = _after_names(text, _FLOW_KEY, _FLOW_VALUE) if "yaml" in kind else ()
+    return _merged([*fields, *flow, *_in_parts(text, content_type), *_in_text(text, _DEPTH)])
 
 
 def _in_form(text: str, start: int) -> Iterator[_Secret]:
@@ -264,6 +279,9 @@ def _in_parts(text: str, content_type: str) -> Iterator[_Secret]:
 
 def _in_text(text: str, depth: int) -> Iterator[_Secret]:
     yield from _in_json(text)
+    yield from _after_names(text, _PARAMETER_NAME, _PARAMETER_VALUE)
+    yield from _in_yaml_blocks(text)
+    yield from _in_xml_parents(text)
     for notation in _NAMED:
         for found in notation.finditer(text):
             if is_secret(found[1]):
@@ -295,6 +313,43 @@ def _in_json(text: str) -> Iterator[_Secret]:
                 yield _Secret(*token.span(), member[1], f'"{MASK}' if is_cut else f'"{MASK}"')
             if depth <= 0:
                 break
+
+
+def _in_yaml_blocks(text: str) -> Iterator[_Secret]:
+    """Find the texts, lists and mappings that are indented below a secret key."""
+    end = 0
+    for key in _YAML_KEY.finditer(text):
+        if key.start() < end or not is_secret(key[2]):
+            continue
+        start = key.start(3)
+        for line in _YAML_LINE.finditer(text, key.end()):
+            if not line[3]:
+                continue
+            # The items of a list may have the indentation of their key.
+            if len(line[1]) + bool(line[2]) <= len(key[1]):
+                break
+            start, end = start if start >= 0 else line.start(3), line.end()
+        if 0 <= start < end:
+            yield _Secret(start, end, key[2])
+
+
+def _after_names(text: str, names: re.Pattern[str], values: re.Pattern[str]) -> Iterator[_Secret]:
+    """Find the values that follow secret names. Other values are not skipped, because they may contain more names."""
+    end = 0
+    for name in names.finditer(text):
+        if name.start() >= end and is_secret(name[1]) and (value := values.match(text, name.end())):
+            end = value.end()
+            yield _Secret(name.end(), end, name[1])
+
+
+def _in_xml_parents(text: str) -> Iterator[_Secret]:
+    """Find the elements inside an element with a secret name."""
+    end = 0
+    for element in _PARENT_ELEMENT.finditer(text):
+        if element.start() >= end and is_secret(element[1]):
+            closing = text.find(f"</{element[1]}>", element.end())
+            end = closing if closing >= 0 else len(text)
+            yield _Secret(element.end(), end, element[1])
 
 
 def _in_escaped(text: str, escaping: _Escaping, depth: int) -> Iterator[_Secret]:

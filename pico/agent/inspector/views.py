@@ -171,7 +171,10 @@ def missing_from(entry: Entry, side: Side) -> str:
             return "the response has not ended yet"
         return f"the response broke off: {entry.failure}" if entry.failure and not entry.own else ""
     if entry.interrupted or body.size < entry.length:
-        return f"only {body.size} bytes of its body have arrived"
+        arrived = f"only {body.size} bytes of its body have arrived"
+        if entry.own:
+            return f"{arrived}, because the agent answered without reading the rest; export it, and add the body"
+        return arrived
     return ""
 
 

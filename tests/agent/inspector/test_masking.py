@@ -84,6 +84,9 @@ NOTATIONS = [
     (MULTIPART.format("metadata", '{"api_key": "§"}'), 'multipart/form-data; boundary="b"'),
     ('<s:Password Type="text">§</s:Password><a secret="§"/><pin><![CDATA[§]]></pin>', "text/xml"),
     ('<input name="csrf_token" type="hidden" value="§"><a href="/?a=1&amp;token=§">', "text/html"),
+    ("<token>\n  §</token><user>ada</user>", "text/xml"),
+    ("x: {api_key: §, user: ada}\n", "application/yaml"),
+    ("/in?a=1;token=§", "text/plain"),
     ("db:\n  password: §\n  host: a\n", "application/yaml"),
 ]
 
@@ -105,6 +108,20 @@ class MaskingTests(SynchronousTestCase):
                 text, masked = pattern.replace("§", "hunter22"), pattern.replace("§", MASK)
                 self.assertEqual(mask_text(text, content_type), masked)
                 self.assertEqual(restore_text(masked + " ", text, content_type).strip(), text.strip())
+
+    def test_everything_below_a_secret_name_is_masked_and_restored_after_an_edit(self) -> None:
+        for notation, secret, content_type in (
+            ("secret: §\nuser: ada\n", "|-\n  one\n\n  two", "text/plain"),
+            ("- token:\n    §\n  user: ada\n", "id: one\n    value: two", "text/plain"),
+            ("token:\r\n- §\r\nuser: ada", "one\r\n- two", "text/plain"),
+            ("token: §\nuser: ada", "[one, two]", "application/yaml"),
+            ("<token>§</token><user>ada</user>", "<v>one</v><v>two</v>", "text/xml"),
+            ("<user>ada</user><token>§", "<v>one</v><v>tw", "text/xml"),
+        ):
+            original, masked = notation.replace("§", secret), notation.replace("§", MASK)
+            self.assertEqual(mask_text(original, content_type), masked)
+            edited = restore_text(masked.replace("ada", "bob"), original, content_type)
+            self.assertEqual(edited, original.replace("ada", "bob"))
 
     def test_number_is_masked_as_a_string_and_restored_as_a_number(self) -> None:
         self.assertEqual(mask_text('{"pin": 987654, "has_token": true}', ""), f'{{"pin": "{MASK}", "has_token": true}}')
