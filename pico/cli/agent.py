@@ -30,7 +30,7 @@ from pico.cli.options import (
 )
 from pico.cli.programs import MCPServer, Program
 from pico.config.addresses import is_folder, is_socket, parse_service_of
-from pico.config.agent import AgentConfig, ListenerConfig, RouteConfig, parse_listener, parse_route
+from pico.config.agent import AgentConfig, ListenerConfig, RouteConfig, dropped_rules, parse_listener, parse_route
 from pico.config.faults import InvalidConfig, nearest
 from pico.config.foreign import NGROK_FLAGS
 from pico.config.keys import keys_of
@@ -381,6 +381,8 @@ def run_listener(
     loaded = load_config(AgentConfig, {**_outer_flags(), **settings_in(values)})
     rules, password = rules_in(values, loaded.config.connect.tenant_id, endpoint)
     listener = msgspec.structs.replace(listener, access=rules)
+    if problem := next(dropped_rules(loaded.config.listeners, [listener]), ""):
+        raise ConfigError(problem)
     if routes:
         from pico.agent.route_table import route_warnings, with_flag_routes
 

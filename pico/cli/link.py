@@ -77,6 +77,8 @@ def link(
         raise click.UsageError("--device: it is empty; name the device, or leave the flag out")
     if device and ctx.get_parameter_source("expires") is ParameterSource.COMMANDLINE:
         raise click.UsageError("--expires: private addresses work until revoked: pico link end ENDPOINT --device")
+    if not expires:
+        raise click.UsageError("--expires: must be more than 0, such as 2h or 365d, because every link expires")
     if action and path is not None:
         raise click.UsageError(f"--path: only a new link has a path; pico link {action} applies to all paths")
     endpoint = words[-1]
@@ -85,7 +87,9 @@ def link(
         raise click.UsageError(f"write the name of the endpoint instead of its URL; it is probably {name!r}")
     store = store_of(tenant, endpoint)
     record = store.find(tenant, endpoint)
-    if record is None or not record.url:
+    if record is not None and not record.url:
+        raise PicoError(f"the stored URL of {endpoint!r} is missing or damaged; restart its agent, and let it connect")
+    if record is None:
         if tuple(words) == ("list",):
             raise click.UsageError("name the endpoint, as in: pico link list shop")
         raise PicoError(
@@ -140,7 +144,7 @@ def _make_link(store: AccessStore, record: EndpointRecord, expires: float, path:
 
 def _link_device(store: AccessStore, record: EndpointRecord, device: str, path: str, output: str) -> None:
     """Register a device and print its private address, a secret URL that works without a login."""
-    from pico.access.links import device_entry
+    from pico.access.links import CATCH_ALL, device_entry, split_device_entry
     from pico.cli.agent_output import qr_code, write_line
 
     parts = urlsplit(record.url)
@@ -152,6 +156,14 @@ def _link_device(store: AccessStore, record: EndpointRecord, device: str, path: 
             f"private addresses need a certificate for *.{domain}; add one to proxy.tls on the node, or set "
             "acme.challenge to dns-01 there, and restart the agent"
         )
+    if device in record.devices:
+        # The device keeps its key, so everyone who has the address would get access to the other rule.
+        former = split_device_entry(record.devices[device])[1] or CATCH_ALL
+        if former != (path or CATCH_ALL):
+            raise PicoError(
+                f"{device!r} already has an address for {former}; choose another name, or first revoke that address: "
+                f"pico link end {shlex.quote(record.endpoint)} --device {shlex.quote(device)}"
+            )
     key = store.device_key(record, device)
     host = private_host(parts.hostname or "", key)
     if not is_host(host):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
 import click
@@ -123,6 +123,18 @@ _VALUES = {
 }
 
 
+#: The key in click's ``Context.meta`` for the configuration files that a command and its subcommand were given.
+_FILES = "pico.configuration_files"
+
+
+def _only_file(ctx: click.Context, param: click.Parameter, paths: Sequence[str]) -> str | None:
+    """Refuse a second configuration file, which would silently discard the first file and its access rules."""
+    files = ctx.meta[_FILES] = list(dict.fromkeys([*ctx.meta.get(_FILES, ()), *filter(None, paths)]))
+    if len(files) > 1 and not ctx.resilient_parsing:
+        raise UsageError(f"-c: only one file can be read, but got {' and '.join(files)}; merge the files", ctx)
+    return next(filter(None, paths), "") if paths else None
+
+
 class TreeOption(Option):
     """The flag of a setting. Its value remains text until the configuration is loaded."""
 
@@ -143,7 +155,8 @@ class TreeOption(Option):
             help=leaf.setting.help + ("" if kind is Kind.BOOL and not leaf.default else default),
             # A metavar or type would make a boolean take a value.
             **({} if kind is Kind.BOOL else {"metavar": _METAVARS.get(kind, kind.name), "type": str}),
-            multiple=kind.several,
+            multiple=kind.several or leaf is FILE_LEAVES[0],
+            callback=_only_file if leaf is FILE_LEAVES[0] else None,
             default=None,
         )
         self.leaf = leaf

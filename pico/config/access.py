@@ -83,7 +83,7 @@ class AccessRule(msgspec.Struct, frozen=True, kw_only=True):
 
     def _problem_with_values(self) -> str:
         """Parse the values again, because a program can construct a rule without going through a file."""
-        for name in ("password", "path", "method"):
+        for name in ("password", "secret", "path", "method"):
             value = getattr(self, name)
             try:
                 for text in (value,) if isinstance(value, str) else value:

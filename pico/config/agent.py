@@ -1,6 +1,7 @@
 """The configurations of programs that connect to nodes: agents, forwarders, and commands for operators."""
 
 # No postponed annotations: msgspec would have to compile hundreds of them whenever a command starts.
+from collections.abc import Iterator, Sequence
 from typing import Annotated
 
 import msgspec
@@ -370,6 +371,18 @@ class ListenerConfig(msgspec.Struct, frozen=True, kw_only=True):
         first = self.access[0]
         allows_everything = first.allow == (EVERYONE,) and not (first.path or first.method or first.address)
         return not allows_everything or len(self.access) == 1
+
+
+def dropped_rules(configured: Sequence[ListenerConfig], replacements: Sequence[ListenerConfig]) -> Iterator[str]:
+    """Yield an error message for each listener without access rules that replaces a configured listener with rules."""
+    protected = {each.endpoint_id.lower(): each for each in configured if each.is_protected}
+    for each in replacements:
+        former = protected.get(each.endpoint_id.lower())
+        if former is not None and not each.access:
+            yield (
+                f"{each.endpoint_id} would be exposed without its access rules in {former.access[0].origin}; to use "
+                "the rules, run 'pico agent start' without other endpoints; to make it public, remove it from the file"
+            )
 
 
 def parse_listener(text: str) -> ListenerConfig:

@@ -32,7 +32,8 @@ _NOT_METHODS = ("READ", "WRITE", "WS", "WSS", "WEBSOCKET", "HTTP", "HTTPS", "GRP
 _SEVERAL_PATHS = re.compile(r"(?:\s|[;|])\s*/")
 
 #: A segment with a route parameter (``:id``, ``{id}``, ``<id>``), a variable, or alternatives in parentheses.
-_PLACEHOLDER = re.compile(r"/(?::\w|[^/]*(?:[{}<>]|\([^/]*\|))")
+#: Variables are ``$NAME`` in upper case, unlike OData's ``$metadata``, and ``%NAME%``, unlike the escapes ``%C3%A9``.
+_PLACEHOLDER = re.compile(r"/(?::\w|[^/]*(?:[{}<>]|\([^/]*\||\$[A-Z_][A-Z0-9_]+\b|%[A-Za-z_]\w*%(?![0-9A-Fa-f]{2})))")
 
 
 def parse_method(word: str) -> str:

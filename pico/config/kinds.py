@@ -23,7 +23,16 @@ from pico.config.addresses import (
 from pico.config.conditions import parse_method, parse_rule_path, parse_url_path
 from pico.config.faults import did_you_mean
 from pico.config.passwords import parse_password
-from pico.config.text import bare, in_curly_quotes, is_blank, is_text, parse_duration, parse_size, quoted
+from pico.config.text import (
+    bare,
+    in_curly_quotes,
+    is_blank,
+    is_text,
+    looks_like_variable,
+    parse_duration,
+    parse_size,
+    quoted,
+)
 
 #: All clients, in access rules.
 EVERYONE = "everyone"
@@ -179,17 +188,26 @@ def _parse_public_key(text: str) -> str:
     return bare(text).replace("\\n", "\n")
 
 
+def _refuse_variable(secret: str) -> str:
+    if looks_like_variable(secret):
+        raise ValueError(
+            "the secret looks like a variable that was not expanded; write ${NAME} in a configuration file and start "
+            "with --config.expand-env, or set the secret itself"
+        )
+    return secret
+
+
 def _parse_secret(text: str) -> str:
     if text and is_blank(text):
         raise ValueError("the secret has only spaces or quotes; set a key, or remove the setting")
-    return text
+    return _refuse_variable(text)
 
 
 def _parse_secrets(text: str) -> tuple[str, ...]:
     if not is_text(text):
         raise ValueError("the secret must be text (openssl rand -hex 32 makes one)")
     # In a file, each secret may be on a line of its own.
-    return tuple(text.replace(",", " ").split())
+    return tuple(map(_refuse_variable, _refuse_variable(text).replace(",", " ").split()))
 
 
 def _parse_signing_secrets(text: str) -> tuple[str, ...]:
@@ -197,7 +215,7 @@ def _parse_signing_secrets(text: str) -> tuple[str, ...]:
     found = tuple(filter(None, map(bare, text.splitlines())))
     if text and not found:
         raise ValueError("the secret has only spaces or quotes; set a key, or remove the setting")
-    return found
+    return tuple(map(_refuse_variable, found))
 
 
 def _parse_urls(text: str) -> tuple[str, ...]:

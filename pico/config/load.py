@@ -14,14 +14,14 @@ at all, so that its token never travels to another node.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Generic, TypeVar
+from typing import Generic, TypeVar, cast
 
 import attrs
 import msgspec
 from msgspec.structs import replace
 
 from pico.config.addresses import complete_url
-from pico.config.agent import AgentConfig, ForwardConfig, ListenerConfig, OperatorConfig
+from pico.config.agent import AgentConfig, ForwardConfig, ListenerConfig, OperatorConfig, dropped_rules
 from pico.config.directories import state_directory
 from pico.config.faults import Fault, InvalidConfig
 from pico.config.fields import Path, Tree
@@ -229,6 +229,7 @@ def load(
         values.update(source)
     secrets.load(keys, sources, values, faults)
     warnings += _odd_names(values)
+    faults += _overridden_rules(from_yaml, values)
     for leaf in keys.leaves:
         given = values.get(leaf.path)
         if leaf.setting.kind.protects and given is not None and not given.value and not given.line:
@@ -274,6 +275,14 @@ def _own_variables(keys: Keys, environment: Mapping[str, str]) -> Mapping[str, s
     return {
         name: text if name in raw else text.rstrip("\r\n") for name, text in environment.items() if name not in others
     }
+
+
+def _overridden_rules(from_yaml: Values, values: Values) -> Iterator[Fault]:
+    """Yield an error for each endpoint whose access rules in the file a flag or a variable would discard."""
+    configured, given = from_yaml.get(("listeners",)), values.get(("listeners",))
+    if configured is not None and given is not None and given is not configured:
+        lists = (cast("Sequence[ListenerConfig]", each.value) for each in (configured, given))
+        yield from (Fault(given.source, 0, "", problem) for problem in dropped_rules(*lists))
 
 
 def _odd_names(values: Values) -> Iterator[str]:

@@ -6,7 +6,7 @@ import codecs
 import re
 from unicodedata import category, normalize
 
-from pico.config.text import encode_secret, is_blank, is_text, strip_around
+from pico.config.text import encode_secret, is_blank, is_text, looks_like_variable, strip_around
 
 #: The prefix of a hashed password, and the complete PHC string format.
 HASHED = "$argon2id$"
@@ -21,8 +21,8 @@ _OTHER_HASH = re.compile(
     r"""|\{S?(?:SHA|MD5)\d*\}\S{16}|(?:pbkdf2|scrypt|bcrypt|argon2)[\w:]*\$\S*\$\S{16})"""
 )
 
-#: Variables of shells, Compose, systemd, Windows, Kubernetes and template engines.
-_VARIABLE = re.compile(r"\$\{\w+[^}]*\}|\A(?:\$[A-Z_][A-Z0-9_]*|%[A-Z_][A-Z0-9_]*%|\$\(.+\)|\$?\{\{.+\}\})\Z")
+#: A variable within other text. Keys are not searched for this form, because random keys could contain it.
+_INNER_VARIABLE = re.compile(r"\$\{\w+[^}]*\}")
 
 
 def normalize_password(text: str) -> str:
@@ -64,7 +64,7 @@ def parse_password(text: str) -> str:
             "the password looks like a hash, but only a bare Argon2id hash is supported; create one with: "
             "pico access hash"
         )
-    elif _VARIABLE.search(password):
+    elif looks_like_variable(password) or _INNER_VARIABLE.search(password):
         raise ValueError(
             "the password looks like a variable that was not expanded; start with --config.expand-env, use "
             "password_file, or, if the text is really the password, write its hash from: pico access hash"

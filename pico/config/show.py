@@ -139,7 +139,8 @@ tenant.
   `[::1]:8000`. Port 0 picks a free port.
 - **Relative paths** in a configuration file start at the directory of that file.
 - **Variables in a file** are expanded if you pass `--config.expand-env`. A variable that is unset and has no default is
-  an error. You do not need to put quotes around a variable.
+  an error. Write a default as `${VAR:default}`, not as a shell's `${VAR:-default}`. You do not need to put quotes
+  around a variable.
 - **YAML**: unknown and duplicate keys are errors. `NO` and `12:34` are strings. Anchors, aliases and merge keys work.
 - An unknown `PICO_…` variable is only a warning, because Kubernetes sets such variables for a service named `pico`.
 

@@ -380,6 +380,8 @@ class _FileReader:
             self._fault(line, path, f"must not be empty; add {what}, or remove the setting")
             return
         if isinstance(node, Scalar) and node.empty:
+            if leaf.setting.items is EndpointRules:
+                self._fault(line, path, "must not be empty; add rules for an endpoint, or remove the setting")
             return
         if isinstance(node, Scalar) and node.faulty:
             self.faulty.add(leaf.path)

@@ -144,6 +144,18 @@ _TYPED = str.maketrans(
 )
 
 
+#: References to variables in shells, Compose, systemd, Windows, PowerShell, Kubernetes, Caddy and template engines.
+_VARIABLE = re.compile(
+    r"\$\{[A-Z_][A-Z0-9_]+(?::[^}]*)?\}|\A(?:\$\{\w+[^}]*\}|\$[A-Z_][A-Z0-9_]*|%[A-Z_][A-Z0-9_]*%|\$(?i:env):\w+"
+    r"|\$\(.+\)|\$?\{\{.+\}\}|\{(?:\$|env\.)\w+[^}]*\})\Z"
+)
+
+
+def looks_like_variable(secret: str) -> bool:
+    """Return whether a secret is probably a reference to a variable that was not expanded. Anyone could guess it."""
+    return _VARIABLE.search(bare(secret)) is not None
+
+
 def decode_secret(data: bytes) -> str:
     """Decode the content of a secret file. UTF-16 is recognized, because PowerShell writes it by default."""
     if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):

@@ -24,6 +24,10 @@ from pico.config.text import decode_secret, quoted
 _DOLLAR = re.compile(r"\$(?:(\$)|\{([^}\n]*)(\}?)|([A-Za-z_][A-Za-z0-9_]*)|[0-9*#@!?-])")
 _NAME = re.compile(r"([A-Za-z_][A-Za-z0-9_]*)(?::(.*))?", re.DOTALL)
 
+#: What follows the colon in a shell's ``${VAR:-default}`` and its relatives. Taken as a default, it would turn
+#: ``${PASSWORD:-}`` into the password ``-``.
+_SHELL_OPERATORS = ("-", "?", "=", "+")
+
 #: Private-use characters, which YAML accepts and which have no other meaning.
 _BEGIN, _END = "\ue000", "\ue001"
 
@@ -74,6 +78,11 @@ class Variables:
             return "", f"{quoted(dollar[0])} is not ${{VARIABLE}} or ${{VARIABLE:default}}; write $$ for a literal $"
         if name[1] in self._environment:
             return self._environment[name[1]], ""
+        if name[2] is not None and name[2].startswith(_SHELL_OPERATORS):
+            return "", (
+                f"environment variable {name[1]} is not set, and the shell's ${{{name[1]}:{name[2][0]}...}} is not "
+                f"supported; set the variable, or write ${{{name[1]}:default}}"
+            )
         if name[2] is not None:
             return name[2], ""
         advice = "write $$ for a literal $" if dollar[4] else f"write ${{{name[1]}:default}}"

@@ -163,6 +163,21 @@ class LinkTests(AccessCase):
         self.assertEqual(self.run_pico("link", "list", "photos", *tenant).stdout, "photos has no devices\n")
         self.assertIn("name the endpoint, as in: pico link list shop", self.run_pico("link", "list").stderr)
 
+    def test_address_of_a_device_never_moves_to_another_rule(self) -> None:
+        store = store_in(str(self.state))
+        store.note("", "shop", url="https://shop.example.com", private="yes", link_paths=("/admin/*", "/*"))
+        self.assertEqual(self.run_pico("link", "shop", "--device", "phone").status, 0)
+        before = store.find("", "shop")
+        result = self.run_pico("link", "shop", "--device", "phone", "--path", "/admin/*")
+        self.assertEqual((result.status, result.stdout), (1, ""))
+        self.assertIn("'phone' already has an address for /*; choose another name", result.stderr)
+        self.assertEqual(store_in(str(self.state)).find("", "shop"), before)
+
+    def test_damaged_record_is_reported(self) -> None:
+        store_in(str(self.state)).note("", "shop", url="https://shop.example.com")
+        next(self.state.glob("access/*.json")).write_text("{")
+        self.assertIn("is missing or damaged; restart its agent", self.run_pico("link", "shop").stderr)
+
     def test_address_is_the_same_on_machines_that_share_a_key(self) -> None:
         found = []
         for key in ("shared", "shared", "other"):

@@ -72,6 +72,13 @@ class AgentTests(SynchronousTestCase):
         self.assertEqual(len(lines), 2)
         self.assertEqual(lines[0], f"pico: listeners[0]: missing endpoint_id ({path}:2)")
 
+    def test_endpoint_with_rules_in_the_file_is_not_exposed_without_them(self) -> None:
+        path = Path(self.mktemp())
+        path.write_text("listeners: [{endpoint_id: shop, addr: 4000, access: [{deny: everyone}]}]", encoding="utf-8")
+        outcome = invoke("agent", "http", "shop", "4000", "-c", str(path))
+        self.assertEqual(outcome.status, 1)
+        self.assertIn(f"shop would be exposed without its access rules in {path}:1", outcome.stderr)
+
     def test_optional_settings_of_a_listener_are_flags(self) -> None:
         options = [param for param in http.params if isinstance(param, click.Option) and not param.hidden]
         flags = {flag for param in options for flag in param.opts}

@@ -47,6 +47,18 @@ class UsageErrorTests(SynchronousTestCase):
                 "server --grace_period 30s",
                 "pico server: No such option '--grace_period'. Did you mean '--grace-period'?",
             ),
+            (
+                "server -c a.yaml -c b.yaml",
+                "pico server: -c: only one file can be read, but got a.yaml and b.yaml; merge the files",
+            ),
+            (
+                "agent -c a.yaml start --config.path b.yaml",
+                "pico agent start: -c: only one file can be read, but got a.yaml and b.yaml; merge the files",
+            ),
+            (
+                "link shop --expires 0",
+                "pico link: --expires: must be more than 0, such as 2h or 365d, because every link expires",
+            ),
             ("server --port 9000", "pico server: --port: a node's port for clients is proxy.bind_addr"),
             ("server --nothing=1", "pico server: No such option '--nothing'."),
             ("server --xyz", "pico server: No such option '--xyz'."),

@@ -72,6 +72,12 @@ class AccessRuleTests(SynchronousTestCase):
             (' [{deny: everyone, path: "/users/{id}"}]', "write /users/* for everything below"),
             (" [{deny: everyone, path: //admin}]", "is not a normalized path"),
             (' [{password: "${SHOP_PASSWORD}"}]', "start with --config.expand-env"),
+            (' [{password: "{env.PASSWORD}"}]', "start with --config.expand-env"),
+            (" [{password: $env:Password}]", "start with --config.expand-env"),
+            (" [{webhook: github, secret: $GITHUB_SECRET}]", "the secret looks like a variable"),
+            (' [{webhook: stripe, secret: [otter, "whsec_${SECRET}"]}]', "the secret looks like a variable"),
+            (" [{deny: everyone, path: /app/$ADMIN/*}]", "write /app/* for everything below"),
+            (" [{deny: everyone, path: /%ADMIN%/*}]", "has a placeholder"),
             (" [{password: $2a$14$Zkx19XLiW6VYouLHR5NmfOFU0z2GTNmpkT}]", "only a bare Argon2id hash"),
             (' [{password: "one\\ntwo"}]', "has several lines"),
             (" [{password: !!binary R3L832U=}]", "save the file as UTF-8"),
@@ -81,6 +87,18 @@ class AccessRuleTests(SynchronousTestCase):
             error = self.assertRaises(InvalidConfig, listener, text)
             self.assertIn(problem, str(error))
             self.assertIn("(a.yaml:4)", str(error))
+
+    def test_paths_that_only_resemble_variables_are_accepted(self) -> None:
+        paths = ("/odata/$metadata", "/caf%C3%A9", "/%E2%82%AC", "/%24RECYCLE.BIN/*")
+        self.assertEqual(listener(f" [{{deny: everyone, path: [{', '.join(paths)}]}}]").access[0].path, paths)
+
+    def test_flag_or_variable_cannot_discard_the_rules_in_the_file(self) -> None:
+        file = {"yaml_text": f"{START} [{{deny: everyone}}]", "yaml_source": "a.yaml"}
+        for source in ({"flags": {"listeners": "shop/4000"}}, {"environment": {"PICO_LISTENERS": "a/1,Shop/3000"}}):
+            error = self.assertRaises(InvalidConfig, load, AgentConfig, **file, **source)
+            self.assertIn("would be exposed without its access rules in a.yaml:4", str(error))
+        (other,) = load(AgentConfig, **file, flags={"listeners": "blog/4000"}).config.listeners
+        self.assertEqual(other.endpoint_id, "blog")
 
     def test_rules_are_shown_without_passwords(self) -> None:
         text = START + "\n  - password: otter\n    path: /x"
@@ -114,6 +132,8 @@ class AccessRuleTests(SynchronousTestCase):
         again = load(ServerConfig, yaml_text=show_yaml(loaded), yaml_source="p.yaml").config.access
         self.assertEqual([each.endpoint_id for each in again], ["*-internal", "shop"])
         for wrong, problem in (
+            ("access:\n# shop: [{deny: everyone}]", "access: must not be empty"),
+            ("tenants:\n- id: a\n  access:", "tenants[0].access: must not be empty"),
             ("access: {shop: []}", "access[0].rules: must not be empty"),
             ("access: {shop: everyone}", "access[0].rules: must be a list of sections"),
             ("access: [{allow: everyone}]", "indent access under its listener"),

@@ -122,6 +122,15 @@ class SecretTests(SynchronousTestCase):
             with self.assertRaisesRegex(InvalidConfig, f"{setting}: must not be empty"):
                 load(ServerConfig, environment={"EMPTY": ""}, yaml_text=expanded, expand_env=True)
 
+    def test_variable_that_was_not_expanded_is_never_used_as_a_key(self) -> None:
+        for setting in ("proxy.auth.hmac_secret_key", "cluster.secret_keys", "login.client_secret"):
+            for text in ("${A_VARIABLE_WITH_A_NAME_AS_LONG_AS_A_KEY}", "$KEY", "{{ key }}", "$(cat key)", "'%KEY%'"):
+                with self.assertRaisesRegex(InvalidConfig, "looks like a variable that was not expanded"):
+                    load(ServerConfig, flags={setting: text})
+        random = "k${9x!}Zq$A%B%{env.x}7w"
+        loaded = load(ServerConfig, flags={"proxy.auth.hmac_secret_key": random})
+        self.assertEqual(loaded.config.proxy.auth.hmac_secret_key, random)
+
     def test_empty_secret_never_opens_the_cluster(self) -> None:
         with self.assertRaisesRegex(InvalidConfig, "PICO_CLUSTER__SECRET_KEYS: must not be empty"):
             load(ServerConfig, environment={"PICO_CLUSTER__SECRET_KEYS": ""})

@@ -174,6 +174,8 @@ class ExpandTests(SynchronousTestCase):
             ("${A", "'${A' is not ${VARIABLE}"),
             ("${}", "'${}' is not"),
             ("${1A}", "'${1A}' is not"),
+            ("${B:-}", "environment variable B is not set, and the shell's ${B:-...} is not supported"),
+            ("${B:?required}", "environment variable B is not set, and the shell's ${B:?...} is not supported"),
             ("${A-b}", "'${A-b}' is not"),
         ]:
             variables = Variables(text, {"A": "1"})
