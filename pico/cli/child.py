@@ -20,12 +20,12 @@ from pico.config.server import ServerConfig, why_alone
 from pico.errors import ConfigError, NeedsRestart, PicoError
 from pico.net.kept_ports import KeptPorts
 from pico.net.waiters import background
-from pico.node.parent.messages import FAILURE, GOSSIP, RELOADED, TEXT, Briefing
+from pico.node.parent.messages import FAILURE, GOSSIP, PROTECTION, RELOADED, TEXT, Briefing
 from pico.node.parent.plan import Reloaded
 from pico.node.parent.reloads import Outcome
 
 if sys.platform == "linux":
-    from pico.cli.reload import make_reload
+    from pico.cli.reload import make_reload, protection_of
     from pico.net.reactor import ShortEPollReactor
     from pico.node.parent.processes import LATE_SIGNALS
 
@@ -73,9 +73,12 @@ class Child:
         node.when_failed().addCallback(self._fail)
 
     def _take_over(self, _: None) -> None:
-        self._briefing.tell({GOSSIP: str(self._node.process_port)})
+        self._briefing.tell({GOSSIP: str(self._node.process_port), PROTECTION: self._protection()})
         self._node.take_over()
         self._ports.accept()
+
+    def _protection(self) -> str:
+        return " ".join(sorted(protection_of(self._node.reloader.config)))
 
     def _fail(self, error: PicoError) -> PicoError:
         self._briefing.tell({FAILURE: str(error)})
@@ -120,7 +123,7 @@ class Child:
             self._briefing.tell({RELOADED: Reloaded.NEEDS_START.value})
             return
         result = Reloaded.APPLIED if outcome.applied else Reloaded.REFUSED
-        self._briefing.tell({RELOADED: result.value, TEXT: outcome.text})
+        self._briefing.tell({RELOADED: result.value, TEXT: outcome.text, PROTECTION: self._protection()})
 
     def _check_followed(self, config: ServerConfig) -> None:
         check(config)

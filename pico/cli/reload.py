@@ -8,7 +8,7 @@ import re
 import signal
 import socket
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence, Set
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -19,7 +19,7 @@ from pico.base.log.start import Log
 from pico.cli.command import Command, argument, option
 from pico.cli.reload_socket import AGENT_NAME, listen_for_reloads
 from pico.cli.run import Reactor
-from pico.cli.sources import gather
+from pico.cli.sources import Sources, gather
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError, NeedsRestart, PicoError
 from pico.net.process import raise_open_files_limit
@@ -65,7 +65,7 @@ def fit_to_file_limit(config: ServerConfig, current: ServerConfig | None = None)
     return fitted
 
 
-def _protection(config: ServerConfig) -> set[str]:
+def protection_of(config: ServerConfig) -> set[str]:
     """Return the names of the settings that protect ports and endpoints and are in use in this configuration."""
     found = {
         "access": config.access,
@@ -76,6 +76,17 @@ def _protection(config: ServerConfig) -> set[str]:
         "upstream.auth": config.upstream.auth.required or config.domain,  # which makes a key of its own
     }
     return {name for name, value in found.items() if value}
+
+
+def check_not_emptied(sources: Sources, config: ServerConfig, former: Set[str]) -> None:
+    """Raise :class:`ConfigError` if the file has become empty, and ports or endpoints would therefore be open.
+
+    A script may be writing the file, or the disk may have been full.
+
+    :param former: the result of :func:`protection_of` for the configuration that was in use until now.
+    """
+    if sources.is_blank and not former <= protection_of(config):
+        raise ConfigError(f"{sources.path} has no settings any more; to remove them all, write {{}}")
 
 
 def make_reload(
@@ -99,9 +110,7 @@ def make_reload(
         try:
             sources = gather(flags)
             loaded = sources.load(ServerConfig)
-            if sources.is_blank and not _protection(reloader.config) <= _protection(loaded.config):
-                # A script may be writing the file. Meanwhile, ports and endpoints would be open.
-                raise ConfigError(f"{sources.path} has no settings any more; to remove them all, write {{}}")
+            check_not_emptied(sources, loaded.config, protection_of(reloader.config))
             if check is not None:
                 check(loaded.config)
             applied = reloader.apply(fit_to_file_limit(loaded.config, reloader.config))

@@ -14,11 +14,12 @@ from typing import TYPE_CHECKING
 import click
 
 from pico.cli.command import UsageError
-from pico.cli.options import TreeCommand, load_config, settings_in
+from pico.cli.options import TreeCommand, settings_in, warn
 from pico.config.addresses import UPSTREAM_PORT, Address, is_local, parse_address
 from pico.config.exposure import with_addresses
 from pico.config.server import ServerConfig, why_alone
-from pico.node.parent.messages import FAILURE, Briefing
+from pico.config.text import strip_around
+from pico.node.parent.messages import FAILURE, FORMER_PROTECTION, Briefing
 
 assert sys.platform != "win32"  # see pico.cli.main
 
@@ -48,7 +49,7 @@ def server(**values: object) -> None:
     flags = settings_in(values)
     briefing = Briefing.take(os.environ)
     try:
-        config = load_config(ServerConfig, flags).config
+        config = _load(flags)
         if briefing is None and config.workers and sys.platform == "linux" and not why_alone(config):
             from pico.node.parent.run import become_parent
 
@@ -59,6 +60,22 @@ def server(**values: object) -> None:
             briefing.tell({FAILURE: str(error) or type(error).__name__})
         raise
     sys.exit(status)
+
+
+def _load(flags: Mapping[str, str]) -> ServerConfig:
+    """Load the configuration. A process that replaces another one treats an empty file as a reload does."""
+    from pico.cli.sources import gather
+
+    sources = gather(flags)
+    loaded = sources.load(ServerConfig)
+    if former := os.environ.pop(FORMER_PROTECTION, ""):
+        from pico.cli.reload import check_not_emptied
+
+        check_not_emptied(sources, loaded.config, set(former.split()))
+    warn(loaded.warnings)
+    if sources.text is not None and not strip_around(sources.text):
+        warn([f"{sources.path} is empty, so it sets no access rules or tokens; if you intend that, write {{}} into it"])
+    return loaded.config
 
 
 def _serve(config: ServerConfig, flags: Mapping[str, str], briefing: Briefing | None) -> int:

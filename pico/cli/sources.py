@@ -20,6 +20,7 @@ from pico.config.keys import FILE_LEAVES, PROFILE, Program, detect_program
 from pico.config.kinds import parse_bool
 from pico.config.load import ADDRESSES, Loaded, load
 from pico.config.server import ServerConfig
+from pico.config.text import strip_around
 from pico.errors import ConfigError
 
 Config = TypeVar("Config", bound=msgspec.Struct)
@@ -76,7 +77,8 @@ class Sources:
     @property
     def is_blank(self) -> bool:
         """Whether there is a file with nothing but comments."""
-        return self.text is not None and all(line.strip("- \t")[:1] in ("", "#") for line in self.text.splitlines())
+        lines = map(strip_around, (self.text or "").splitlines())
+        return self.text is not None and all(line.strip("-. \t")[:1] in ("", "#") for line in lines)
 
     def detect_program(self) -> Program:
         """Detect which program the configuration is for: from the flags, then the file, then the environment, which may

@@ -46,7 +46,7 @@ class EmptyFileTests(SynchronousTestCase):
         file.write_text("access: {e: [{deny: everyone}]}\n", encoding="utf-8")
         node = Network().start_node(gather(flags).load(ServerConfig).config)
         reload = make_reload(flags, node.reloader, None)
-        for text in ("", " \n", "---\n# Written by a script.\n"):
+        for text in ("", " \n", "---\n# Written by a script.\n", "\ufeff", "\ufeff# Notepad\r\n", "---\n...\n"):
             file.write_text(text, encoding="utf-8")
             outcome = reload()
             self.assertFalse(outcome.applied, text)

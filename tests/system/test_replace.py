@@ -515,6 +515,16 @@ class ParentTests(SystemTestCase):
             self.assertEqual(node.wait(), 1)
         self.assertIn("the node stops, because its last reload was refused", node.log)
 
+    def test_process_that_replaces_a_killed_one_does_not_serve_with_a_file_that_was_emptied(self) -> None:
+        node = self.start()
+        self.configure(more="access: {'*': [{deny: everyone}]}")
+        self.assertEqual(pico("reload", str(node.pid)).returncode, 0)
+        self.config.write_text("")
+        self.assertEqual(pico("reload", str(node.pid)).returncode, 1)
+        os.kill(children(node)[0], signal.SIGKILL)
+        self.assertEqual(node.wait(), 1)
+        self.assertIn(f"the new process did not start: {self.config} has no settings any more", node.log)
+
     def test_program_that_does_not_start_changes_nothing(self) -> None:
         files = self.testbed.directory / "installed"
         shutil.copytree(ROOT / "pico", files / "pico")

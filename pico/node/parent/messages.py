@@ -17,12 +17,17 @@ PARENT = "_PICO_PARENT"
 
 _PROCESS = "_PICO_PROCESS"
 
+#: The environment variable in which the parent repeats the latest :data:`PROTECTION` to new processes. It is not part
+#: of :class:`Briefing`, because a process of an earlier version would reject the unknown field after a downgrade.
+FORMER_PROTECTION = "_PICO_PROTECTION"
+
 #: Additional notification fields: the port through which the next process joins, the reason for exiting, the result of
-#: a reload, and the reload's message for the operator.
+#: a reload, the reload's message for the operator, and the names of the settings that protect ports and endpoints.
 GOSSIP = "X_PICO_GOSSIP"
 FAILURE = "X_PICO_FAILURE"
 RELOADED = "X_PICO_RELOADED"
 TEXT = "X_PICO_TEXT"
+PROTECTION = "X_PICO_PROTECTION"
 
 
 @attrs.frozen

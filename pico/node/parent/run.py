@@ -27,7 +27,7 @@ from pico.base.systemd import (
     take_variables,
 )
 from pico.node.parent import processes
-from pico.node.parent.messages import FAILURE, GOSSIP, PARENT, RELOADED, TEXT, Briefing
+from pico.node.parent.messages import FAILURE, FORMER_PROTECTION, GOSSIP, PARENT, PROTECTION, RELOADED, TEXT, Briefing
 from pico.node.parent.plan import Do, Plan, Reloaded, Step
 from pico.node.parent.reloads import Outcome, has_terminal, may_ask, socket_of
 
@@ -414,6 +414,8 @@ class Parent:
         now = time.monotonic()
         process.gossip = fields.get(GOSSIP, process.gossip)
         process.failure = fields.get(FAILURE, process.failure)
+        if PROTECTION in fields:
+            os.environ[FORMER_PROTECTION] = fields[PROTECTION]  # which also survives the parent's re-execution
         if "WATCHDOG" in fields and self._watchdog:
             process.silent_at = now + self._watchdog
         if "FDSTOREREMOVE" in fields:
