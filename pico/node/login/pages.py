@@ -185,6 +185,12 @@ class LoginPages:
             if isinstance(error, AddressRefused):
                 raise Refused(_explain_address(self._accounts.name, error.address), other=other) from None
             raise Refused(f"{self._accounts.name} did not confirm who you are.", login.note.url, other=other) from None
+        if self._sessions.is_revoked(person):
+            _log.warn(
+                "{host}: {email} cannot log in: listed in revoked_tokens", host=login.note.host, email=person.label
+            )
+            other = self._flow.other_account_url(login.note, self._time_of_day(), self._random_bytes)
+            raise Refused("The operator of this server has blocked your account.", other=other)
         _log.info("{email} logs in at {host}", email=person.label, host=login.note.host)
         found = self._flow.finish(login, person, cookie, self._time_of_day(), self._random_bytes)
         cookies = [*found.cookies, *self._flow.token_cookies(person, id_token, self._random_bytes)]

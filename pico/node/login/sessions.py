@@ -7,6 +7,7 @@ from typing import Final
 
 from twisted.logger import Logger
 
+from pico.access.authenticators.login_accounts import Person
 from pico.access.gate_responses import cookies_in, is_foreign
 from pico.access.open_exchanges import OpenExchanges
 from pico.access.sealed import Scope
@@ -83,14 +84,16 @@ class LoginSessions:
         return b"Set-Cookie: " + cookie.encode("ascii")
 
     def is_valid(self, session: Session, tenant: str) -> bool:
-        person = session.person
-        # An unverified address grants nothing, but revoking it still ends the session.
-        address = person.email or person.name
         return (
             self._time_of_day() < session.ends
             and not self._facts.applies(FactKind.ENDED_SESSION, tenant, session.id, session.began)
-            and not (self._revoked and (person.subject in self._revoked or address.lower() in self._revoked))
+            and not (self._revoked and self.is_revoked(session.person))
         )
+
+    def is_revoked(self, person: Person) -> bool:
+        """Return whether the operator has listed a visitor in ``revoked_tokens``."""
+        # An unverified address grants nothing, but revoking it still ends the session.
+        return person.subject in self._revoked or (person.email or person.name).lower() in self._revoked
 
     def end(self, session: Session, tenant: str) -> None:
         """Revoke a session on all nodes."""

@@ -459,7 +459,8 @@ class NodeRuleTests(LoginTestCase):
 
     def test_revoked_person_is_logged_out(self) -> None:
         self.begin(AccessRule(login=("*@example.com",)), revoked=("Ada@example.com",))
-        self.browser.log_in(self.provider, "https://shop.example.com/")
+        page = self.browser.call_back(self.provider, "https://shop.example.com/")
+        self.assertIn(b"has blocked your account", page.body)
         self.assertEqual(self.browser.get("https://shop.example.com/", *SCRIPT).status, 401)
         self.provider.claims.update(email="grace@example.com", sub="2")
         self.browser.log_in(self.provider, "https://shop.example.com/")
