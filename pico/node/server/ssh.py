@@ -75,15 +75,16 @@ def load_host_key(config: ServerConfig) -> tuple[SSHPrivateKeyTypes, bool]:
         ) from None
 
 
-def load_keys(config: ServerConfig) -> Sequence[AuthorizedKey]:
+def load_keys(config: ServerConfig) -> tuple[Sequence[AuthorizedKey], bool]:
     """Read the authorized keys, and log which lines cannot be used.
 
+    :return: the valid keys, and whether there are invalid lines.
     :raises ConfigError: the file cannot be read.
     """
     keys, problems = read_keys(config.ssh.authorized_keys)
     for problem in problems[:_MAX_PROBLEMS]:
         _log.warn("{problem}", problem=problem)
-    return keys
+    return keys, bool(problems)
 
 
 def make_rules(config: ServerConfig) -> LoginRules:
@@ -119,7 +120,7 @@ class SSH(Part):
         self._node = node
         self._host_key, self._is_new = load_host_key(node.config)
         self._keys = KeyRing(node.clock, node.time_of_day)
-        self._keys.use(load_keys(node.config))
+        self._keys.use(*load_keys(node.config))
         self._listener: PortListener | None = None
 
     def with_keys(self, agents: IVerifier) -> IVerifier:
@@ -185,12 +186,12 @@ class SSH(Part):
         )
 
     def prepare(self, config: ServerConfig) -> Callable[[], None]:
-        keys, rules = load_keys(config), make_rules(config)
+        (keys, has_invalid_lines), rules = load_keys(config), make_rules(config)
 
         def commit() -> None:
             self._port.limits = SSHLimits(config.ssh.max_connections)
             self._login.rules = rules
-            self._keys.use(keys)
+            self._keys.use(keys, has_invalid_lines)
             self._port.end("your key is not authorized any more", self._keys.has_lost)
             self._port.end("this node does not accept your kind of login any more", self._login.is_outdated)
 

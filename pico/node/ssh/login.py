@@ -86,7 +86,8 @@ class _Endpoints:
 class KeyRing:
     """The authorized keys, each with the secret that its in-process agents send instead of a token.
 
-    :ivar has_commands: whether any key has a ``command`` option, which sets the arguments of its clients.
+    :ivar has_commands: whether any key has a ``command`` option, which sets the arguments of its clients. An invalid
+        line counts too, because it may have been meant to have that option.
     """
 
     def __init__(self, clock: IReactorTime, time_of_day: Callable[[], float]) -> None:
@@ -98,13 +99,13 @@ class KeyRing:
         self._secrets: dict[AuthorizedKey, str] = {}
         self._by_secret: dict[str, AuthorizedKey] = {}
 
-    def use(self, keys: Sequence[AuthorizedKey]) -> None:
+    def use(self, keys: Sequence[AuthorizedKey], has_invalid_lines: bool = False) -> None:
         """Replace all keys. Unchanged entries keep their secrets, so their agents stay connected."""
         found = defaultdict[bytes, list[AuthorizedKey]](list)
         for key in keys:
             found[key.blob].append(key)
         self._keys = found
-        self.has_commands = any(key.command for key in keys)
+        self.has_commands = has_invalid_lines or any(key.command for key in keys)
         self._secrets = {key: self._secrets.get(key) or _PREFIX + secrets.token_urlsafe(32) for key in keys}
         self._by_secret = {secret: key for key, secret in self._secrets.items()}
 
@@ -236,7 +237,9 @@ class CredentialChecker(SSHLogin):
 
     async def check_token(self, user: str, token: str, peer: str) -> SSHUser:
         if self._keys.has_commands and self.rules.access is not SSHAccess.TOKEN:
-            raise LoginRefused("ssh.authorized_keys has a line with a command, so clients need an authorized key")
+            raise LoginRefused(
+                "ssh.authorized_keys has a command or an invalid line, so clients need an authorized key"
+            )
         refusal = _REFUSALS.get(self.rules.access)
         if refusal:
             raise LoginRefused(refusal)

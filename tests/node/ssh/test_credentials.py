@@ -133,6 +133,13 @@ class OpenTests(LoginCase):
             self.assertIn("need an authorized key", self.refusal("anything"))
             self.assertEqual(self.offer().command, "password")
 
+    def test_key_with_a_misspelled_command_does_not_get_in_without_a_login(self) -> None:
+        keys, problems = parse_keys(f'comand="password" {ED25519}')
+        self.keys.use(keys, bool(problems))
+        self.login.rules = LoginRules(SSHAccess.ANYONE)
+        self.assertEqual((self.free("127.0.0.1"), self.offer()), (None, None))
+        self.assertIn("an invalid line", self.refusal("anything"))
+
     def test_who_needs_no_login(self) -> None:
         for access, client, expected in (
             (SSHAccess.TOKEN, "127.0.0.1", False),
