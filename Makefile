@@ -256,9 +256,10 @@ bench: $(COMPILED_STAMP)
 	@$(BIN)/python -m tests.benchmark compiled=$(COMPILED)/bin/pico plain=$(BIN)/pico $(if $(PIKO),Piko=$(PIKO)) $(if $(BASE),--base $(BASE)) \
 	  $(if $(FRP),--frp $(FRP)) $(if $(ONLY),--only $(ONLY)) $(if $(QUICK),--quick)
 
-# One at a time, because all of them need much CPU time. The image is built only once.
+# One at a time, because all of them need much CPU time. The image is built only once. On two slow cores, the longest
+# jobs take about half an hour, which is the default limit of a job.
 compat: $(STAMP)
-	@rm -f $(RESULTS); export CI_RESULTS=$(RESULTS) ROLLING_REQUESTS=100000 TEST_IMAGE=compiled; status=0; \
+	@rm -f $(RESULTS); export CI_RESULTS=$(RESULTS) ROLLING_REQUESTS=100000 TEST_IMAGE=compiled CI_LIMIT=3600; status=0; \
 	  for job in $(COMPAT_JOBS); do \
 	    $(BIN)/python -m tests.job $$job $(MAKE) --no-print-directory JOB= $$job || status=1; done; \
 	  cat $(RESULTS); exit $$status
