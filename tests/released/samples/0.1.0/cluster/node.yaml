@@ -1,20 +1,20 @@
 access:
   office:
-  - password: $argon2id$v=19$m=19456,t=2,p=1$Ba4z92TUhVTanbbmTqsmVw$R/t8INS/W/1clT00dLrCDLSELvhJ0eSbh0JiQ4YzQU4
+  - password: $argon2id$v=19$m=19456,t=2,p=1$4nQAzmJVCsJBXUm8Jz3zIw$rWFxzqbsjB1ricaKb5aCSDZrLMfe0J7NoL6ZoMyi5x0
 admin: &id001
   auth:
     ecdsa_public_key: '-----BEGIN PUBLIC KEY-----
 
-      MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEtfTPDYPAgpoljT60OGhDa8lNB0Nd
+      MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAExG/pOkqybtPqITAM5OHJAFAl+Qu2
 
-      syhBD27v3JB+xjWn1z4P7IiSYAYlfeY0lTC0h4f3Zelh8kC7lDE58U8Igg==
+      PvcmE59+IoHAXOwSEirP+emc7Ax3AvUlW6CUPK8DuY1OU7ZQ0vYXs504Gg==
 
       -----END PUBLIC KEY-----
 
       '
 cluster:
   secret_keys:
-  - eb552f12de679271c8103dad6eedd35da216a5fa5caa21472c9f2bb55b7d6763
+  - 14e35bb2ff93d897f252f4a9c7d9f9360a858ee350d29ffd8d15bf4cc1fc42aa
 login:
   client_id: pico
   client_secret: secret

@@ -1,6 +1,6 @@
 access:
   office:
-  - password: $argon2id$v=19$m=19456,t=2,p=1$Pj7iLARX5GELCsSCdfi0wQ$UWA8vhpoyNa3kvm/3CD5fsSbw9LwZiYoVta4cQkJidY
+  - password: $argon2id$v=19$m=19456,t=2,p=1$v67DFpGdz08Nwv0b6sFk9Q$oVR2RVoTOSKsxaA74kQsdCQWSVYLdFgyRPxmbW10HEY
 login:
   client_id: pico
   client_secret: secret
@@ -13,9 +13,9 @@ upstream:
   auth:
     ecdsa_public_key: '-----BEGIN PUBLIC KEY-----
 
-      MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEFDruSXMImHPquSeZPj60CfS/ivIK
+      MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAELGqTYNLwDpxh+AacXarEB6RVbXuI
 
-      nbUf8Oe99oKA3oi/RNDJq+I+cp6kXI5vaMQH8V15AR/ms6nprtPoUORlCQ==
+      4s5YQqhDoLouAPv8cVjA4Q/JDL9cJxStGwJ+HBDwfn8IhbYKpDD+zBn+aA==
 
       -----END PUBLIC KEY-----
 
