@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import hmac
 import json
-import sys
 from collections.abc import Sequence
 from math import inf
 from typing import Any
 
+import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from jwt import get_algorithm_by_name
@@ -243,11 +243,15 @@ class ClaimTests(VerifyCase):
             self.assertIn(detail, refused.detail)
 
     def test_deeply_nested_claims_are_refused(self) -> None:
-        # Python 3.13 can read the second one.
-        readable = sys.version_info >= (3, 13)
+        # The depth that Python can decode depends on its version and its build.
+        nested = b'{"x":' + b"[" * 2500 + b"]" * 2500 + b"}"
+        try:
+            readable = bool(msgspec.json.decode(nested))
+        except RecursionError:
+            readable = False
         for text, accepted in (
             (b'{"x":' + b"[" * 5000, False),
-            (b'{"x":' + b"[" * 2500 + b"]" * 2500 + b"}", readable),
+            (nested, readable),
         ):
             signed = segment(b'{"alg":"HS256"}') + b"." + segment(text)
             token = signed + b"." + segment(hmac.digest(SECRET.encode(), signed, "sha256"))
