@@ -29,6 +29,7 @@ from pico.net.process import (
     Supervised,
     inherited_sockets,
     raise_open_files_limit,
+    return_free_memory_regularly,
     take_socket,
     tune,
 )
@@ -194,6 +195,7 @@ def run_service(
     service.privilegedStartService()
     # Collecting garbage can take seconds on a busy machine, so it comes before the service sets its first timeouts.
     tune()
+    return_free_memory_regularly(cast(IReactorTime, reactor))
     service.startService()
     if sys.platform == "win32":
         waking = LoopingCall(lambda: None)

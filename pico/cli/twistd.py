@@ -36,7 +36,7 @@ from pico.cli.run import (
 from pico.config.sections import Log as LogConfig
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError, PicoError
-from pico.net.process import tune, watch_log
+from pico.net.process import return_free_memory_regularly, tune, watch_log
 from pico.node.parent.reloads import Outcome
 from pico.node.server.certificates import uses_automatic_certificates
 from pico.node.server.node import PORTS, make_server
@@ -138,6 +138,7 @@ class _Daemon(Service):
 
         # When the reactor starts, Twisted replaces our handlers.
         reactor.callWhenRunning(_handle_signals, self._log, self._reload)
+        reactor.callWhenRunning(return_free_memory_regularly, reactor)
         self._failed.addCallback(_give_up)
 
     def stopService(self) -> object:

@@ -49,6 +49,9 @@ GROWTH = 1024 * 1024
 #: The size in bytes from which glibc allocates a buffer with mmap.
 LARGE = 4 * 1024 * 1024
 
+#: How often free memory in the middle of the heap is returned to the system, in seconds.
+TRIM_INTERVAL = 60.0
+
 
 def watch_process(metrics: Metrics) -> None:
     """Export the usual metrics of a Prometheus client: memory, CPU, files, garbage collection, version."""
@@ -97,6 +100,19 @@ def keep_large_buffers() -> None:
     if mallopt is not None:
         for parameter, value in ((_MMAP_THRESHOLD, LARGE), (_TRIM_THRESHOLD, KEPT), (_TOP_PAD, GROWTH)):
             mallopt(parameter, value)
+
+
+def return_free_memory_regularly(clock: IReactorTime) -> None:
+    """Have glibc return the free pages of its heap to the system every :data:`TRIM_INTERVAL` seconds.
+
+    By itself, glibc shrinks the heap only from its end, where one long-lived object prevents that. Each burst of
+    traffic would therefore leave the process a little larger.
+    """
+    trim = getattr(ctypes.CDLL(None), "malloc_trim", None) if sys.platform == "linux" else None
+    if trim is not None:
+        trimming = LoopingCall(trim, ctypes.c_size_t(GROWTH))
+        trimming.clock = clock
+        trimming.start(TRIM_INTERVAL, now=False)
 
 
 def raise_open_files_limit() -> float:
