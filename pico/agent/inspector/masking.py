@@ -3,7 +3,7 @@
 This is the only place that knows what a secret is. The page and the commands get text that is masked already.
 
 A body's ``Content-Type`` is often missing or wrong, and formats are nested, such as JSON in an event stream or in a
-form. Every text is therefore searched for all notations, even if it is cut or malformed. The work is linear in its
+form. Every text is therefore searched for most notations, even if it is cut or malformed. The work is linear in its
 length.
 """
 
@@ -66,16 +66,17 @@ _NAMED: Final = [
 _PARAMETER_NAME: Final = re.compile(r"[?&#;]([\w.%\[\]-]{1,128}+)=")
 _PARAMETER_VALUE: Final = re.compile(r"""[^&#\s"'<>\\]++""")
 
-#: A YAML key whose value is in the following lines. The groups are the indentation, the name, and ``|`` or ``>``.
-_YAML_KEY: Final = re.compile(r"^([ -]*+)([\w.-]{1,128}+): *+([|>][\d+-]{0,2}+)?+ *+\r?\n", re.MULTILINE)
+#: A YAML key whose value is in the following lines. The groups are the indentation, the name, and the rest of the line
+#: if it has a tag, an anchor, a comment, or the ``|`` or ``>`` that begins a text.
+_YAML_KEY: Final = re.compile(r"""^([ -]*+)["']?([\w.-]{1,128}+)["']?:[ \t]*+([|>!&#][^\r\n]*+)?\r?\n""", re.MULTILINE)
 _YAML_LINE: Final = re.compile(r"[\r\n]*+( *+)(- ++)?+([^\r\n]*+)")
 
 #: A key and its value in YAML's flow style. A list or mapping is masked up to the end of its line.
-_FLOW_KEY: Final = re.compile(r"""(?<![\w.-])([\w.-]{1,128}+): ++(?=[^\s"',}])""")
+_FLOW_KEY: Final = re.compile(r"""(?<![\w.-])([\w.-]{1,128}+)["']?: ++(?=[^\s"',}])""")
 _FLOW_VALUE: Final = re.compile(r"[\[{][^\r\n]*+|[^,}\r\n]*+")
 
-#: The start tag of an XML element that contains further elements.
-_PARENT_ELEMENT: Final = re.compile(r"<([\w.:-]{1,128}+)(?:\s[^<>]*+)?(?<!/)>\s*+(?=<\w)")
+#: The start tag of an XML element that contains further elements or comments.
+_PARENT_ELEMENT: Final = re.compile(r"<([\w.:-]{1,128}+)(?:\s[^<>]*+)?(?<!/)>\s*+(?=<\w|<!--|<\?)")
 
 #: Values that are secret under any name: bearer tokens, JWTs, passwords in URLs, and the keys of private addresses.
 _UNNAMED: Final = re.compile(
@@ -250,9 +251,16 @@ def _in_body(text: str, content_type: str) -> list[_Secret]:
     # curl sends JSON as a form unless it is told otherwise.
     is_form = "x-www-form-urlencoded" in kind and not text.startswith(("{", "[", "<"))
     fields = _in_form(text, 0) if is_form else ()
-    # In other texts, such as scripts and GraphQL, the same notation refers to variables.
-    flow = _after_names(text, _FLOW_KEY, _FLOW_VALUE) if "yaml" in kind else ()
-    return _merged([*fields, *flow, *_in_parts(text, content_type), *_in_text(text, _DEPTH)])
+    return _merged([*fields, *_in_structure(text, kind), *_in_parts(text, content_type), *_in_text(text, _DEPTH)])
+
+
+def _in_structure(text: str, kind: str) -> Iterator[_Secret]:
+    """Find the nested values of YAML and XML, except in types in which the same notations are ordinary content."""
+    if "yaml" in kind:
+        yield from _after_names(text, _FLOW_KEY, _FLOW_VALUE)
+    if not any(other in kind for other in ("html", "json", "script")):
+        yield from _in_yaml_blocks(text)
+        yield from _in_xml_parents(text)
 
 
 def _in_form(text: str, start: int) -> Iterator[_Secret]:
@@ -280,8 +288,6 @@ def _in_parts(text: str, content_type: str) -> Iterator[_Secret]:
 def _in_text(text: str, depth: int) -> Iterator[_Secret]:
     yield from _in_json(text)
     yield from _after_names(text, _PARAMETER_NAME, _PARAMETER_VALUE)
-    yield from _in_yaml_blocks(text)
-    yield from _in_xml_parents(text)
     for notation in _NAMED:
         for found in notation.finditer(text):
             if is_secret(found[1]):

@@ -114,6 +114,12 @@ class MaskingTests(SynchronousTestCase):
             ("secret: §\nuser: ada\n", "|-\n  one\n\n  two", "text/plain"),
             ("- token:\n    §\n  user: ada\n", "id: one\n    value: two", "text/plain"),
             ("token:\r\n- §\r\nuser: ada", "one\r\n- two", "text/plain"),
+            ("secret: §\nuser: ada\n", "| # a comment\n  one", "text/plain"),
+            ("token: §\nuser: ada\n", "# a comment\n  - one", "text/plain"),
+            ("api_key: §\nuser: ada\n", "!!binary |\n  b25l", "text/plain"),
+            ('"password":\n  - §\nuser: ada\n', "one", "application/yaml"),
+            ('"password": §\nuser: ada\n', "one", "application/yaml"),
+            ("<secret>§</secret><user>ada</user>", "<!-- a comment --><v>one</v>", "text/xml"),
             ("token: §\nuser: ada", "[one, two]", "application/yaml"),
             ("<token>§</token><user>ada</user>", "<v>one</v><v>two</v>", "text/xml"),
             ("<user>ada</user><token>§", "<v>one</v><v>tw", "text/xml"),
@@ -122,6 +128,10 @@ class MaskingTests(SynchronousTestCase):
             self.assertEqual(mask_text(original, content_type), masked)
             edited = restore_text(masked.replace("ada", "bob"), original, content_type)
             self.assertEqual(edited, original.replace("ada", "bob"))
+
+    def test_html_that_resembles_yaml_or_xml_stays_visible(self) -> None:
+        page = 'Password:\n  <input name="p">\n<token><b>here</b>'
+        self.assertEqual(mask_text(page, "text/html"), page)
 
     def test_number_is_masked_as_a_string_and_restored_as_a_number(self) -> None:
         self.assertEqual(mask_text('{"pin": 987654, "has_token": true}', ""), f'{{"pin": "{MASK}", "has_token": true}}')
