@@ -18,7 +18,6 @@ from pico.cli.options import TreeCommand, settings_in, warn
 from pico.config.addresses import UPSTREAM_PORT, Address, is_local, parse_address
 from pico.config.exposure import with_addresses
 from pico.config.server import ServerConfig, why_alone
-from pico.config.text import strip_around
 from pico.node.parent.messages import FAILURE, FORMER_PROTECTION, Briefing
 
 assert sys.platform != "win32"  # see pico.cli.main
@@ -73,8 +72,6 @@ def _load(flags: Mapping[str, str]) -> ServerConfig:
 
         check_not_emptied(sources, loaded.config, set(former.split()))
     warn(loaded.warnings)
-    if sources.text is not None and not strip_around(sources.text):
-        warn([f"{sources.path} is empty, so it sets no access rules or tokens; if you intend that, write {{}} into it"])
     return loaded.config
 
 

@@ -72,6 +72,8 @@ class Sources:
         loaded.warnings.extend(_access_warnings(loaded))
         if isinstance(loaded.config, AgentConfig):
             loaded.warnings.extend(_listener_warnings(loaded.config))
+        elif isinstance(loaded.config, ServerConfig) and self.text is not None and not strip_around(self.text):
+            loaded.warnings.append(f"{self.path} is empty, so it sets no access rules; if you intend that, write {{}}")
         return loaded
 
     @property

@@ -55,8 +55,15 @@ class EmptyFileTests(SynchronousTestCase):
         file.write_text("{}", encoding="utf-8")
         self.assertTrue(reload().applied)
         self.assertFalse(node.reloader.config.access)
-        file.write_text("", encoding="utf-8")
+        file.write_text("# No settings.\n", encoding="utf-8")
         self.assertTrue(reload().applied, "nothing is lost")
+
+    def test_node_that_starts_with_an_empty_file_warns(self) -> None:
+        file = Path(self.mktemp())
+        for text, count in (("\n", 1), ("# All settings have their defaults.\n", 0), ("{}", 0)):
+            file.write_text(text, encoding="utf-8")
+            warnings = gather({"config.path": str(file)}, {}).load(ServerConfig).warnings
+            self.assertEqual(sum("is empty, so it sets no access rules" in each for each in warnings), count, text)
 
     def test_nor_does_it_remove_tokens_and_tenants(self) -> None:
         file = Path(self.mktemp())
