@@ -176,9 +176,10 @@ class StoppedReaderTests(SystemTestCase):
             finally:
                 done.set()
                 pusher.join()
-        # Windows grow, but not once half of the tunnel's buffer limit (256 MiB) is in use.
-        for program in (node.program, agent):
-            self.assertLess(memory.growth(program), 160 * MIB, program.name)
+        self.assertLess(memory.growth(node.program), 160 * MIB)
+        # On a busy machine, every window may reach its full size of 4 MiB before the first upload stalls. The agent
+        # then holds one window of each upload, and needs a little more to manage them.
+        self.assertLess(memory.growth(agent), (len(clients) * 4 + 24) * MIB)
         for client in clients:
             client.reset()
 
