@@ -26,11 +26,7 @@ class LinkTargets:
     """
 
     def __init__(self, rules: Sequence[Rule]) -> None:
-        asking = [
-            rule
-            for rule in rules
-            if any(isinstance(auth_method, INTERACTIVE_METHODS) for auth_method in rule.auth_methods)
-        ]
+        asking = [rule for rule in rules if rule.asks_for(INTERACTIVE_METHODS)]
         # A path that several rules have, with different methods or addresses, names none of them.
         uses = Counter(path for rule in asking for path in _names_of(rule))
         self._targets: list[tuple[Rule, Sequence[str]]] = []

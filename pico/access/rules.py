@@ -76,7 +76,7 @@ class Rule:
         return max((pattern.match(path) for pattern in self.paths), default=Match.ALWAYS)
 
     def asks_for(self, auth_methods: tuple[type[AuthMethod], ...]) -> bool:
-        """Whether this rule uses one of these authentication methods."""
+        """Whether this rule has an authentication method that is an instance of one of the given classes."""
         return any(isinstance(auth_method, auth_methods) for auth_method in self.auth_methods)
 
     def hides(self, later: Rule) -> bool:

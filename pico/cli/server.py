@@ -62,7 +62,11 @@ def server(**values: object) -> None:
 
 
 def _load(flags: Mapping[str, str]) -> ServerConfig:
-    """Load the configuration. A process that replaces another one treats an empty file as a reload does."""
+    """Load the node's configuration, and print its warnings.
+
+    :raises ConfigError: the configuration is invalid; or this process replaces an earlier process of the node, and the
+        file has become empty, so that the earlier process's access rules or token checks would be lost.
+    """
     from pico.cli.sources import gather
 
     sources = gather(flags)

@@ -374,7 +374,11 @@ class ListenerConfig(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def dropped_rules(configured: Sequence[ListenerConfig], replacements: Sequence[ListenerConfig]) -> Iterator[str]:
-    """Yield an error message for each listener without access rules that replaces a configured listener with rules."""
+    """Yield an error message for each endpoint that would lose its access rules.
+
+    :param configured: the listeners in the configuration file.
+    :param replacements: the listeners from the command line or the environment, which are used instead.
+    """
     protected = {each.endpoint_id.lower(): each for each in configured if each.is_protected}
     for each in replacements:
         former = protected.get(each.endpoint_id.lower())

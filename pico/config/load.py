@@ -278,7 +278,10 @@ def _own_variables(keys: Keys, environment: Mapping[str, str]) -> Mapping[str, s
 
 
 def _overridden_rules(from_yaml: Values, values: Values) -> Iterator[Fault]:
-    """Yield an error for each endpoint whose access rules in the file a flag or a variable would discard."""
+    """Yield an error if ``--endpoints`` or ``PICO_LISTENERS`` names an endpoint that has access rules in the file.
+
+    The flag and the variable replace the file's listeners, so the endpoint would become public.
+    """
     configured, given = from_yaml.get(("listeners",)), values.get(("listeners",))
     if configured is not None and given is not None and given is not configured:
         lists = (cast("Sequence[ListenerConfig]", each.value) for each in (configured, given))

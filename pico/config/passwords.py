@@ -21,7 +21,7 @@ _OTHER_HASH = re.compile(
     r"""|\{S?(?:SHA|MD5)\d*\}\S{16}|(?:pbkdf2|scrypt|bcrypt|argon2)[\w:]*\$\S*\$\S{16})"""
 )
 
-#: A variable within other text. Keys are not searched for this form, because random keys could contain it.
+#: ``${name}`` anywhere in a password. :func:`looks_like_variable` is narrower, so that it accepts random keys.
 _INNER_VARIABLE = re.compile(r"\$\{\w+[^}]*\}")
 
 

@@ -152,7 +152,7 @@ _VARIABLE = re.compile(
 
 
 def looks_like_variable(secret: str) -> bool:
-    """Return whether a secret is probably a reference to a variable that was not expanded. Anyone could guess it."""
+    """Return whether a secret looks like an unexpanded variable, such as ``${KEY}``, which would be easy to guess."""
     return _VARIABLE.search(bare(secret)) is not None
 
 

@@ -322,7 +322,7 @@ def _in_json(text: str) -> Iterator[_Secret]:
 
 
 def _in_yaml_blocks(text: str) -> Iterator[_Secret]:
-    """Find the texts, lists and mappings that are indented below a secret key."""
+    """Find the values that are written in the lines below a YAML key with a secret name, such as ``password``."""
     end = 0
     for key in _YAML_KEY.finditer(text):
         if key.start() < end or not is_secret(key[2]):
@@ -340,7 +340,10 @@ def _in_yaml_blocks(text: str) -> Iterator[_Secret]:
 
 
 def _after_names(text: str, names: re.Pattern[str], values: re.Pattern[str]) -> Iterator[_Secret]:
-    """Find the values that follow secret names. Other values are not skipped, because they may contain more names."""
+    """Find the value after each secret name. Other values are searched too, because they may contain secret names.
+
+    :param names: matches a name, as its first group, and the separator before the value.
+    """
     end = 0
     for name in names.finditer(text):
         if name.start() >= end and is_secret(name[1]) and (value := values.match(text, name.end())):
