@@ -115,8 +115,9 @@ _PARAMETER: Final = re.compile(r"([?&;#])([^=?&;#/\s]+)=([^?&;#\s]*)")
 #: Matches the characters that a percent-encoded value needs in order to contain a nested secret: ``=``, ``@`` or a
 #: space.
 _NESTED: Final = re.compile(r"[=@]|%(?:20|25|3d|40)", re.IGNORECASE)
-#: The key in a private address, such as ``photos--KEY.example.com``; see :mod:`pico.base.names`.
-_PRIVATE_KEY: Final = re.compile(r"--[a-z0-9]{18}(?=\.)", re.IGNORECASE)
+#: The key in a private address, such as ``photos--KEY.example.com``; see :mod:`pico.base.names`. A key has 18
+#: characters. One that was mistyped with a character too few or too many is matched too, as it reveals the real key.
+_PRIVATE_KEY: Final = re.compile(r"--[a-z0-9]{17,19}(?=\.)", re.IGNORECASE)
 _SCHEME: Final = re.compile(r"((?:^|[,:;='\"])\s*(?:bearer|basic))\s+[^\s,;'\"]+", re.IGNORECASE)
 
 

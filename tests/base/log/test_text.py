@@ -132,6 +132,8 @@ HIDDEN = [
     ("/a?h=Bearer%20s3cr3t", f"/a?h={MASK}"),
     ("http://a--s3cr3tabcdefgh2345.example.com/", f"http://a--{MASK}.example.com/"),
     ("a--S3cr3tabcdefgh2345.example.com:8000", f"a--{MASK}.example.com:8000"),
+    ("a--s3cr3tabcdefg2345.example.com", f"a--{MASK}.example.com"),
+    ("a--s3cr3tabcdefghh2345.example.com", f"a--{MASK}.example.com"),
     ("Bearer s3cr3t", f"Bearer {MASK}"),
     ("basic  s3cr3t, Bearer s3cr3t", f"basic {MASK}, Bearer {MASK}"),
     ('{"auth": "Bearer s3cr3t"}', f'{{"auth": "Bearer {MASK}"}}'),
