@@ -34,6 +34,10 @@ class SSHFiles:
         self.key = folder / "key"
         _run(tool("ssh-keygen", "openssh-client"), "-q", "-t", "ed25519", "-N", "", "-C", "ada@laptop", "-f", self.key)
         self.public = (folder / "key.pub").read_text().strip()
+        # Written only once, because a running client cannot execute a file that is open for writing.
+        self._askpass = folder / "answer"
+        self._askpass.write_text('#!/bin/sh\necho "$TOKEN"\n')
+        self._askpass.chmod(0o755)
 
     def openssh(self, port: int, forward: str, *more: str, token: str = "") -> Command:
         """``ssh``; by default without a terminal and a session."""
@@ -47,10 +51,7 @@ class SSHFiles:
         }
         words = [tool("ssh", "openssh-client"), "-F", "none", "-p", str(port), "-R", forward]
         words += [f"-o{name}={value}" for name, value in options.items()]
-        answer = self.folder / "answer"
-        answer.write_text('#!/bin/sh\necho "$TOKEN"\n')
-        answer.chmod(0o755)
-        asks = {"SSH_ASKPASS": str(answer), "SSH_ASKPASS_REQUIRE": "force", "TOKEN": token}
+        asks = {"SSH_ASKPASS": str(self._askpass), "SSH_ASKPASS_REQUIRE": "force", "TOKEN": token}
         return Command([*words, *(more or ["-N", "127.0.0.1"])], asks)
 
     def dropbear(self, port: int, forward: str, *, token: str = "") -> Command:
