@@ -160,6 +160,9 @@ class Reader:
         if command.terminal in self._running:
             raise PageMismatch(f"{command.location}: terminal {command.terminal} is in use")
         log = self._outputs / f"{len(self._running)}-{command.terminal}"
+        # The shell empties the file only later, in the background. Until then, the output of an earlier program in this
+        # terminal would be mistaken for the output of the new one.
+        log.write_bytes(b"")
         # The braces keep the command's own redirections intact.
         path = self._script(f"{{ {command.text}\n}} >{_quoted(log)} 2>&1 </dev/null &")
         self._run_line(f". {_quoted(path)}")
