@@ -422,6 +422,24 @@ class SecretTests(SystemTestCase):
         "/?code=s3cr3t-28&state=1",
     )
 
+    def test_mistyped_device_address_does_not_reveal_its_key(self) -> None:
+        key = "k7m2q9xw4tn3hc5vd8"
+        typos = (key[:-1], key[:-2], f"{key}8", key.replace("5", "i"), f"{key[:9]}-{key[9:]}", key.upper()[:-1])
+        labels = [f"shop-{key}", *(f"shop--{typo}" for typo in typos)]
+        tokens = {"proxy.auth.hmac_secret_key": "a-secret-for-tokens-that-is-long-enough"}
+        for form, settings, status in (("text", {}, 502), ("json", {}, 502), ("json", tokens, 401)):
+            node = DetachedNode(self.testbed, {"log.format": form, "log.level": "debug", **settings})
+            for label in (*labels, "shop--staging", "web-0123456789abcdef"):
+                self.assertEqual(fetch(node.proxy, endpoint=None, host=f"{label}.localhost").status, status)
+            self.assertNotIn(key[:9].encode(), fetch(node.admin, "/metrics").body)
+            node.program.terminate()
+            self.assertEqual(node.program.wait(), 0)
+            self.assertNotIn(key[:9], node.program.log.lower())
+            self.assertIn("shop-********", node.program.log)
+            if not settings:
+                self.assertIn("shop--staging", node.program.log)
+                self.assertIn("web-0123456789abcdef", node.program.log)
+
     def test_secrets_appear_in_no_output(self) -> None:
         everything = {"log.level": "debug", "log.subsystems": "twisted,proxy.access"}
         chosen = {

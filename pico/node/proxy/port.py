@@ -16,6 +16,7 @@ from twisted.internet.interfaces import IAddress, IProtocol, IProtocolFactory
 from twisted.logger import Logger
 from zope.interface import classImplements
 
+from pico.base.log.text import without_mistyped_key
 from pico.base.names import (
     OWN_PATH,
     READING_HEADER,
@@ -539,9 +540,10 @@ class ProxyPort(Gateway):
             )
 
     def _logged_route(self, exchange: Exchange) -> Route:
+        name = exchange.endpoint.name
         return Route(
             client=self._settings.trusted.client_of(exchange.peer_host, exchange.head.headers),
-            endpoint=exchange.endpoint.name,
+            endpoint=name if exchange.backend is not None else without_mistyped_key(name),
             # Every upstream has an address.
             tunnel=getattr(exchange.backend, "address", ""),
             node=self._node_id,

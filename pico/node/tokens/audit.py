@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from twisted.logger import Logger
 
-from pico.base.log.text import word
+from pico.base.log.text import without_mistyped_key, word
 from pico.errors import Sender
 from pico.node.interfaces import Identity
 
@@ -51,6 +51,7 @@ def log_refusal(
     :param endpoint: the endpoint that the client requested.
     :param sender: the identity in the client's token, if the token's signature is valid.
     """
+    endpoint = endpoint and without_mistyped_key(endpoint)
     _log.info(
         "{port}: {client} refused: {reason}{log_detail}{log_sender}",
         event="refused",
