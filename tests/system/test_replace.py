@@ -17,6 +17,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
+from http.client import HTTPResponse
 from pathlib import Path
 
 import grpc
@@ -198,25 +199,27 @@ class Download:
         self._connection = connection
         connection.settimeout(LONG)
         connection.sendall(f"GET /ticks?n=100000&every=20 HTTP/1.1\r\nHost: h\r\n{head}\r\n".encode())
+        self._response = HTTPResponse(connection)
         self._received = b""
         self._count = 0
 
-    def read(self) -> bool:
-        """Return whether all events arrive in order, including one that is sent after this call."""
+    def read(self) -> int:
+        """Read for a moment, check that the events arrive in order, and return how many have arrived so far."""
+        self._response.begin()
+        assert self._response.status == 200, (self._response.status, self._response.read())
         before = time.monotonic()
         while time.monotonic() < before + 0.1 or not self._count:
-            data = self._connection.recv(65_536)
-            if not data:
-                return False
-            self._received += data
-            *events, self._received = self._received.split(b"\n\n")
+            # A node may split an event between two chunks.
+            data = self._response.read1(65_536)
+            assert data, f"the stream ended after {self._count} events"
+            *events, self._received = (self._received + data).split(b"\n\n")
             for event in events:
-                if not event.endswith(b"data: %d" % self._count):
-                    return False
+                assert event == b"data: %d" % self._count, f"event {self._count} is {event!r}"
                 self._count += 1
-        return True
+        return self._count
 
     def close(self) -> None:
+        self._response.close()
         self._connection.close()
 
 
@@ -375,8 +378,9 @@ class ClusterTests(SystemTestCase):
 
     def download(self, node: Node, endpoint: str) -> Download:
         connection = socket.create_connection(("127.0.0.1", node.proxy))
-        self.addCleanup(connection.close)
-        return Download(connection, f"x-pico-endpoint: {endpoint}\r\n")
+        download = Download(connection, f"x-pico-endpoint: {endpoint}\r\n")
+        self.addCleanup(download.close)
+        return download
 
     def test_replaced_nodes_lose_no_request_and_can_be_joined(self) -> None:
         crowds = [
