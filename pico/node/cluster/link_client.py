@@ -342,8 +342,13 @@ class Link:
             self._attempt = None
             self._reached = True
             self.stalled = False
-            _log.info("link to node {node}", node=self.peer.id)
-            self._replace_session(dialled)
+            if self._responds():
+                # The node accepts only a few links, so a new one for each stall would displace long-lived streams.
+                self._old[dialled] = None
+                dialled.session.close()
+            else:
+                _log.info("link to node {node}", node=self.peer.id)
+                self._replace_session(dialled)
             self._used = True
             self._idle_check.set(self.settings.section.idle_timeout)
             self._stall_check.set(STALL_CHECK_INTERVAL)
@@ -398,6 +403,11 @@ class Link:
 
     def _sessions(self) -> list[_LinkSession]:
         return [*self._old, *([self._current] if self._current is not None else [])]
+
+    def _responds(self) -> bool:
+        """Return whether there is a session for new streams, and it is not stalled."""
+        current = self._current
+        return current is not None and current.session.open and not current.session.is_stalled(current.awaits_response)
 
     def _replace_session(self, new: _LinkSession | None = None) -> None:
         """Open no more streams over the current session, and leave its streams to end."""

@@ -348,8 +348,9 @@ class LinkServer:
                 link.session.probe()  # The node may have lost it.
         same = [link for link in own if link.peer == peer]
         if len(same) >= MAX_LINKS_PER_NODE:
-            # The node has probably lost the oldest. Refusing the new one would cut off its requests until that shows.
-            same[0].session.abort()
+            # Refusing the new link would cut off the node's requests until it notices which links it has lost. Of the
+            # links with the fewest streams, this closes the oldest.
+            min(same, key=lambda link: len(link.relays)).session.abort()
         if len(self._links) >= self._settings.section.max_links:
             return Refusal.OVERLOADED
         link = AcceptedLink(self, peer, self._deadlines, self._settings.tunnel)

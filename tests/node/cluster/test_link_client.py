@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import random
 
+from twisted.internet.interfaces import IAddress, IProtocol
+from twisted.internet.protocol import ServerFactory
+
 from pico.base.names import NodeId
 from pico.config.server import Links
 from pico.errors import TunnelBusy, TunnelError
@@ -11,12 +14,13 @@ from pico.net.deadlines import Deadlines
 from pico.net.ports import listen_tcp
 from pico.node.cluster.handshake import Credentials, NodeDialer
 from pico.node.cluster.link_client import Link, LinkSettings
+from pico.node.cluster.link_server import MAX_LINKS_PER_NODE
 from pico.tunnel.session import MIN_STREAM_IDS, STALL, TunnelSettings
 from pico.tunnel.stream import TunnelStream
 from pico.wire.link_handshake import NodeInstance
 from pico.wire.link_streams import Preamble, encode_preamble
 from pico.wire.yamux.stream import YamuxLimits
-from tests.node.cluster.support import PORT, SECRET, ByHand, E, LinkFixtureTestCase
+from tests.node.cluster.support import PORT, SECRET, ByHand, E, LinkFixture, LinkFixtureTestCase
 from tests.tunnel.support import HalfCloser
 
 
@@ -72,6 +76,17 @@ class User:
         self.heard.append(what)
         if what in self.parts:
             self.link.part(self.parts[what])
+
+
+class SuspendedPort(ServerFactory):
+    """The port of a suspended process: the kernel accepts connections, but nothing is read until they are thawed."""
+
+    def __init__(self, fixture: LinkFixture) -> None:
+        self._fixture = fixture
+
+    def buildProtocol(self, addr: IAddress | None) -> IProtocol | None:
+        self._fixture.network.pipes[-1].frozen = True
+        return self._fixture.port.buildProtocol(addr)
 
 
 class LinkTests(LinkFixtureTestCase):
@@ -207,6 +222,28 @@ class LinkTests(LinkFixtureTestCase):
         self.fixture.network.advance(5)
         self.assertIsNotNone(self.link.session)
         self.assertFalse(self.link.stalled)
+
+    def test_session_that_responds_again_after_a_stall_is_kept_with_its_streams(self) -> None:
+        self.make()
+        user = self.user()
+        user.want()
+        network = self.fixture.network
+        network.pump()
+        session = self.link.session
+        self.close_port()
+        listen_tcp(self.fixture.host, "", PORT, SuspendedPort(self.fixture), setting="")
+        for _ in range(MAX_LINKS_PER_NODE + 1):
+            for pipe in network.pipes:
+                pipe.frozen = True
+            self.link.probe()
+            network.advance(2 * STALL)
+            self.assertTrue(self.link.stalled)
+            for pipe in network.pipes:
+                pipe.frozen = False
+            network.advance(3 * STALL)
+        self.assertIsNone(user.protocols[0].lost)
+        self.assertIs(self.link.session, session)
+        self.assertEqual((self.link.stalled, self.fixture.port.links), (False, 1))
 
     def test_lost_link_is_dialled_again_at_once_or_after_a_wait_if_two_in_a_row_did_not_last(self) -> None:
         self.make()

@@ -88,6 +88,14 @@ class PortTests(LinkFixtureTestCase):
         self.assertEqual({dialler.error for dialler in diallers}, {None})
         self.assertEqual([dialler.session.open for dialler in diallers], [False, False, *[True] * MAX_LINKS_PER_NODE])
 
+    def test_new_link_replaces_an_unused_link_rather_than_one_with_streams(self) -> None:
+        self.fixture.tunnel()
+        diallers = [self.fixture.dial("a") for _ in range(MAX_LINKS_PER_NODE)]
+        diallers[0].ask()
+        self.fixture.dial("a")
+        self.fixture.network.pump()
+        self.assertEqual([dialler.session.open for dialler in diallers[:3]], [True, False, True])
+
     def test_links_are_limited_in_total(self) -> None:
         fixture = self.fixture = LinkFixture(LinkSettings(Links(max_links=3)))
         diallers = [fixture.dial(name) for name in ("a", "a", "c", "d")]
