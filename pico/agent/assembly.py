@@ -26,6 +26,7 @@ from pico.agent.backend import ServiceBackend
 from pico.agent.compression import Compression
 from pico.agent.connect.dialer import Dialer, LocalNode, RoundRobinDialer, Tunnel, TunnelDialer, make_dialers
 from pico.agent.connect.listener import Listener
+from pico.agent.connect.settings import keep_private
 from pico.agent.connect.token import RenewingToken, make_token
 from pico.agent.connector import ServiceConnector, make_service_endpoint
 from pico.agent.endpoint_set import Endpoint, EndpointSet, LocalService, StreamServer
@@ -41,6 +42,7 @@ from pico.base.metrics import Metrics
 from pico.base.names import PROTOCOLS, TCP, TLS, UDP
 from pico.config.addresses import ServiceAddress, parse_address, parse_service_of
 from pico.config.agent import AgentConfig, Headers, ListenerConfig
+from pico.config.named_paths import private_paths
 from pico.errors import ConfigError
 from pico.net.deadlines import Deadlines
 from pico.net.http.access_log import AccessLogger, RequestMetricFamilies
@@ -121,6 +123,7 @@ def make_agent(
     mcp: Collection[str] = (),
     state: AccessStore | str = "",
     allow_empty: bool = False,
+    wait_for_folders: bool = False,
 ) -> AgentService:
     """Create an agent.
 
@@ -129,12 +132,13 @@ def make_agent(
     :param state: the store with the key of cookies and links, or its directory. Without one, sessions end with the
         agent.
     :param allow_empty: whether the agent may start without listeners, because they are added later.
+    :param wait_for_folders: whether a missing folder is served once it appears, instead of being an error.
     :raises pico.errors.ConfigError: a setting cannot be used.
     """
     if not config.listeners and not allow_empty:
         raise ConfigError("no listeners configured: name an endpoint and its service")
     observers, local = observers or Observers(), local or {}
-    factory = EndpointFactory(config, runtime, observers, dial or DialOptions(), mcp, state)
+    factory = EndpointFactory(config, runtime, observers, dial or DialOptions(), mcp, state, wait_for_folders)
     endpoints = [factory.make(each, local.get(each.endpoint_id)) for each in config.listeners]
     agent = AgentService(EndpointSet(endpoints, factory.make, runtime.deadlines, config.grace_period))
     if observers.inspector is not None:
@@ -212,6 +216,7 @@ class EndpointFactory:
         dial: DialOptions,
         mcp: Collection[str],
         state: AccessStore | str,
+        wait_for_folders: bool = False,
     ) -> None:
         """See :func:`make_agent` for the parameters."""
         self._config = config
@@ -226,6 +231,7 @@ class EndpointFactory:
         self._on_served = observers.on_event if observers.requests else None
         self._runtime = runtime
         self._state = state
+        self._wait_for_folders = wait_for_folders
         self._token = dial.token or make_token(
             config.connect, dial.token_file, clock=runtime.clock, time_of_day=runtime.time_of_day
         )
@@ -289,6 +295,10 @@ class EndpointFactory:
                 node=self._dial.node,
             )
         return self._dialers[key]
+
+    @cached_property
+    def _private_paths(self) -> Sequence[str]:
+        return list(private_paths(self._config))
 
     @cached_property
     def _access(self) -> AccessTools:
@@ -493,7 +503,12 @@ class EndpointFactory:
         if service.folder:
             from pico.agent.files.server import make_folder_service  # Most agents do not need it.
 
-            return make_folder_service(self._config, config, route, self._runtime.reactor, self._runtime.deadlines)
+            reactor, deadlines = self._runtime.reactor, self._runtime.deadlines
+            # A program may have created its configuration without loading it.
+            keep_private([*self._private_paths, *private_paths(config)])
+            return make_folder_service(
+                self._config, config, route, reactor, deadlines, may_be_missing=self._wait_for_folders
+            )
         return ServiceConnector(config, service, self._runtime.reactor, self._runtime.clock)
 
 
@@ -518,6 +533,8 @@ def _parse_service(config: ListenerConfig) -> ServiceAddress:
         raise ConfigError(f"{config.endpoint_id}: {error}") from None
     if (config.spa or config.list) and not service.folder:
         raise ConfigError(f"{config.endpoint_id}: spa and list need a folder such as ./site, but {service} is not one")
+    if config.static_site and not service.folder:
+        raise ConfigError(f"{config.endpoint_id}: static_site needs a folder such as ./site, but {service} is not one")
     if config.http2 and service.folder:
         raise ConfigError(f"{config.endpoint_id}: http2 is for services, but {service} is a folder; remove http2")
     return service

@@ -87,6 +87,9 @@ class _AgentGroup(TreeGroup):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         return import_module("pico.cli.docker").docker if cmd_name == "docker" else self.commands.get(cmd_name)
 
+    def explain_flag(self, flag: str) -> str:
+        return _NAME_IS_AN_ARGUMENT.format(kind="http") if flag == "--name" else super().explain_flag(flag)
+
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
@@ -158,6 +161,10 @@ _ONLY_HTTP = (
     "access_log.re",
 )
 
+#: The listener settings that apply only to folders.
+_ONLY_FOLDERS = ("spa", "list", "static_site")
+
+_NAME_IS_AN_ARGUMENT: Final = "the endpoint's name is an argument, not a flag; write: pico agent {kind} NAME ADDR"
 
 _PASSWORD_HAS_NO_VALUE: Final = (
     "--password generates a password and takes no value; to choose one, write it into a file: --password-file FILE"
@@ -172,7 +179,7 @@ class ServiceCommand(TreeCommand):
         super().__init__(*args, tree=AgentConfig, **kwargs)
         self.trees = (AgentConfig, ListenerConfig)
         if self.name != "http":
-            without = (*without, "spa", "list")
+            without = (*without, *_ONLY_FOLDERS)
         # For settings that both have, such as connections, the agent's flag is enough.
         shared = {leaf.flag for leaf in keys_of(AgentConfig).leaves}
         optional = [
@@ -199,6 +206,8 @@ class ServiceCommand(TreeCommand):
     def explain_flag(self, flag: str) -> str:
         if flag in ("--ask", "--login", "--password", "--password-file"):
             return f"{flag} needs HTTP, but this is a {self.name} endpoint; use only addresses (--allow)"
+        if flag == "--name" and self.name in ("http", "mcp", "tcp", "tls", "udp"):
+            return _NAME_IS_AN_ARGUMENT.format(kind=self.name)
         if flag in NGROK_FLAGS:
             return f"{flag} is a flag of ngrok; {NGROK_FLAGS[flag]}"
         return super().explain_flag(flag)
@@ -231,7 +240,10 @@ class ServiceCommand(TreeCommand):
 @access_flags(passwords=True)
 @output_flags
 def http(endpoint: str | None, addr: str | None, routes: Sequence[RouteConfig], **values: object) -> None:
-    """Expose one HTTP service.
+    """Expose one HTTP service, or a folder.
+
+    For a folder, --list shows its files, --spa serves a single-page application, and --static-site serves the output of
+    a site generator.
 
     \b
     Examples:
@@ -384,12 +396,25 @@ def run_listener(
     if problem := next(dropped_rules(loaded.config.listeners, [listener]), ""):
         raise ConfigError(problem)
     if routes:
-        from pico.agent.route_table import route_warnings, with_flag_routes
+        from pico.agent.route_table import route_warnings
 
-        listener = with_flag_routes(listener, routes)
+        listener = _with_routes(listener, routes)
         warn(route_warnings(listener))
     config = msgspec.structs.replace(loaded.config, listeners=(listener,))
     run_agent(config, loaded.files, path=path, password=password, program=program, by_host=protocol in ("http", "tls"))
+
+
+def _with_routes(listener: ListenerConfig, routes: Sequence[RouteConfig]) -> ListenerConfig:
+    """Add the routes of ``--route`` flags to a listener. The flags for timeouts apply to every service, and the flags
+    for folders to every folder.
+    """
+    replace = msgspec.structs.replace
+    of_folders = {name: getattr(listener, name) for name in _ONLY_FOLDERS}
+    routes = [replace(each, timeout=listener.timeout, response_timeout=listener.response_timeout) for each in routes]
+    routes = [replace(each, **of_folders) if is_folder(each.addr) else each for each in routes]
+    if not is_folder(listener.addr) and any(is_folder(each.addr) for each in routes):
+        listener = replace(listener, **dict.fromkeys(_ONLY_FOLDERS, False))
+    return replace(listener, routes=tuple(routes))
 
 
 def _default_name(addr: str) -> str:

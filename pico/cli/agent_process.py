@@ -147,6 +147,8 @@ def run_agent(
             "no listeners configured; name a file that has some: --config.path FILE, or use --endpoints; without a "
             f"file, pico agent start reads {default}"
         )
+    # A mistyped folder should fail at once, unless the agent is unattended. A script wants the error too.
+    wait_for_folders = not sys.stderr.isatty() and (source is not None or "NOTIFY_SOCKET" in os.environ)
     _announce(config)  # before the slow imports
     if program is not None:
         program.start(config.grace_period)
@@ -190,6 +192,7 @@ def run_agent(
             mcp=[config.listeners[0].endpoint_id] if path else (),
             state=state_directory(),
             allow_empty=source is not None,
+            wait_for_folders=wait_for_folders,
         )
 
         def use(listeners: Sequence[ListenerConfig], *, hand_over: bool = True) -> ListenerChanges:

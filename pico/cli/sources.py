@@ -11,7 +11,7 @@ from typing import TypeVar
 import attrs
 import msgspec
 
-from pico.agent.connect.settings import MAX_CONFIG, find_file, read_profiles, read_secret, read_text
+from pico.agent.connect.settings import MAX_CONFIG, find_file, keep_private, read_profiles, read_secret, read_text
 from pico.config.addresses import parse_service_of
 from pico.config.agent import AgentConfig, ForwardConfig
 from pico.config.fields import Tree
@@ -69,6 +69,7 @@ class Sources:
             find_file=find,
             exists=os.path.exists,
         )
+        keep_private(loaded.paths)
         loaded.warnings.extend(_access_warnings(loaded))
         if isinstance(loaded.config, AgentConfig):
             loaded.warnings.extend(_listener_warnings(loaded.config))

@@ -172,6 +172,11 @@ _HostHeader = Annotated[
 ]
 _SPA = Annotated[Bool, "For a folder, answer requests for missing pages with its index.html (single-page application)."]
 _List = Annotated[Bool, "For a folder, list the files of each directory that has no index.html."]
+_StaticSite = Annotated[
+    Bool,
+    "For a folder that a site generator has built, serve about.html at /about, 404.html for missing files, and "
+    "pre-compressed copies (.br, .zst, .gz) to clients that accept them.",
+]
 
 
 class RouteConfig(msgspec.Struct, frozen=True, kw_only=True):
@@ -202,6 +207,7 @@ class RouteConfig(msgspec.Struct, frozen=True, kw_only=True):
     host_header: _HostHeader = ""
     spa: _SPA = False
     list: _List = False
+    static_site: _StaticSite = False
     headers: Headers = Headers()
     tls: ServiceTLS = ServiceTLS()
     http_client: HTTPClient = HTTPClient()
@@ -266,6 +272,7 @@ class ListenerConfig(msgspec.Struct, frozen=True, kw_only=True):
     host_header: _HostHeader = ""
     spa: _SPA = False
     list: _List = False
+    static_site: _StaticSite = False
     compress: Annotated[
         str,
         Kind.COMPRESSION,

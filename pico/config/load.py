@@ -27,6 +27,7 @@ from pico.config.faults import Fault, InvalidConfig
 from pico.config.fields import Path, Tree
 from pico.config.keys import FILE_LEAVES, PROFILE, Keys, SourcedValue, Values, keys_of
 from pico.config.kinds import Kind
+from pico.config.named_paths import private_paths_in
 from pico.config.sources import (
     EMPTY_KEY,
     Node,
@@ -168,12 +169,14 @@ class Loaded(Generic[Config_co]):
     :ivar warnings: problems that are not errors, such as unknown environment variables, which may belong to another
         program.
     :ivar files: the files that secrets were read from, by the dotted path of the setting that names them.
+    :ivar paths: the private files and directories that any source names, even if another source overrides it.
     """
 
     config: Config_co
     origins: Mapping[str, str]
     warnings: list[str]
     files: Mapping[str, str] = attrs.field(factory=dict)
+    paths: Sequence[str] = ()
 
 
 def load(
@@ -251,7 +254,14 @@ def load(
         origins.update(given.below)
     for dotted in secrets.paths:
         origins[dotted] = origins[dotted.removesuffix("_file")]
-    return Loaded(build(tree, {path: given.value for path, given in values.items()}), origins, warnings, secrets.paths)
+    named = [
+        found
+        for source in sources
+        for path, given in source.items()
+        for found in private_paths_in(keys.by_path.get(path) or keys.lists[path], given.value)
+    ]
+    config = build(tree, {path: given.value for path, given in values.items()})
+    return Loaded(config, origins, warnings, secrets.paths, named)
 
 
 def _read_yaml(text: str, source: str, faults: list[Fault], environment: Mapping[str, str] | None = None) -> Section:

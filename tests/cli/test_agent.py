@@ -20,6 +20,8 @@ class AgentTests(SynchronousTestCase):
             (["agent", "--endpoints", "e/4000", "start"], 2, "--endpoints cannot be combined"),
             (["agent", "http", "e", "nonsense"], 2, "ADDR: 'nonsense' has no port"),
             (["agent", "http", "e"], 2, "ADDR: 'e' has no port"),
+            (["agent", "4000", "--name", "e"], 2, "not a flag; write: pico agent http NAME ADDR"),
+            (["agent", "--name", "e", "4000"], 2, "not a flag; write: pico agent http NAME ADDR"),
             (["agent", "localhost:nonsense"], 2, "pico agent http: ADDR: 'localhost:nonsense'"),
             (["agent", "4000", "--timeout", "5"], 2, "pico agent http: --timeout: '5' is not a duration"),
             (["agent", "http", "4000", "e"], 2, "the name comes first: pico agent http e 4000"),

@@ -45,7 +45,7 @@ class YAMLTests(SynchronousTestCase):
         self.assertNotIn("hunter2", shown)
         lines = [" ".join(line.split()) if "#" in line else line for line in shown.splitlines()]
         self.assertEqual(
-            lines[:40] + lines[46:49],
+            lines[:41] + lines[47:50],
             [
                 "listeners:",
                 "- endpoint_id: one # f:7",
@@ -59,6 +59,7 @@ class YAMLTests(SynchronousTestCase):
                 'host_header: "" # default',
                 "spa: false # default",
                 "list: false # default",
+                "static_site: false # default",
                 "compress: auto # default",
                 "connections: 0 # default",
                 "access_dry_run: false # default",

@@ -89,6 +89,16 @@ class RouteTests(SystemTestCase):
         self.agent("http", "e", ".", "--connect.token-command=cat 'my token'")
         self.assertEqual([self.node.fetch(each).status for each in ("/", "/my%20token")], [200, 404])
 
+    def test_unattended_agent_serves_a_folder_once_it_appears(self) -> None:
+        (self.site / "agent.yaml").write_text("listeners: [{endpoint_id: e, addr: ./disk}]")
+        self.agent("start", "--config.path=agent.yaml").wait_for_log("the folder ./disk does not exist")
+        self.assertEqual(self.node.fetch("/").status, 503)
+        (self.site / "private").rename(self.site / "disk")
+        self.assertEqual(self.node.fetch("/").body, b"private/index.html")
+
+    def test_folder_without_an_index_page_suggests_a_listing(self) -> None:
+        self.agent("http", "e", "..").wait_for_log("has no index.html.*--list")
+
     def test_endpoint_that_is_listed_twice_prints_both_services_and_suggests_a_route(self) -> None:
         agent = self.testbed.start(
             "agent", [*PICO, "agent", "--endpoints=e/4000,e/4001", f"--url=127.0.0.1:{self.node.upstream}"]

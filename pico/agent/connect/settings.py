@@ -11,7 +11,8 @@ import shlex
 import stat
 import subprocess
 import sys
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import IO, TypeVar
 
@@ -27,9 +28,16 @@ from pico.errors import ConfigError, PicoError
 MAX_CONFIG = 1024 * 1024
 MAX_SECRET = 64 * 1024
 
-#: The absolute paths of all configuration and secret files that this process has read. Every entry point and every
-#: reload reads them here, so a served folder can hide them without being told about each one.
-FILES_READ: set[str] = set()
+#: The absolute paths of all private files and directories that a configuration of this process has named, whether or
+#: not they exist or are in use. Served folders hide them. A reload only adds paths, since an old secret stays a secret.
+PRIVATE_PATHS: set[str] = set()
+
+
+def keep_private(paths: Iterable[str]) -> None:
+    """Hide files and directories in all folders that this process serves."""
+    for path in paths:
+        with suppress(FileNotFoundError):  # A relative path leads nowhere if the working directory has been deleted.
+            PRIVATE_PATHS.add(os.path.abspath(path))
 
 
 def read_text(path: str, limit: int) -> tuple[str, int]:
@@ -47,6 +55,7 @@ def read_text(path: str, limit: int) -> tuple[str, int]:
 
 
 def _read(path: str, limit: int) -> tuple[bytes, int]:
+    keep_private([path])
     try:
         with open(path, "rb") as file:
             mode = os.fstat(file.fileno()).st_mode
@@ -55,7 +64,6 @@ def _read(path: str, limit: int) -> tuple[bytes, int]:
             data = file.read(limit + 1)
     except OSError as error:
         raise ValueError((error.strerror or str(error)).lower()) from None
-    FILES_READ.add(os.path.abspath(path))
     if len(data) > limit:
         raise ValueError(f"the file is larger than {limit // 1024} KiB")
     return data, mode
@@ -230,7 +238,7 @@ def _load(tree: type[_Config], port: int, server: str, token: str, tenant: str, 
     environment = dict(os.environ)
     given = {"connect.url": server, "connect.token": token, "connect.tenant_id": tenant}
     find = partial(find_file, copies=environment.get("CREDENTIALS_DIRECTORY", ""))
-    return load(
+    loaded = load(
         tree,
         environment=environment,
         flags={path: text for path, text in given.items() if text},
@@ -239,3 +247,5 @@ def _load(tree: type[_Config], port: int, server: str, token: str, tenant: str, 
         checks={"connect.url": partial(parse_node_url, usual_port=port)},
         find_file=find,
     )
+    keep_private(loaded.paths)
+    return loaded

@@ -1,4 +1,4 @@
-"""Evaluates conditional requests and range requests for a file (RFC 9110 sections 13 and 14). Pure."""
+"""Evaluates the codings, conditions and range of a request for a file (RFC 9110 sections 12.5.3, 13 and 14). Pure."""
 
 from __future__ import annotations
 
@@ -9,6 +9,16 @@ from typing import Final
 
 #: One range. A request for several ranges gets the whole file, as section 14.2 permits.
 _RANGE: Final = re.compile(rb"(?i:bytes)=([0-9]{0,30})-([0-9]{0,30})")
+
+#: The weight of a content coding that is acceptable.
+_POSITIVE_WEIGHT: Final = re.compile(rb"q=(?:1(?:\.0{0,3})?|0\.(?!0*\Z)[0-9]{1,3})")
+
+
+def accepts_coding(header: Callable[[bytes], bytes], coding: bytes) -> bool:
+    """Return whether a request's ``Accept-Encoding`` names a content coding, and does not give it the weight zero."""
+    items = (each.partition(b";") for each in header(b"accept-encoding").lower().split(b",", 16))
+    weights = [weight.strip() or b"q=1" for name, _, weight in items if name.strip() == coding]
+    return bool(weights) and all(map(_POSITIVE_WEIGHT.fullmatch, weights))
 
 
 def evaluate(header: Callable[[bytes], bytes], etag: bytes, modified: int, size: int) -> tuple[int, range]:

@@ -3,26 +3,26 @@
 Invariants:
 
 - A path is percent-decoded once, and each segment must be an ordinary name. Nothing is normalized.
-- The same checks apply to the real path after all symbolic links: it is inside the folder, no part of it is hidden,
-  and its own URL has no stricter access rules.
+- The same checks apply to the real path after all symbolic links: it is inside the folder, no part of it is hidden or
+  private (:mod:`pico.agent.files.private`), and its own URL has no stricter access rules.
 - The real path is opened without following links, so a link that is swapped in after the checks leads nowhere.
-- Private files are recognized by their inode, whatever name or hard link leads to them.
 """
 
 from __future__ import annotations
 
+import heapq
 import os
 import re
 import stat
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 from urllib.parse import quote, unquote_to_bytes
 
 import attrs
 
 from pico.access.rules import Rule, Verdict
+from pico.agent.files.private import VOLUME_VERSION, PrivateFiles, inode_of
 from pico.agent.route_table import bypasses_rules, rules_for
 
 #: Windows also reads a colon as the start of a stream name, and ignores dots and spaces at the end of a name.
@@ -32,33 +32,19 @@ _NOT_IN_NAMES: Final = re.compile(r"[\x00-\x1f/\\:]|[. ]\Z" if sys.platform == "
 Names = Sequence[str]
 
 
-@attrs.frozen
-class _Private:
-    """The files that are never served.
-
-    :ivar inodes: the device and inode numbers of the files, which also identify their hard links.
-    :ivar names: the names of the files, by the real path of their directory.
-    """
-
-    inodes: set[tuple[int, int]]
-    names: dict[str, list[str]]
-
-    def has_copy(self, path: str) -> bool:
-        """Whether a real path is named like a backup of a private file beside it, such as ``NAME.orig``."""
-        directory, name = os.path.split(path)
-        name = name.lower().removeprefix("#")
-        return any(name.startswith((f"{own}.", f"{own}~", f"{own}#")) for own in self.names.get(directory, ()))
+class FileReplacedError(Exception):
+    """A file or one of its directories was replaced during a lookup, which can be repeated."""
 
 
 @attrs.frozen
 class Found:
     """A regular file or a directory that may be served.
 
-    :ivar root: the real path of the folder at the time of the lookup.
-    :ivar names: the segments of the real path below the root.
+    :ivar path: the real path.
+    :ivar names: the segments of the real path below the folder.
     """
 
-    root: str
+    path: str
     names: Names
     status: os.stat_result
 
@@ -68,17 +54,25 @@ class Found:
 
 
 class Folder:
-    """The part of a directory tree that clients may read."""
+    """The part of a directory tree that clients may read, and the URLs at which it appears."""
 
     def __init__(
-        self, path: str, *, prefix: str = "", rules: Sequence[Rule] = (), private: Callable[[], Iterable[str]] = tuple
+        self,
+        path: str,
+        *,
+        prefix: str = "",
+        rules: Sequence[Rule] = (),
+        private: Callable[[], Iterable[str]] = tuple,
+        possibly_private: Iterable[str] = (),
     ) -> None:
         """:param path: may be a symbolic link, which is resolved for each request so that a deployment can replace it.
         :param prefix: the public path of the folder, without a trailing slash.
         :param rules: the access rules of the endpoint.
-        :param private: returns the paths of the files and directories that are never served.
+        :param private: returns the absolute paths of the files and directories that are never served.
+        :param possibly_private: absolute paths that are never served unless they are directories.
         """
-        self._path = os.path.abspath(path)
+        self.path = os.path.abspath(path)
+        self._possibly_private = list(possibly_private)
         self._prefix = prefix
         self._private = private
         self._rules = rules
@@ -94,73 +88,124 @@ class Folder:
             return None
         return names if path.startswith(b"/") and all(map(_is_visible, names)) else None
 
-    def find(self, names: Names) -> Found | None:
-        """Look up a path below the folder. Return ``None`` if it does not exist or is hidden."""
-        return self._find(os.path.realpath(self._path), names, self._find_private())
+    def view(self) -> View:
+        """Return the folder as it is now, for the lookups of one request."""
+        return View(self, os.path.realpath(self.path), PrivateFiles(self._private(), self._possibly_private))
 
-    def entries(self, names: Names, directory: Found) -> Iterator[tuple[str, Found]]:
-        """Yield the entries of a directory, except for those that are hidden or have stricter access rules."""
-        private = self._find_private()
-        with os.scandir(os.path.join(directory.root, *directory.names)) as entries:
-            for name in (each.name for each in entries if _is_visible(each.name)):
-                found = self._find(directory.root, [*names, name], private)
-                if found is not None and not self._bypasses_rules(names, [*names, name]):
-                    yield name, found
+    def url(self, names: Names) -> str:
+        """Return the public path of a file or directory."""
+        return self._prefix + "/" + "/".join(map(quote_name, names))
 
-    def may_fall_back(self, names: Names) -> bool:
-        """Return whether the access rules let the folder's index page be served in place of a missing path.
+    def bypasses_rules(self, alias: Names, names: Names) -> bool:
+        """Return whether serving a file at the URL of ``alias`` could admit a client that the file's rules deny."""
+        return bool(self._rules) and bypasses_rules(self._rules, self.url(alias), self.url(names))
 
-        Credentials for one page of an application are enough, because each of its pages consists of the index page.
-        """
-        if not self._bypasses_rules(names, ()):
-            return True
-        return all(
-            rule.verdict is Verdict.ASK for each in (names, ()) for rule in rules_for(self._rules, self._url(each))
+    def evades_rule(self, names: Names, alias: Names) -> bool:
+        """Return whether a file's own URL would evade a rule that was written for another URL of that file."""
+        return self.bypasses_rules(names, alias) and any(
+            rule.verdict is not Verdict.ALLOW and rule in self._rules and rule not in rules_for([rule], self.url(names))
+            for rule in rules_for(self._rules, self.url(alias))
         )
 
-    def _find(self, root: str, names: Names, private: _Private) -> Found | None:
+    def may_fall_back(self, names: Names, page: Names) -> bool:
+        """Return whether the access rules let a page be served in place of a missing path.
+
+        Credentials for one page of a site are enough, because the same page stands in for each of them.
+        """
+        if not self.bypasses_rules(names, page):
+            return True
+        return all(
+            rule.verdict is Verdict.ASK for each in (names, page) for rule in rules_for(self._rules, self.url(each))
+        )
+
+
+@attrs.frozen
+class View:
+    """Looks up files in a folder.
+
+    :ivar root: the real path of the folder.
+    """
+
+    folder: Folder
+    root: str
+    private: PrivateFiles
+
+    def find(self, names: Names) -> Found | None:
+        """Look up a path below the folder. Return ``None`` if it does not exist or is hidden.
+
+        :raises FileReplacedError: the path exists, but a part of it has just been replaced.
+        """
         try:
-            real = os.path.realpath(os.path.join(root, *names), strict=True)
-            relative = os.path.relpath(real, root)
+            real = os.path.realpath(os.path.join(self.root, *names), strict=True)
+            relative = os.path.relpath(real, self.root)
             parts = [] if relative == os.curdir else relative.split(os.sep)
+            shown = [each for each in parts if VOLUME_VERSION.fullmatch(each) is None]
             # A path outside the root begins with "..", which is not visible either.
-            if not all(map(_is_visible, parts)) or (parts != list(names) and self._bypasses_rules(names, parts)):
+            if not all(map(_is_visible, shown)) or (shown != list(names) and self.folder.bypasses_rules(names, shown)):
                 return None
-            chain = [os.lstat(os.path.join(root, *parts[:length])) for length in range(len(parts) + 1)]
+            found: Found | None = Found(self.root, (), os.lstat(self.root))
+            for name in parts:
+                found = found and self._entry(found, name)
+        except FileNotFoundError:
+            if os.path.exists(os.path.join(self.folder.path, *names)):
+                raise FileReplacedError from None
+            return None
         except (OSError, ValueError):
             return None
-        if any(_inode(each) in private.inodes for each in chain) or private.has_copy(real):
+        return None if found is None or self.private.has_inode(found.status) else found
+
+    def find_file(self, names: Names) -> Found | None:
+        """Like :meth:`find`, but return ``None`` for a directory."""
+        found = self.find(names)
+        return None if found is None or found.is_directory else found
+
+    def first_names(self, directory: Found, count: int) -> Names:
+        """Return the first names in a directory in sorted order, except for those that begin with a dot."""
+        with os.scandir(directory.path) as entries:
+            return heapq.nsmallest(count, (each.name for each in entries if _is_visible(each.name)))
+
+    def find_in(self, names: Names, directory: Found, name: str) -> Found | None:
+        """Like :meth:`find`, but faster, for an entry of the directory that was found at ``names``."""
+        try:
+            if os.path.islink(os.path.join(directory.path, name)) or list(names) != list(directory.names):
+                return self.find([*names, name])
+            return self._entry(directory, name)
+        except (OSError, FileReplacedError):
             return None
-        status = chain[-1]
-        return Found(root, parts, status) if stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode) else None
 
-    def _bypasses_rules(self, alias: Names, names: Names) -> bool:
-        return bool(self._rules) and bypasses_rules(self._rules, self._url(alias), self._url(names))
+    def open(self, found: Found) -> tuple[int, os.stat_result]:
+        """Open a file for reading. Return its descriptor and its status, which may be newer than the lookup.
 
-    def _url(self, names: Names) -> str:
-        return self._prefix + "/" + "/".join(quote(os.fsencode(each), safe="!$&'()*+,;=:@[]|^") for each in names)
+        :raises FileReplacedError: the path no longer leads to a file that may be served.
+        :raises OSError: the file cannot be read.
+        """
+        try:
+            descriptor = _open_without_links(self.root, found.names)
+        except FileNotFoundError:
+            raise FileReplacedError from None
+        status = os.fstat(descriptor)
+        # Windows follows links when it opens a file.
+        is_unchecked = sys.platform == "win32" and inode_of(status) != inode_of(found.status)
+        if is_unchecked or not stat.S_ISREG(status.st_mode) or self.private.has_inode(status):
+            os.close(descriptor)
+            raise FileReplacedError
+        return descriptor, status
 
-    def _find_private(self) -> _Private:
-        """Look up the private files as they are now, since editors and token rotation replace files."""
-        found = _Private(set(), {})
-        for path in self._private():
-            directory, name = os.path.split(path)
-            found.names.setdefault(os.path.realpath(directory), []).append(name.lower())
-            with suppress(OSError):
-                found.inodes.add(_inode(os.stat(path)))
-        return found
+    def _entry(self, directory: Found, name: str) -> Found | None:
+        """Return an entry of a directory without following a link, if it is a file or directory and is not private."""
+        path = os.path.join(directory.path, name)
+        found = Found(path, [*directory.names, name], os.lstat(path))
+        is_private = (
+            self.private.has_inode(directory.status)
+            or self.private.has_inode(found.status)
+            or self.private.has_name(path, directory.status, found.is_directory)
+        )
+        return found if not is_private and (found.is_directory or stat.S_ISREG(found.status.st_mode)) else None
 
 
-def open_file(found: Found) -> int:
-    """Open a file for reading, and return its descriptor.
-
-    :raises OSError: the file cannot be read, or it has been replaced since it was looked up.
-    """
-    descriptor = _open_without_links(found.root, found.names)
-    if _inode(os.fstat(descriptor)) != _inode(found.status):
-        os.close(descriptor)
-        raise FileNotFoundError
-    return descriptor
+def quote_name(name: str) -> str:
+    """Percent-encode the name of a file like a browser."""
+    return quote(os.fsencode(name), safe="!$&'()*+,;=:@[]|^")
 
 
 if sys.platform == "win32":
@@ -185,7 +230,3 @@ else:
 
 def _is_visible(name: str) -> bool:
     return bool(name) and (name[0] != "." or name == ".well-known") and _NOT_IN_NAMES.search(name) is None
-
-
-def _inode(status: os.stat_result) -> tuple[int, int]:
-    return status.st_dev, status.st_ino

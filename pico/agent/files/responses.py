@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import html
-import mimetypes
 import os
+import time
+from collections.abc import Callable, Iterator
 from email.utils import formatdate
-from itertools import islice
+from hashlib import blake2s
 from typing import Final
-from urllib.parse import quote, unquote
+from urllib.parse import unquote
 
 import attrs
 
-from pico.agent.files.conditions import evaluate
-from pico.agent.files.folder import Folder, Found, Names, open_file
+from pico.agent.files.conditions import accepts_coding, evaluate
+from pico.agent.files.folder import FileReplacedError, Folder, Found, Names, View, quote_name
+from pico.agent.files.media_types import DECLARATION_BYTES, media_type, text_type
 from pico.agent.route_table import INDEX
 from pico.net.http.responses import Response, error_response, wants_page
 from pico.wire.http1.events import RequestHead
@@ -21,31 +23,18 @@ from pico.wire.http1.events import RequestHead
 #: The maximum number of entries in the listing of a directory.
 MAX_ENTRIES: Final = 10_000
 
-#: Python's own table, with the types that it lacks in some versions. The system's table is not used, because on Windows
-#: it may say that JavaScript is plain text. A compressed file is a download, and never has a Content-Encoding.
-_TYPES: Final = {
-    **mimetypes.MimeTypes().types_map[True],
-    **dict.fromkeys((".js", ".mjs", ".cjs"), "text/javascript"),
-    **dict.fromkeys((".gz", ".tgz"), "application/gzip"),
-    **dict.fromkeys((".yaml", ".yml"), "application/yaml"),
-    **{f".{name}": f"font/{name}" for name in ("otf", "ttf", "woff", "woff2")},
-    **{f".{name}": f"image/{name}" for name in ("apng", "avif", "jxl", "webp")},
-    ".apk": "application/vnd.android.package-archive",
-    ".bz2": "application/x-bzip2",
-    ".flac": "audio/flac",
-    ".ics": "text/calendar",
-    ".log": "text/plain",
-    ".m4a": "audio/mp4",
-    ".map": "application/json",
-    ".md": "text/markdown",
-    ".ogg": "audio/ogg",
-    ".xhtml": "application/xhtml+xml",
-    ".xz": "application/x-xz",
-    ".zst": "application/zstd",
-}
+#: How often a request is looked up if its file is replaced each time.
+_ATTEMPTS: Final = 5
 
-#: Caches must revalidate each time, so that visitors see a changed file at once.
-_COMMON_LINES: Final = (b"Cache-Control: no-cache", b"X-Content-Type-Options: nosniff")
+#: The page with which a generated site answers requests for missing files.
+_NOT_FOUND_PAGE: Final = "404.html"
+
+#: The suffixes of pre-compressed files and their content codings, the preferred one first.
+_CODINGS: Final = {".br": b"br", ".zst": b"zstd", ".gz": b"gzip"}
+
+#: Caches must revalidate each time, so that visitors see a changed file at once. The agent may compress a response
+#: later, and cannot tell that from a 304 response, which needs the same Vary (RFC 9110 section 15.4.5).
+_COMMON_LINES: Final = (b"Cache-Control: no-cache", b"X-Content-Type-Options: nosniff", b"Vary: Accept-Encoding")
 
 
 @attrs.frozen
@@ -59,101 +48,223 @@ class FileResponse:
 
 
 @attrs.frozen
+class Listing:
+    """The listing of a directory. It takes long to create, so the server decides when to call :meth:`respond`."""
+
+    _lookup: _Lookup
+    _names: Names
+    _directory: Found
+
+    def respond(self, is_wanted: Callable[[], bool]) -> Response:
+        """:param is_wanted: returns whether the client is still waiting. Otherwise the response is incomplete."""
+        try:
+            page = "".join(self._parts(is_wanted)).encode(errors="replace")
+        except OSError as error:
+            return self._lookup.failed(error)
+        return Response(200, page, (b"Content-Type: text/html; charset=utf-8", *self._lookup.common_lines))
+
+    def _parts(self, is_wanted: Callable[[], bool]) -> Iterator[str]:
+        view, names, title = self._lookup.view, self._names, html.escape(unquote(self._lookup.path))
+        first = view.first_names(self._directory, MAX_ENTRIES + 1) if is_wanted() else ()
+        yield '<!doctype html>\n<meta charset="utf-8"><meta name="viewport" content="width=device-width">\n'
+        yield f"<title>{title}</title>\n<h1>{title}</h1>\n<ul>\n"
+        if names:
+            yield '<li><a href="./../">../</a></li>\n'
+        is_partial = False
+        for name in first[:MAX_ENTRIES]:
+            if not is_wanted():
+                return
+            found = view.find_in(names, self._directory, name)
+            if found is not None and view.folder.bypasses_rules(names, [*names, name]):
+                is_partial = True
+            elif found is not None:
+                slash = "/" * found.is_directory
+                yield f'<li><a href="./{html.escape(quote_name(name))}{slash}">{html.escape(name)}{slash}</a></li>\n'
+        yield "</ul>\n"
+        if is_partial:
+            yield "<p>Some entries are not listed, because other access rules may apply to them.</p>\n"
+        if len(first) > MAX_ENTRIES:
+            yield f"<p>This directory has more entries, but only the first {MAX_ENTRIES} are listed.</p>\n"
+
+
+@attrs.frozen
 class Site:
     """Answers the requests for a folder.
 
     :ivar spa: whether missing pages are answered with the folder's index page.
     :ivar listings: whether directories without an index page are listed.
+    :ivar static_site: whether pages are also served without ``.html``, and ``404.html`` and pre-compressed files are
+        used.
     """
 
     folder: Folder
     spa: bool = False
     listings: bool = False
+    static_site: bool = False
+    time_of_day: Callable[[], float] = time.time
 
-    def respond(self, head: RequestHead) -> Response | FileResponse:
-        if head.method not in (b"GET", b"HEAD"):
-            return error_response(
-                405, "method not allowed", "this folder is read-only", headers=head.headers, lines=[b"Allow: GET, HEAD"]
-            )
-        try:
-            response = self._respond(head)
-        except PermissionError:
-            return error_response(
-                403, "file not readable", "the agent has no permission to read this file", headers=head.headers
-            )
-        except FileNotFoundError:
-            response = None
-        except OSError as error:
-            return error_response(500, "file not readable", error.strerror or "", headers=head.headers)
-        return response or error_response(
-            404, "file not found", "there is no file at this address", headers=head.headers
-        )
+    def respond(self, head: RequestHead) -> Response | FileResponse | Listing:
+        for _ in range(_ATTEMPTS):
+            lookup = _Lookup(self, self.folder.view(), head, int(self.time_of_day()))
+            try:
+                return lookup.respond()
+            except FileReplacedError:
+                continue
+            except OSError as error:
+                return lookup.failed(error)
+        return lookup.error(503, "file not readable", "the file keeps changing; try again")
 
-    def _respond(self, head: RequestHead) -> Response | FileResponse | None:
-        path, mark, query = head.path.partition(b"?")
-        names = self.folder.names_in(path)
+
+@attrs.frozen
+class _Lookup:
+    """One attempt to answer a request.
+
+    :ivar now: the time of the response, in seconds since the epoch.
+    """
+
+    site: Site
+    view: View
+    head: RequestHead
+    now: int
+
+    @property
+    def path(self) -> bytes:
+        return self.head.path.partition(b"?")[0]
+
+    @property
+    def common_lines(self) -> list[bytes]:
+        return [_date_line(b"Date", self.now), *_COMMON_LINES]
+
+    def respond(self) -> Response | FileResponse | Listing:
+        if self.head.method not in (b"GET", b"HEAD"):
+            return self.error(405, "method not allowed", "this folder is read-only", b"Allow: GET, HEAD")
+        names = self.site.folder.names_in(self.path)
+        response = self._existing(names) if names is not None else None
+        return response or self._fallback(names) or self.failed(FileNotFoundError())
+
+    def failed(self, error: OSError) -> Response:
+        if isinstance(error, PermissionError):
+            return self.error(403, "file not readable", "the agent has no permission to read this file")
+        if not isinstance(error, FileNotFoundError):
+            return self.error(500, "file not readable", error.strerror or "")
+        if not os.path.isdir(self.site.folder.path):
+            return self.error(503, "folder not available", "the folder does not exist at the moment; try again later")
+        return self.error(404, "file not found", "there is no file at this address")
+
+    def error(self, status: int, error: str, detail: str, *lines: bytes) -> Response:
+        date = _date_line(b"Date", self.now)
+        return error_response(status, error, detail, headers=self.head.headers, lines=(date, *lines))
+
+    def _existing(self, names: Names) -> Response | FileResponse | Listing | None:
+        """Return the response for a path that names a file, a page or a directory."""
+        has_slash = self.path.endswith(b"/")
+        found = self.view.find(names)
+        if found is not None and not found.is_directory:
+            return None if has_slash or self._evades_rule(names) else self._file(names, found)
+        if self.site.static_site and names and not has_slash and (page := self._page(names)):
+            return page
+        if found is None:
+            return None
+        index = self.view.find_file([*names, INDEX])
+        if index is None and not self.site.listings:
+            return None
+        if not has_slash:
+            return self._redirect(301, b"/")
+        return self._file([*names, INDEX], index) if index is not None else Listing(self, names, found)
+
+    def _page(self, names: Names) -> Response | FileResponse | None:
+        """Return the response for a path such as ``/about`` if there is a file ``about.html``."""
+        own = _with_suffix(names, ".html")
+        found = self.view.find_file(own)
+        if found is None:
+            return None
+        # At the file's own URL, the file's access rules apply.
+        return self._redirect(307, b".html") if self.site.folder.bypasses_rules(names, own) else self._file(own, found)
+
+    def _evades_rule(self, names: Names) -> bool:
+        """Return whether a request for ``a.html`` or ``a.js.gz`` would evade an access rule for ``a`` or ``a.js``."""
+        stem, suffix = os.path.splitext(names[-1])
+        while self.site.static_site and suffix.lower() in (".html", *_CODINGS):
+            if self.site.folder.evades_rule(names, [*names[:-1], stem]):
+                return True
+            stem, suffix = os.path.splitext(stem)
+        return False
+
+    def _fallback(self, names: Names | None) -> Response | FileResponse | None:
+        """Return the page that the site has for a missing path.
+
+        :param names: ``None`` if the path is hidden or invalid.
+        """
+        folder = self.site.folder
         if names is None:
             return None
-        found = self.folder.find(names)
-        if found is not None and not found.is_directory:
-            return None if path.endswith(b"/") else _file_response(head, names[-1], found)
-        if found is not None:
-            index = self._index_of(names)
-            if (index is not None or self.listings) and not path.endswith(b"/"):
-                # Browsers remember a permanent redirect, but the endpoint may serve something else tomorrow.
-                return Response(301, lines=(b"Location: " + path + b"/" + mark + query, *_COMMON_LINES))
-            if index is not None:
-                return _file_response(head, INDEX, index)
-            if self.listings:
-                return self._listing(path, names, found)
-        # A missing script or image must not be answered with a page.
-        is_page = not names or "." not in names[-1] or wants_page(head.headers)
-        index = self._index_of(()) if self.spa and is_page and self.folder.may_fall_back(names) else None
-        return _file_response(head, INDEX, index) if index is not None else None
+        # A missing script or image must not be answered with the application.
+        is_page = not names or "." not in names[-1] or wants_page(self.head.headers)
+        if self.site.spa and is_page and folder.may_fall_back(names, ()) and (found := self.view.find_file([INDEX])):
+            return self._file([INDEX], found)
+        page = [_NOT_FOUND_PAGE]
+        if self.site.static_site and folder.may_fall_back(names, page) and (found := self.view.find_file(page)):
+            lines = [self._content_type(_NOT_FOUND_PAGE, found), *self.common_lines]
+            descriptor, status = self.view.open(found)
+            return FileResponse(404, lines, descriptor, range(status.st_size))
+        return None
 
-    def _index_of(self, names: Names) -> Found | None:
-        found = self.folder.find([*names, INDEX])
-        return None if found is None or found.is_directory else found
+    def _redirect(self, status: int, suffix: bytes) -> Response:
+        # Browsers remember a permanent redirect, but the endpoint may serve something else tomorrow.
+        path, mark, query = self.head.path.partition(b"?")
+        return Response(status, lines=(b"Location: " + path + suffix + mark + query, *self.common_lines))
 
-    def _listing(self, path: bytes, names: Names, directory: Found) -> Response:
-        entries = islice(self.folder.entries(names, directory), MAX_ENTRIES + 1)
-        shown = sorted(name + "/" * found.is_directory for name, found in entries)
-        rows = [
-            f'<li><a href="./{quote(os.fsencode(name))}">{html.escape(name)}</a></li>\n'
-            for name in (["../"] if names else []) + shown[:MAX_ENTRIES]
-        ]
-        title = html.escape(unquote(path))
-        page = (
-            '<!doctype html>\n<meta charset="utf-8"><meta name="viewport" content="width=device-width">\n'
-            f"<title>{title}</title>\n<h1>{title}</h1>\n<ul>\n{''.join(rows)}</ul>\n"
-        )
-        if len(shown) > MAX_ENTRIES:
-            page += f"<p>This directory has more entries, but only {MAX_ENTRIES} are listed.</p>\n"
-        return Response(200, page.encode(errors="replace"), (b"Content-Type: text/html; charset=utf-8", *_COMMON_LINES))
+    def _file(self, names: Names, found: Found) -> Response | FileResponse:
+        content_type = self._content_type(names[-1], found)
+        sent, coding = self._compressed(names, found) or (found, b"")
+        descriptor, status = self.view.open(sent)
+        size, modified = status.st_size, max(0, min(int(status.st_mtime), self.now))
+        etag = _entity_tag(sent.path, status)
+        code, part = evaluate(self.head.fields.value, etag, modified, size)
+        if code in (412, 416):
+            os.close(descriptor)
+            if code == 412:
+                return self.error(412, "precondition failed", "the file has changed")
+            return self.error(416, "range not satisfiable", "the file is shorter", b"Content-Range: bytes */%d" % size)
+        lines = [b"ETag: " + etag, _date_line(b"Last-Modified", modified), *self.common_lines]
+        if code != 304:
+            lines += [content_type, b"Content-Encoding: " + coding if coding else b"Accept-Ranges: bytes"]
+        if code == 206:
+            lines.append(b"Content-Range: bytes %d-%d/%d" % (part[0], part[-1], size))
+        return FileResponse(code, lines, descriptor, part)
 
+    def _compressed(self, names: Names, original: Found) -> tuple[Found, bytes] | None:
+        """Return a pre-compressed copy of a file that the client accepts, and its content coding.
 
-def _file_response(head: RequestHead, name: str, found: Found) -> Response | FileResponse:
-    size, modified = found.status.st_size, max(0, int(found.status.st_mtime))
-    etag = b'"%x-%x"' % (found.status.st_mtime_ns, size)
-    status, part = evaluate(head.fields.value, etag, modified, size)
-    if status == 412:
-        return error_response(412, "precondition failed", "the file has changed", headers=head.headers)
-    if status == 416:
-        return error_response(
-            416,
-            "range not satisfiable",
-            "the file is shorter",
-            headers=head.headers,
-            lines=[b"Content-Range: bytes */%d" % size],
-        )
-    lines = [b"ETag: " + etag, b"Last-Modified: " + formatdate(modified, usegmt=True).encode(), *_COMMON_LINES]
-    if status != 304:
-        lines += [b"Content-Type: " + _content_type(name), b"Accept-Ranges: bytes"]
-    if status == 206:
-        lines.append(b"Content-Range: bytes %d-%d/%d" % (part[0], part[-1], size))
-    return FileResponse(status, lines, open_file(found), part)
+        Ranges always count the original bytes. A copy that is older than the original is left over from an old build.
+        """
+        if not self.site.static_site or self.head.fields.value(b"range"):
+            return None
+        for suffix, coding in _CODINGS.items():
+            own = _with_suffix(names, suffix)
+            found = self.view.find_file(own) if accepts_coding(self.head.fields.value, coding) else None
+            is_current = found is not None and int(found.status.st_mtime) >= int(original.status.st_mtime)
+            if found is not None and is_current and not self.site.folder.bypasses_rules(names, own):
+                return found, coding
+        return None
+
+    def _content_type(self, name: str, found: Found) -> bytes:
+        kind = media_type(name)
+        if kind.startswith("text/"):
+            with open(self.view.open(found)[0], "rb", buffering=0) as file:
+                kind = text_type(kind, file.read(DECLARATION_BYTES))
+        return b"Content-Type: " + kind.encode("ascii")
 
 
-def _content_type(name: str) -> bytes:
-    kind = _TYPES.get(os.path.splitext(name)[1].lower(), "application/octet-stream")
-    return kind.encode("ascii") + (b"; charset=utf-8" if kind.startswith("text/") else b"")
+def _with_suffix(names: Names, suffix: str) -> Names:
+    return [*names[:-1], names[-1] + suffix]
+
+
+def _entity_tag(path: str, status: os.stat_result) -> bytes:
+    """Return an ETag that changes with a file, even if a reproducible build gives it the same time and size."""
+    identity = (path, status.st_ino, status.st_ctime_ns, status.st_mtime_ns, status.st_size)
+    return b'"%b"' % blake2s(ascii(identity).encode(), digest_size=12).hexdigest().encode()
+
+
+def _date_line(name: bytes, seconds: int) -> bytes:
+    return name + b": " + formatdate(seconds, usegmt=True).encode()

@@ -7,13 +7,12 @@ only while its connection has room, so memory does not depend on the size of a f
 from __future__ import annotations
 
 import os
-import re
 import socket
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, TypeVar, cast
 
-from twisted.internet.defer import Deferred, DeferredSemaphore
+from twisted.internet.defer import Deferred, DeferredLock, DeferredSemaphore
 from twisted.internet.interfaces import (
     IProtocol,
     IReactorFromThreads,
@@ -28,11 +27,11 @@ from twisted.python.failure import Failure
 
 from pico.access.rules import make_rule
 from pico.agent.application import ProgramPart
-from pico.agent.connect.settings import FILES_READ, profiles_path, state_directory
 from pico.agent.files.folder import Folder
-from pico.agent.files.responses import FileResponse, Site
+from pico.agent.files.private import agent_files, words_in
+from pico.agent.files.responses import FileResponse, Listing, Site
 from pico.agent.listener import LIMITS
-from pico.agent.route_table import PathRoute
+from pico.agent.route_table import INDEX, PathRoute
 from pico.config.addresses import parse_service_of
 from pico.config.agent import AgentConfig, ListenerConfig
 from pico.errors import ConfigError
@@ -60,37 +59,51 @@ _Result = TypeVar("_Result")
 
 
 def make_folder_service(
-    agent: AgentConfig, config: ListenerConfig, route: PathRoute | None, reactor: IReactorTCP, deadlines: Deadlines
+    agent: AgentConfig,
+    config: ListenerConfig,
+    route: PathRoute | None,
+    reactor: IReactorTCP,
+    deadlines: Deadlines,
+    *,
+    may_be_missing: bool = False,
 ) -> IStreamClientEndpoint:
     """Return a client endpoint whose connections lead to a server for the folder that ``config.addr`` names.
 
+    :param may_be_missing: whether a missing directory causes only a warning, and is served once it appears.
     :raises ConfigError: there is no such directory.
     """
     path = os.path.expanduser(parse_service_of("http", config.addr).folder)
     if not os.path.isdir(path):
-        advice = "name the directory that contains it, or write unix:PATH for a socket"
-        problem = (
-            f"is not a directory; {advice}" if os.path.exists(path) else "does not exist; create it, or correct it"
+        _report_missing(config.endpoint_id, path, may_be_missing)
+    elif route is None and not config.list and not os.path.exists(os.path.join(path, INDEX)):
+        _log.info(
+            "{endpoint}: the folder {path} has no index.html, so only the URLs of its files work; --list (list) shows "
+            "a listing",
+            endpoint=config.endpoint_id,
+            path=path,
         )
-        raise ConfigError(f"{config.endpoint_id}: the folder {path} {problem}")
-    services = [service for each in (*agent.listeners, config) for service in each.services]
-    named = [state_directory(), profiles_path(os.environ), agent.log.path, agent.connect.tls.key]
-    # A command such as "cat FILE" reads the token from a file that it names.
-    named += filter(os.path.isfile, map(os.path.expanduser, _words_in(agent.connect.token_command)))
-    private = {os.path.abspath(each) for each in (*named, *(service.tls.key for service in services)) if each}
     folder = Folder(
         path,
         prefix=route.prefix if route is not None else "",
         rules=[] if config.access_dry_run else list(map(make_rule, config.access)),
-        private=lambda: private | FILES_READ,
+        private=agent_files,
+        possibly_private=words_in(agent.connect.token_command),
     )
-    server = FileServer(Site(folder, config.spa, config.list), reactor, deadlines)
+    server = FileServer(Site(folder, config.spa, config.list, config.static_site), reactor, deadlines)
     return limit_sockets(ProgramPart(server.take, reactor=cast(IReactorSocket, reactor), name=path), reactor)
 
 
-def _words_in(command: str) -> list[str]:
-    """Split a command at spaces, and also at the quotes and operators of a script that it passes to a shell."""
-    return [*re.split(r"[\s'\"<>=;|&]+", command), *re.split(r"['\"]", command)]
+def _report_missing(endpoint: str, path: str, may_be_missing: bool) -> None:
+    advice = "name the directory that contains it, or write unix:PATH for a socket"
+    problem = f"is not a directory; {advice}" if os.path.exists(path) else "does not exist; create it, or correct it"
+    if not may_be_missing:
+        raise ConfigError(f"{endpoint}: the folder {path} {problem}")
+    _log.warn(
+        "{endpoint}: the folder {path} {problem}; its requests get status 503 until it appears",
+        endpoint=endpoint,
+        path=path,
+        problem=problem,
+    )
 
 
 class FileServer(Application):
@@ -99,6 +112,7 @@ class FileServer(Application):
     def __init__(self, site: Site, reactor: IReactorTCP, deadlines: Deadlines) -> None:
         self._cache = HeaderCache()
         self._deadlines = deadlines
+        self._listings = DeferredLock()
         self._reactor = reactor
         self._site = site
         self._threads = DeferredSemaphore(MAX_THREADS)
@@ -114,6 +128,10 @@ class FileServer(Application):
         """Call a function that blocks. Calls wait for a thread in order, so a large file cannot starve other files."""
         pool = cast(IReactorThreads, self._reactor).getThreadPool()
         return self._threads.run(lambda: deferToThreadPool(cast(IReactorFromThreads, self._reactor), pool, function))
+
+    def list_directory(self, listing: Listing, is_wanted: Callable[[], bool]) -> Deferred[Response]:
+        """Create a listing. Only one is created at a time, so that the other threads remain free for files."""
+        return self._listings.run(self.in_thread, partial(listing.respond, is_wanted))
 
     def request_received(self, server: HTTPServerProtocol, head: RequestHead) -> RequestHandler:
         transfer = _Transfer(self, server)
@@ -140,15 +158,17 @@ class _Transfer:
         #: Fires when the connection has room again; ``None`` while it has room.
         self._room: Deferred[None] | None = None
 
-    async def run(self, respond: Callable[[], Response | FileResponse]) -> None:
-        response = await self._files.in_thread(respond)
+    async def run(self, respond: Callable[[], Response | FileResponse | Listing]) -> None:
+        response = await self._files.in_thread(lambda: None if self._is_lost else respond())
+        if isinstance(response, Listing):
+            response = await self._files.list_directory(response, lambda: not self._is_lost)
         if isinstance(response, FileResponse):
             try:
                 if not self._is_lost:
                     await self._send_file(response)
             finally:
                 os.close(response.descriptor)
-        elif not self._is_lost:
+        elif response is not None and not self._is_lost:
             self._server.respond(response)
 
     def failed(self, reason: Failure) -> None:

@@ -3,31 +3,35 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.access.rules import make_rule
-from pico.agent.files.folder import Folder, open_file
-from pico.agent.files.responses import FileResponse, Site
+from pico.agent.files.folder import Folder
+from pico.agent.files.responses import MAX_ENTRIES, FileResponse, Listing, Site
 from pico.config.access import AccessRule
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import HeaderCache
 
 FILES = ("index.html", "a b.js", "x.tar.gz", "docs/index.html", "sub/<b>.txt", "sub/.env", ".git/config", "agent.yaml")
 MODIFIED, EARLIER = "Sun, 09 Sep 2001 01:46:40 GMT", "Sat, 08 Sep 2001 01:46:40 GMT"
+EVERYONE = AccessRule(allow=("everyone",))
 
 
-class SiteTests(SynchronousTestCase):
+def make_head(target: str, *lines: str, method: bytes = b"GET") -> RequestHead:
+    fields = HeaderCache().fields("\r\n".join(["Host: e", *lines]).encode())
+    return RequestHead(method, target.encode(), target.encode(), 11, b"e", fields)
+
+
+class FolderTestCase(SynchronousTestCase):
     def setUp(self) -> None:
         directory = TemporaryDirectory()
         self.addCleanup(directory.cleanup)
         self.root = Path(directory.name) / "site"
-        for name in (*FILES, ".well-known/a", "state/key", "../site-outside/secret"):
-            (self.root / name).parent.mkdir(parents=True, exist_ok=True)
-            (self.root / name).write_text(name)
-            os.utime(self.root / name, (10**9, 10**9))
+        self.write(*FILES, ".well-known/a", "state/key", "../site-outside/secret")
         self.serve()
 
     def serve(self, *rules: AccessRule, prefix: str = "", **options: bool) -> None:
@@ -36,14 +40,23 @@ class SiteTests(SynchronousTestCase):
         self.site = Site(folder, **options)
 
     def get(self, target: str, *lines: str, method: bytes = b"GET") -> tuple[int, str]:
-        fields = HeaderCache().fields("\r\n".join(["Host: e", *lines]).encode())
-        response = self.site.respond(RequestHead(method, target.encode(), target.encode(), 11, b"e", fields))
+        response = self.site.respond(make_head(target, *lines, method=method))
+        if isinstance(response, Listing):
+            response = response.respond(lambda: True)
         self.headers = dict(line.decode().split(": ", 1) for line in response.lines)
         if not isinstance(response, FileResponse):
             return response.status, response.body.decode() if response.status == 200 else ""
-        with open(response.descriptor) as file:
+        with open(response.descriptor, encoding="latin-1") as file:
             return response.status, file.read()[response.part.start : response.part.stop]
 
+    def write(self, *names: str) -> None:
+        for name in names:
+            (self.root / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.root / name).write_text(name)
+            os.utime(self.root / name, (10**9, 10**9))
+
+
+class SiteTests(FolderTestCase):
     def test_files_and_index_pages_have_their_content_type(self) -> None:
         for target, name, kind in [
             ("/", "index.html", "text/html; charset=utf-8"),
@@ -78,10 +91,11 @@ class SiteTests(SynchronousTestCase):
         self.assertEqual(self.get("/")[1].count("<li>"), len([".well-known", "a b.js", "docs", "sub", "x.tar.gz"]))
 
     def test_link_that_is_swapped_in_after_the_lookup_is_not_followed(self) -> None:
-        found = self.site.folder.find(["docs", "index.html"])
+        view = self.site.folder.view()
+        found = view.find(["docs", "index.html"])
         (self.root / "docs").rename(self.root.parent / "moved")
         (self.root / "docs").symlink_to(self.root.parent / "moved")
-        self.assertRaises(OSError, open_file, found)
+        self.assertRaises(OSError, view.open, found)
 
     def test_link_inside_the_folder_works_unless_it_bypasses_a_rule(self) -> None:
         (self.root / "latest").symlink_to("docs")
@@ -127,3 +141,168 @@ class SiteTests(SynchronousTestCase):
             ([f"If-Unmodified-Since: {EARLIER}"], (412, "")),
         ]:
             self.assertEqual(self.get("/", *lines), expected, lines)
+
+    def test_usual_media_types_are_known(self) -> None:
+        for name, kind in [
+            ("a.ts", "video/mp2t"),
+            ("a.MPD", "application/dash+xml"),
+            ("a.rss", "application/rss+xml"),
+            ("a.epub", "application/epub+zip"),
+            ("a.wasm", "application/wasm"),
+            (".well-known/apple-app-site-association", "application/json"),
+        ]:
+            self.write(name)
+            self.assertEqual((self.get(f"/{name}")[0], self.headers["Content-Type"]), (200, kind))
+
+    def test_character_set_that_a_file_declares_is_not_overridden(self) -> None:
+        for name, content, kind in [
+            ("a.html", b'<!doctype html><META Charset="windows-1252">', "text/html"),
+            ("a.html", b'<meta http-equiv=content-type content="text/html; charset=Shift_JIS">', "text/html"),
+            ("a.html", b"<meta charset=UTF-8>", "text/html; charset=utf-8"),
+            ("a.html", b"<p>charset=latin1", "text/html; charset=utf-8"),
+            ("a.css", b'@charset "iso-8859-1";', "text/css"),
+            ("a.txt", "a".encode("utf-16"), "text/plain"),
+            ("a.txt", b"<meta charset=latin1>", "text/plain; charset=utf-8"),
+        ]:
+            (self.root / name).write_bytes(content)
+            self.assertEqual(self.get(f"/{name}"), (200, content.decode("latin-1")))
+            self.assertEqual(self.headers["Content-Type"], kind, content)
+
+    def test_new_file_with_the_same_time_and_size_has_a_new_entity_tag(self) -> None:
+        self.get("/")
+        condition = f"If-None-Match: {self.headers['ETag']}"
+        self.write("index.htmx")
+        (self.root / "index.htmx").replace(self.root / "index.html")
+        self.assertEqual(self.get("/", condition, f"If-Modified-Since: {MODIFIED}"), (200, "index.htmx"))
+
+    def test_responses_are_dated_and_no_file_is_newer(self) -> None:
+        self.site = Site(self.site.folder, listings=True, time_of_day=lambda: 10**9 - 86_400)
+        for target in ("/docs", "/sub/", "/missing", "/"):
+            self.get(target)
+            self.assertEqual(self.headers["Date"], EARLIER, target)
+        self.assertEqual(self.headers["Last-Modified"], EARLIER)
+        vary = self.headers["Vary"]
+        self.assertEqual((self.get("/", "If-None-Match: *")[0], self.headers["Vary"]), (304, vary))
+
+    def test_file_that_is_replaced_after_the_lookup_is_served_in_its_new_version(self) -> None:
+        view = self.site.folder.view()
+        found = view.find(["index.html"])
+        self.write("a longer file")
+        (self.root / "a longer file").replace(self.root / "index.html")
+        descriptor, status = view.open(found)
+        os.close(descriptor)
+        self.assertEqual(status.st_size, len("a longer file"))
+
+    def test_release_that_is_removed_during_a_request_is_replaced_by_the_next_one(self) -> None:
+        self.write("old/a.txt", "new/a.txt")
+        current = self.root / "current"
+        current.symlink_to("old")
+
+        def deploy() -> list[str]:
+            if (self.root / "old").exists():
+                current.unlink()
+                current.symlink_to("new")
+                (self.root / "old").rename(self.root / "removed")
+            return []
+
+        self.site = Site(Folder(str(current), private=deploy))
+        self.assertEqual(self.get("/a.txt"), (200, "new/a.txt"))
+
+    def test_kubernetes_volume_is_served_without_its_hidden_names(self) -> None:
+        version = "..2030_01_01_00_00_00.123"
+        self.write(f"sub/{version}/a.txt", f"sub/{version}/b/c.txt", f"sub/{version}/.env")
+        for name, target in [("..data", version), ("a.txt", "..data/a.txt"), ("b", "..data/b"), ("e", "..data/.env")]:
+            (self.root / "sub" / name).symlink_to(target)
+        self.serve(AccessRule(deny=("everyone",), path=("/admin/*",)), EVERYONE, listings=True)
+        self.assertEqual([self.get(each)[0] for each in ("/sub/a.txt", "/sub/b/c.txt")], [200, 200])
+        self.assertIn("c.txt", self.get("/sub/b/")[1])
+        for target in ("/sub/..data/a.txt", f"/sub/{version}/a.txt", "/sub/e"):
+            self.assertEqual(self.get(target)[0], 404, target)
+
+    def test_missing_folder_is_unavailable_until_it_appears(self) -> None:
+        self.site = Site(Folder(str(self.root / "disk")))
+        self.assertEqual(self.get("/")[0], 503)
+        self.write("disk/index.html")
+        self.assertEqual([self.get(each)[0] for each in ("/", "/missing")], [200, 404])
+
+
+class ListingTests(FolderTestCase):
+    def test_large_directory_is_listed_from_its_first_name(self) -> None:
+        for number in range(MAX_ENTRIES + 50):
+            os.link(self.root / "index.html", self.root / "sub" / f"{number:05}")
+        self.serve(listings=True)
+        page = self.get("/sub/")[1]
+        self.assertEqual(re.findall(r">([0-9]+)</a>", page), [f"{number:05}" for number in range(MAX_ENTRIES)])
+        self.assertIn("only the first 10000", page)
+
+    def test_listing_ends_when_its_client_leaves(self) -> None:
+        self.write("many/a", "many/b", "many/c")
+        self.serve(listings=True)
+        waiting = iter([True, True, False])
+        page = self.site.respond(make_head("/many/")).respond(lambda: next(waiting)).body
+        self.assertEqual(re.findall(rb">([a-z])</a>", page), [b"a"])
+
+    def test_listing_says_that_it_omits_protected_entries(self) -> None:
+        self.write("sub/secret.txt")
+        self.serve(AccessRule(password="otter", path=("/sub/secret.txt",)), EVERYONE, listings=True)
+        page = self.get("/sub/")[1]
+        self.assertNotIn("secret", page)
+        self.assertIn("Some entries are not listed", page)
+
+
+class StaticSiteTests(FolderTestCase):
+    def setUp(self) -> None:
+        super().setUp()
+        self.write("about.html", "about.html.gz", "about/team.html", "404.html", "a.js", "a.js.br", "a.js.gz")
+
+    def test_nothing_has_a_second_address_without_the_setting(self) -> None:
+        self.assertEqual([self.get(each) for each in ("/about", "/missing")], [(404, "")] * 2)
+        self.assertEqual(self.get("/a.js", "Accept-Encoding: br"), (200, "a.js"))
+
+    def test_pages_need_no_extension_and_missing_files_get_the_page_of_the_site(self) -> None:
+        self.serve(prefix="/p", static_site=True)
+        for target, expected in [
+            ("/p/about?a", (200, "about.html")),
+            ("/p/about.html", (200, "about.html")),
+            ("/p/about/team", (200, "about/team.html")),
+            ("/p/docs/", (200, "docs/index.html")),
+            ("/p/docs", (301, "")),
+            ("/p/missing", (404, "404.html")),
+            ("/p/agent.yaml", (404, "404.html")),
+        ]:
+            self.assertEqual(self.get(target), expected, target)
+        self.assertEqual(self.get("/p/missing", "If-None-Match: *", "Range: bytes=1-"), (404, "404.html"))
+
+    def test_current_compressed_copy_is_sent_to_clients_that_accept_it(self) -> None:
+        self.serve(static_site=True)
+        tags = set()
+        for lines, expected, coding in [
+            (["Accept-Encoding: gzip, br"], (200, "a.js.br"), "br"),
+            (["Accept-Encoding: GZIP;q=0.5, br;q=0.0"], (200, "a.js.gz"), "gzip"),
+            (["Accept-Encoding: zstd, brx"], (200, "a.js"), None),
+            (["Accept-Encoding: br", "Range: bytes=1-"], (206, ".js"), None),
+        ]:
+            self.assertEqual((self.get("/a.js", *lines), self.headers.get("Content-Encoding")), (expected, coding))
+            self.assertEqual(self.headers["Content-Type"], "text/javascript; charset=utf-8")
+            tags.add(self.headers["ETag"])
+        self.assertEqual(len(tags), 3)
+        (self.root / "a.js").write_text("newer")
+        self.assertEqual(self.get("/a.js", "Accept-Encoding: gzip, br"), (200, "newer"))
+
+    def test_rule_for_one_address_of_a_file_cannot_be_evaded_at_another(self) -> None:
+        for protected, target, expected in [
+            ("/about.html", "/about", (307, "")),
+            ("/about.html", "/about.html", (200, "about.html.gz")),
+            ("/about.html", "/about.html.gz", (404, "404.html")),
+            ("/about/*", "/about", (200, "about.html.gz")),
+            ("/about/*", "/about.html", (404, "404.html")),
+            ("/about", "/about.html.gz", (404, "404.html")),
+            ("/a.js.gz", "/a.js", (200, "a.js")),
+            ("/404.html", "/missing", (404, "")),
+        ]:
+            self.serve(AccessRule(password="otter", path=(protected,)), EVERYONE, static_site=True)
+            self.assertEqual(self.get(target, "Accept-Encoding: gzip"), expected, (protected, target))
+
+    def test_file_that_a_rule_allows_is_served_although_its_other_address_is_denied(self) -> None:
+        self.serve(AccessRule(allow=("everyone",), path=("/about.html",)), static_site=True)
+        self.assertEqual(self.get("/about.html"), (200, "about.html"))
