@@ -380,17 +380,22 @@ class EndpointFactory:
         connector = self._connector(local, config, service, route)
         backend = self._make_backend(connector, config, service, cache)
         filters = [*shared]
+        if route is not None and route.stripped:
+            from pico.agent.router import StrippedPrefix  # Most agents do not need it.
+
+            filters.append(StrippedPrefix(route))
         if config.headers != Headers():
             from pico.agent.filters import HeaderEdits  # Most agents do not need it.
 
             filters.append(HeaderEdits(config.headers))
-        strip = route.service_target if route is not None and route.stripped else None
+        prefix = route.stripped if route is not None else b""
+        strip = route.service_target if route is not None and prefix else None
         settings = ListenerSettings(
             endpoint=config.endpoint_id,
             service=local.name if local is not None else str(service),
             local=local is not None,
             base_path=service.path.encode("ascii"),
-            rewriter=_make_rewriter(config, service, route.stripped if route is not None else b""),
+            rewriter=_make_rewriter(config, service, prefix),
             response_timeout=config.response_timeout,
             http2=config.http2,
             filters=filters,
@@ -403,7 +408,7 @@ class EndpointFactory:
         if inspector is not None:
             from pico.agent.inspection import make_target  # services run without it
 
-            target = make_target(config, service, settings, backend, strip)
+            target = make_target(config, service, settings, backend, strip, prefix)
             settings = attrs.evolve(settings, tap=inspector.watch(target))
         return backend, make_listener(
             settings,

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import cache
 from typing import Final
 
 import attrs
@@ -19,6 +20,9 @@ from pico.net.http.exchange import Exchange
 from pico.net.http.headers import header_value
 from pico.net.http.responses import SHARED_LINES, Response, error_response, preflight_response
 from pico.wire.http1.events import RequestHead
+
+#: Browsers give up after this many redirects.
+_MAX_REDIRECTS: Final = 20
 
 _VARY: Final = b"Vary: Origin"
 
@@ -117,11 +121,34 @@ class Redirects(Filter):
         self._moves = [_Move.of(each) for each in redirects]
 
     def request(self, exchange: Exchange) -> Response | None:
+        status, location = self.find(exchange.head.path)
+        return Response(status, lines=(b"Location: " + location,)) if location else None
+
+    def find(self, target: bytes) -> tuple[int, bytes]:
+        """Return the status and the Location for a request target. The Location is empty if there is no redirect."""
+        literal = RequestPath.parse(target).literal
         for move in self._moves:
-            location = move.location(exchange.head.path)
-            if location:
-                return Response(move.status, lines=(b"Location: " + location,))
-        return None
+            location = move.location(target) if move.old.matches_literally(literal) else target
+            # The path /app also matches /app/, which a redirect from /app to /app/ must leave alone.
+            if location != target:
+                return move.status, location
+        return 0, b""
+
+
+def redirect_warnings(config: ListenerConfig) -> Iterator[str]:
+    """Yield a warning if the redirects of an endpoint send clients around in a loop."""
+    find = cache(Redirects(config.redirects).find)
+    for redirect in config.redirects:
+        visited = [redirect.to.replace("/*", "/x").encode("ascii")]
+        while visited[-1].startswith(b"/") and len(visited) <= _MAX_REDIRECTS:
+            visited.append(find(visited[-1].partition(b"#")[0])[1])
+        if len(visited) > _MAX_REDIRECTS:
+            steps = b" -> ".join(visited[:4]).decode()
+            yield (
+                f"{config.endpoint_id}: the redirect of {redirect.path} leads into a loop ({steps} ...); change or "
+                "remove one of these redirects"
+            )
+            return
 
 
 class HeaderEdits(Filter):
@@ -176,10 +203,10 @@ class _Move:
         )
 
     def location(self, target: bytes) -> bytes:
-        """Return the Location for a request target, or an empty value if the redirect does not match."""
-        if not self.old.matches_literally(RequestPath.parse(target).literal):
-            return b""
+        """Return the Location for a request target that the redirect matches."""
         path, mark, query = target.partition(b"?")
+        # Segments are counted, because the spellings of a path differ in length.
+        rest = b"/".join(path.split(b"/")[self.old.literal.count("/") + 1 :])
         # Browsers take what follows two slashes at the start for a host.
-        new = self.new + path[len(self.old.literal) :].lstrip(b"/\\") if self.rest else self.new
+        new = self.new + rest.lstrip(b"/\\") if self.rest else self.new
         return new if b"?" in new else new + mark + query

@@ -58,6 +58,9 @@ _RULES: Final = {
     **dict.fromkeys(FORWARDED_HEADERS, HeaderRule.FORWARDED),
 }
 
+_PREFIX: Final = b"x-forwarded-prefix:"
+_PLAIN_PATH: Final = re.compile(rb"(?:/[\w.~%@-]++)++")
+
 _OWN_PAIR: Final = re.compile(rb"(?:\A|(?<=;))[ \t]*%b=[^;]*(?:;|\Z)" % re.escape(AGENT_COOKIE.encode("ascii")))
 
 
@@ -110,6 +113,17 @@ def request_lines(head: RequestHead, rewriter: HostRewriter | None) -> list[byte
 def route_request_lines(head: RequestHead, rewriter: HostRewriter | None) -> list[bytes]:
     """Return the header lines of a request to the service of a route."""
     return _rewrite_lines(head, head.headers, rewriter)
+
+
+def with_prefix(lines: Sequence[bytes], prefix: bytes, *, trusted: bool) -> list[bytes]:
+    """Return the header lines of a request with ``X-Forwarded-Prefix`` for a route that has removed a prefix.
+
+    :param trusted: whether an existing value comes from a trusted proxy, which has removed a prefix of its own.
+    """
+    given = [line for line in lines if line[: len(_PREFIX)].lower() == _PREFIX]
+    outer = given[0][len(_PREFIX) :].strip().removesuffix(b"/") if trusted and len(given) == 1 else b""
+    whole = outer.removesuffix(prefix) + prefix if _PLAIN_PATH.fullmatch(outer) else prefix
+    return [*(line for line in lines if line[: len(_PREFIX)].lower() != _PREFIX), b"X-Forwarded-Prefix: " + whole]
 
 
 def _rewrite_lines(head: RequestHead, headers: Sequence[Header], rewriter: HostRewriter | None) -> list[bytes]:
@@ -165,6 +179,7 @@ def response_lines(head: ResponseHead, rewriter: HostRewriter | None, request: R
         return lines
     # These lines depend on the request.
     for number, header in enumerate(headers):
-        if header.tag == _LOCATION:
+        is_redirect = header.name == b"location" and 300 <= head.status < 400
+        if header.tag == _LOCATION and not (is_redirect and rewriter.is_public_redirect(header.value, request)):
             lines[number] = _with_value(header, rewriter.response_value(header.name, header.value, request))
     return lines

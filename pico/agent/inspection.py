@@ -12,7 +12,7 @@ from twisted.internet.interfaces import IReactorTCP, IReactorTime, IStreamClient
 from pico.access.rules import Rules, make_rule
 from pico.agent.connect.settings import state_directory
 from pico.agent.endpoints import EndpointStatus
-from pico.agent.headers import route_request_lines
+from pico.agent.headers import route_request_lines, with_prefix
 from pico.agent.health import TIMEOUT, probe
 from pico.agent.inspector.api import EndpointState
 from pico.agent.inspector.replay import Target
@@ -40,15 +40,18 @@ def make_target(
     settings: ListenerSettings,
     backend: Backend,
     strip: Callable[[bytes], bytes] | None = None,
+    prefix: bytes = b"",
 ) -> Target:
     """Return the description of an endpoint's service that the inspector needs in order to send requests to it.
 
     :param strip: for a route that removes its prefix, returns the service's request target for a public target.
+    :param prefix: the prefix that such a route removes.
     """
 
     def rewrite(head: RequestHead) -> tuple[bytes, Sequence[bytes]]:
         target = strip(head.path) if strip is not None else settings.base_path + head.path
-        return target, route_request_lines(head, settings.rewriter)
+        lines = route_request_lines(head, settings.rewriter)
+        return target, with_prefix(lines, prefix, trusted=False) if prefix else lines
 
     return Target(
         endpoint=config.endpoint_id,

@@ -125,6 +125,18 @@ class HostRewriter:
         start = delay.end() if delay is not None else 0
         return value[:start] + self.to_client(value[start:], request)
 
+    def is_public_redirect(self, location: bytes, request: RequestHead) -> bool:
+        """Return whether the service of a route redirects to a full public URL, which needs no prefix.
+
+        Frameworks that only add or remove a trailing slash also write a full URL, but do not know the prefix.
+        """
+        match = _URL.match(location) if self._prefix and not self.host and not self._base_path else None
+        if match is None:
+            return False
+        asked = b"/" + b"/".join(request.path.partition(b"?")[0].split(b"/")[self._prefix.count(b"/") + 1 :])
+        path = match[3].partition(b"?")[0]
+        return not path or (path != asked + b"/" and path + b"/" != asked)
+
     def _replace(self, match: re.Match[bytes], request: RequestHead, to_service: bool) -> bytes:
         """Return the text of a regular expression match with its captured URL, if any, rewritten: from the public URL
         to the service's if ``to_service`` is true, and otherwise the other way.

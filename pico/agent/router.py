@@ -13,12 +13,13 @@ from pico.access.filter import Filter
 from pico.access.gate_responses import ambiguous
 from pico.access.rules import Verdict
 from pico.agent.backend import ServiceBackend
+from pico.agent.headers import with_prefix
 from pico.agent.listener import AgentListener, ListenerSettings
 from pico.agent.route_table import PathRoute, RouteTable
 from pico.base.names import DEFAULT_TENANT, EndpointKey
 from pico.net.http.client import Backend
 from pico.net.http.exchange import Exchange, Stage
-from pico.net.http.responses import Response
+from pico.net.http.responses import Response, wants_page
 from pico.net.http.server import HTTPServerProtocol, RequestHandler
 from pico.wire.http1.events import RequestHead
 
@@ -38,6 +39,28 @@ class AmbiguityCheck(Filter):
         if exchange.endpoint.endpoint or self._table.find(exchange.head.path) is not Verdict.AMBIGUOUS:
             return None
         return ambiguous(exchange)
+
+
+class StrippedPrefix(Filter):
+    """Helps a service whose route removes a prefix: names the prefix in a header, and keeps relative links below it."""
+
+    def __init__(self, route: PathRoute) -> None:
+        self._route = route
+
+    def request(self, exchange: Exchange) -> Response | None:
+        """Redirect a browser from ``/app`` to ``/app/``."""
+        head = exchange.head
+        path, mark, query = head.path.partition(b"?")
+        is_root = self._route.pattern.below and path.count(b"/") == self._route.stripped.count(b"/")
+        if not (is_root and head.method in (b"GET", b"HEAD") and wants_page(head.headers)):
+            return None
+        return Response(307, lines=(b"Location: " + path + b"/" + mark + query,))
+
+    def request_lines(self, exchange: Exchange, lines: list[bytes]) -> list[bytes]:
+        # Pico's nodes forward the header only from trusted proxies. Piko servers, which have no capabilities, do not
+        # check who has sent it.
+        tunnel = getattr(exchange.server.transport, "session", None)
+        return with_prefix(lines, self._route.stripped, trusted=tunnel is not None and bool(tunnel.capabilities))
 
 
 class RouteListener(AgentListener):

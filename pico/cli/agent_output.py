@@ -36,7 +36,7 @@ from pico.config.agent import AgentConfig, Connect, ListenerConfig
 from pico.config.text import format_duration
 from pico.net.find_proxy import find_proxy
 from pico.net.waiters import Waiters
-from pico.tunnel.endpoint import Link, explain_whole_host, link_to
+from pico.tunnel.endpoint import Link, explain_whole_host, has_tls, link_to
 from pico.wire.backoff import WORTH_LOGGING
 
 if TYPE_CHECKING:
@@ -129,7 +129,9 @@ class TextOutput:
             if number:
                 write_line(self._stream, f"  {name} {ARROW} {parse_service_of(listener.protocol, listener.addr)}")
             for route in listener.routes:
-                write_line(self._stream, f"  {name}{route.path} {ARROW} {parse_service_of('http', route.addr)}")
+                below = route.path.removesuffix("/") + "/*"
+                note = "" if route.path.endswith("/*") else f"   (only this path; {below} includes the paths below)"
+                write_line(self._stream, f"  {name}{route.path} {ARROW} {parse_service_of('http', route.addr)}{note}")
         if self._password:
             write_line(self._stream, f"  password: {self._password}")
         if self.inspector is not None and self.inspector.link and len(self._introduced) == 1:
@@ -402,13 +404,13 @@ def _command(link: Link, connect: Connect) -> str:
 
 def _forward_command(event: AgentConnected, service: ServiceAddress, connect: Connect) -> str:
     """Return the ``pico forward`` command with which clients can reach a TCP or UDP endpoint."""
-    proxy = event.proxy
-    scheme, port = "https" if proxy.secure else "http", proxy.port or PROXY_PORT
+    proxy, secure = event.proxy, has_tls(event.url, event.proxy)
+    scheme, port = "https" if secure else "http", proxy.port or PROXY_PORT
     node = Address(urlsplit(event.url).hostname or "localhost", port)
     words = ["pico", "forward", service.protocol, str(10_000 + service.port % 10_000), shlex.quote(event.endpoint)]
     if (url := f"{scheme}://{node}") != "http://localhost:8000":
-        words += ["--connect.url", url.removesuffix(":443" if proxy.secure else ":80")]
-    if proxy.secure and connect.tls.root_cas:
+        words += ["--connect.url", url.removesuffix(":443" if secure else ":80")]
+    if secure and connect.tls.root_cas:
         words += ["--connect.tls.root-cas", shlex.quote(connect.tls.root_cas)]
     if proxy.needs == "token":
         words += ["--connect.token", "TOKEN"]
@@ -425,6 +427,7 @@ class AgentProgress:
     def __init__(self, endpoints: Iterable[str]) -> None:
         self._problems: dict[str, str | None] = dict.fromkeys(endpoints, "connecting")
         self._untried = set(self._problems)
+        self._never_connected = set(self._problems)
         self._tried: Waiters[None] = Waiters()
 
     def use(self, changes: ListenerChanges) -> None:
@@ -432,7 +435,15 @@ class AgentProgress:
         self._problems.update(dict.fromkeys(changes.added, "connecting"))
         for name in changes.removed:
             del self._problems[name]
+            self._never_connected.discard(name)
             self._tried_once(name)
+
+    @property
+    def never_connected(self) -> Mapping[str, str]:
+        """The endpoints that have had no tunnel since the agent started with them, each with its latest problem."""
+        return {
+            name: problem or "connecting" for name, problem in self._problems.items() if name in self._never_connected
+        }
 
     @property
     def status(self) -> str:
@@ -443,6 +454,7 @@ class AgentProgress:
     def event(self, event: AgentEvent) -> None:
         if isinstance(event, AgentConnected):
             self._problems[event.endpoint] = None
+            self._never_connected.discard(event.endpoint)
         elif isinstance(event, AgentLost | AgentRefused):
             self._problems[event.endpoint] = None if event.tunnels else event.reason
         elif isinstance(event, ServiceChecked):

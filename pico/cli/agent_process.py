@@ -17,7 +17,8 @@ from pico.config.addresses import parse_service_of, without_secrets
 from pico.config.agent import AgentConfig, ListenerConfig
 from pico.config.directories import AGENT_FILE, configuration_directory
 from pico.config.sections import AccessLog
-from pico.errors import ConfigError
+from pico.config.text import format_duration
+from pico.errors import ConfigError, PicoError
 
 if TYPE_CHECKING:
     from twisted.internet.interfaces import IReactorTCP, IReactorTime
@@ -206,6 +207,17 @@ def run_agent(
             states.use(changes)
             return changes
 
+        def give_up(setting: str, seconds: float) -> None:
+            problems = "; ".join(f"{name}: {problem}" for name, problem in progress.never_connected.items())
+            if problems:
+                loops.stop(PicoError(f"not connected after {format_duration(seconds)} ({setting}); {problems}"))
+
+        def expire() -> None:
+            if config.listeners and all(each.endpoint_id in progress.never_connected for each in config.listeners):
+                give_up("ttl", config.ttl)
+            else:
+                states.expired()
+
         if source is not None:
             service.source = source(use, tcp)
         supervised = Supervisor(clock).watch(
@@ -216,7 +228,9 @@ def run_agent(
         if program is None:
             clock.callLater(0, warn_if_down, config, tcp)
         if config.ttl:
-            clock.callLater(config.ttl, states.expired)
+            clock.callLater(config.ttl, expire)
+        if config.start_timeout:
+            clock.callLater(config.start_timeout, give_up, "start_timeout", config.start_timeout)
         status = run_service(
             supervised,
             reactor,

@@ -106,6 +106,12 @@ def check(which: Sequence[str], production: bool, output: str, **values: object)
         warn(f"{each.subject}: {each.text}; {each.advice}" for each in certificate_warnings(loaded.config))
         warn(_problems_of_keys(loaded.config.ssh.authorized_keys))
     warn(f"{each.subject}: {each.text}; {each.advice}" for each in check_unit(program, sources.path, loaded))
+    if (
+        sources.is_blank
+        and not isinstance(loaded.config, ForwardConfig)
+        and not getattr(loaded.config, "listeners", ())
+    ):
+        warn([f"{sources.path} has no settings; a node can start with it, but 'pico agent start' needs listeners"])
     ports = open_ports(loaded.config) if isinstance(loaded.config, ServerConfig) else []
     file = sources.path or "environment and flags"
     if output == "json":

@@ -101,11 +101,24 @@ class Sources:
 
 
 def _listener_warnings(config: AgentConfig) -> Iterator[str]:
-    """Yield warnings about routes, and about endpoints that are listed twice where a route was probably meant."""
+    """Yield warnings about names, routes and redirects, and about endpoints that are listed twice where a route was
+    probably meant.
+    """
+    from pico.tunnel.endpoint import name_for_browsers
+
     services: dict[str, list[str]] = {}
     for each in config.listeners:
         if each.protocol == "http":
             services.setdefault(each.endpoint_id, []).append(str(parse_service_of("http", each.addr)))
+        if each.protocol in ("http", "tls") and (similar := name_for_browsers(each.endpoint_id)):
+            yield (
+                f"the endpoint name {each.endpoint_id!r} does not fit into a web address, so it has no URL; use "
+                f"{similar!r}, unless clients send the name in a header"
+            )
+        if each.redirects:
+            from pico.agent.filters import redirect_warnings
+
+            yield from redirect_warnings(each)
         if each.routes and each.protocol == "http":
             from pico.agent.route_table import route_warnings
 

@@ -503,6 +503,9 @@ class AgentConfig(msgspec.Struct, frozen=True, kw_only=True):
     ttl: Annotated[
         Duration, "Stop the agent after it has run for this time, letting requests in flight finish first (0 = never)."
     ] = 0.0
+    start_timeout: Annotated[
+        Duration, "Exit with status 1 if an endpoint has not connected this long after the start (0 = keep trying)."
+    ] = 0.0
     connect: Connect = Connect()
     server: AgentServer = AgentServer()
     inspect: Inspect = Inspect()

@@ -110,6 +110,13 @@ class Link:
     problem: str = ""
 
 
+def has_tls(node_url: str, proxy: ProxyAddress) -> bool:
+    """Return whether a node's port for clients uses TLS. A Piko server does not describe that port, so it is assumed to
+    be like the port for agents.
+    """
+    return proxy.secure or (not proxy.port and urlsplit(node_url).scheme in ("https", "wss"))
+
+
 def link_to(endpoint: str, node_url: str, proxy: ProxyAddress, tenant: str = "") -> Link:
     """Return the URL and headers with which clients reach an endpoint.
 
@@ -124,8 +131,9 @@ def link_to(endpoint: str, node_url: str, proxy: ProxyAddress, tenant: str = "")
     if not host and is_local(node) and is_label and proxy.needs not in ("host", "header"):
         # Browsers look up names below localhost on this machine (RFC 6761 section 6.3).
         host = f"{endpoint}.localhost"
-    scheme, port = "https" if proxy.secure else "http", proxy.port or PROXY_PORT
-    address = str(Address(host or node, port)).removesuffix(":443" if proxy.secure else ":80")
+    secure = has_tls(node_url, proxy)
+    scheme, port = "https" if secure else "http", proxy.port or PROXY_PORT
+    address = str(Address(host or node, port)).removesuffix(":443" if secure else ":80")
     headers = {} if host else {"x-pico-endpoint": endpoint}
     if proxy.needs == "token":
         headers["Authorization"] = "Bearer TOKEN"

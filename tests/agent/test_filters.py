@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.filters import CORS, HeaderEdits, Redirects, make_filters
+from pico.agent.filters import CORS, HeaderEdits, Redirects, make_filters, redirect_warnings
 from pico.config.agent import HeaderChanges, Headers, ListenerConfig, Redirect
 from tests.heads import request_head
 
@@ -27,6 +27,9 @@ MOVES = [
     ("/old/*", "/*", "/old//evil.example", "/evil.example"),
     ("/old/*", "/*", "/old/\\evil.example", "/evil.example"),
     ("/ä b/*", "/new/*", "/%c3%a4%20b/x", "/new/x"),
+    ("/%24old/*", "/new/*", "/$old/page", "/new/page"),
+    ("/app", "/app/", "/app?a", "/app/?a"),
+    ("/app", "/app/", "/app/?a", ""),
 ]
 
 
@@ -65,6 +68,16 @@ class RedirectTests(SynchronousTestCase):
         for target, expected in (("/a", (308, b"/b")), ("/b", (307, b"https://c.example"))):
             response = Redirects([first, second]).request(ask(target=target))
             self.assertEqual((response.status, response.lines), (expected[0], (b"Location: " + expected[1],)))
+
+    def test_redirects_that_loop_are_reported(self) -> None:
+        for pairs, loops in (
+            ([("/a", "/b"), ("/b", "/a")], True),
+            ([("/a/*", "/b/*"), ("/b/*", "/a/deeper/*")], True),
+            ([("/a", "/b"), ("/b", "/c"), ("/c", "https://other.example/a")], False),
+            ([("/app", "/app/")], False),
+        ):
+            config = ListenerConfig(redirects=tuple(Redirect(path=path, to=to) for path, to in pairs))
+            self.assertEqual(["leads into a loop" in each for each in redirect_warnings(config)], [True] * loops, pairs)
 
     def test_redirects_that_cannot_work_have_a_problem(self) -> None:
         for path, to, problem in (

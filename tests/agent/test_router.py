@@ -7,6 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.assembly import DialOptions, Runtime, make_agent
 from pico.agent.connect.dialer import LocalNode
+from pico.agent.headers import with_prefix
 from pico.config.access import AccessRule
 from pico.config.agent import AgentConfig, HeaderChanges, Headers, HealthConfig, RouteConfig
 from pico.errors import ConfigError
@@ -78,7 +79,10 @@ class RouterTests(SynchronousTestCase):
     def test_stripped_prefix_returns_in_redirects_and_cookies(self) -> None:
         for line, expected in [
             (b"Location: /login?a=b", b"Location: /api/login?a=b"),
-            (b"Location: http://e.test/items/", b"Location: http://e.test/api/items/"),
+            (b"Location: http://e.test/x/?a", b"Location: http://e.test/api/x/?a"),
+            (b"Location: http://e.test/login", b"Location: http://e.test/login"),
+            (b"Location: http://e.test/", b"Location: http://e.test/"),
+            (b"Content-Location: http://e.test/y", b"Content-Location: http://e.test/api/y"),
             (b"Location: /api/knows-its-prefix", b"Location: /api/knows-its-prefix"),
             (b"Location: /apiary", b"Location: /api/apiary"),
             (b"Location: next", b"Location: next"),
@@ -89,6 +93,26 @@ class RouterTests(SynchronousTestCase):
         ]:
             network = self.start(STRIPPED, answer=b"HTTP/1.1 302 Found\r\n%b\r\nContent-Length: 0\r\n\r\n" % line)
             self.assertIn(expected + b"\r\n", network.fetch(request(b"GET /api/x")))
+
+    def test_browser_is_redirected_to_the_slash_after_a_stripped_prefix(self) -> None:
+        network = self.start(STRIPPED, replace(API, path="/kept/*"), replace(STRIPPED, path="/exact"))
+        page = b"Accept: text/html"
+        self.assertIn(b"Location: /api/?a=/\r\n", network.fetch(request(b"GET /api?a=/", page)))
+        for start in (b"GET /api/", b"GET /api/x", b"DELETE /api", b"GET /kept", b"GET /exact"):
+            self.assertIn(b" 200 ", network.fetch(request(start, page)), start)
+
+    def test_service_is_told_the_stripped_prefix(self) -> None:
+        for given, trusted, expected in [
+            ([], True, b"/api"),
+            ([b"x-forwarded-prefix: /outer/"], True, b"/outer/api"),
+            ([b"X-Forwarded-Prefix: /outer/api"], True, b"/outer/api"),
+            ([b"X-Forwarded-Prefix: /outer"], False, b"/api"),
+            ([b"X-Forwarded-Prefix: //evil.example"], True, b"/api"),
+            ([b"X-Forwarded-Prefix: /a", b"X-Forwarded-Prefix: /b"], True, b"/api"),
+        ]:
+            self.assertEqual(with_prefix(given, b"/api", trusted=trusted), [b"X-Forwarded-Prefix: " + expected])
+        self.start(STRIPPED).fetch(request(b"GET /api/x"))
+        self.assertIn(b"X-Forwarded-Prefix: /api\r\n", self.api.last.received)
 
     def test_rules_see_the_public_path(self) -> None:
         rules = (AccessRule(deny=("everyone",), path=("/api/admin/*",)), AccessRule(allow=("everyone",)))

@@ -22,6 +22,7 @@ class AgentTests(SynchronousTestCase):
             (["agent", "http", "e"], 2, "ADDR: 'e' has no port"),
             (["agent", "4000", "--name", "e"], 2, "not a flag; write: pico agent http NAME ADDR"),
             (["agent", "--name", "e", "4000"], 2, "not a flag; write: pico agent http NAME ADDR"),
+            (["agent", "dist/"], 2, "or ./dist/ if it is a folder"),
             (["agent", "localhost:nonsense"], 2, "pico agent http: ADDR: 'localhost:nonsense'"),
             (["agent", "4000", "--timeout", "5"], 2, "pico agent http: --timeout: '5' is not a duration"),
             (["agent", "http", "4000", "e"], 2, "the name comes first: pico agent http e 4000"),
@@ -58,6 +59,18 @@ class AgentTests(SynchronousTestCase):
             outcome = invoke(*arguments, environment=environment)
             self.assertEqual((outcome.status, outcome.stdout), (status, ""), arguments)
             self.assertIn(text, outcome.stderr)
+
+    def test_check_warns_about_files_that_probably_do_not_work(self) -> None:
+        path = Path(self.mktemp())
+        for text, warning in [
+            ("# listeners: []", "'pico agent start' needs listeners"),
+            ("listeners: [{endpoint_id: Shop, addr: 4000}]", "so it has no URL; use 'shop'"),
+            ("listeners: [{endpoint_id: e, addr: 1, redirects: [{path: /a, to: /b}, {path: /b, to: /a}]}]", "a loop"),
+        ]:
+            path.write_text(text, encoding="utf-8")
+            outcome = invoke("config", "check", str(path))
+            self.assertEqual(outcome.status, 0)
+            self.assertIn(warning, outcome.stderr)
 
     def test_all_faults_of_the_service_are_reported_at_once(self) -> None:
         outcome = invoke("agent", "http", "e", "nonsense", "--timeout=5", "--access-log.level=x")

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.endpoints import AgentConnected, AgentLost, AgentRefused, ConnectionServed, RequestServed
 from pico.cli.agent_output import AgentLog, AgentProgress, JSONOutput, TextOutput
-from pico.config.agent import AgentConfig, Connect, ListenerConfig
+from pico.config.agent import AgentConfig, Connect, ListenerConfig, RouteConfig
 from pico.config.sections import ClientTLS
 from pico.tunnel.handshake import ProxyAddress
 from tests.log_events import keep_log_events
@@ -30,6 +30,12 @@ class TextOutputTests(SynchronousTestCase):
         output.event(RequestServed("e", "GET", "/x", 502, 0.25, 7, "unreachable"))
         self.assertRegex(stream.getvalue(), r"502  GET     e/x  250\.0ms  7B  unreachable\n$")
 
+    def test_route_for_an_exact_path_gets_a_note(self) -> None:
+        stream = io.StringIO()
+        listener = ListenerConfig(endpoint_id="e", addr="4000", routes=(RouteConfig(path="/api", addr="8080"),))
+        TextOutput(AgentConfig(listeners=(listener,)), stream).event(AgentConnected("e", "https://node:8001", ""))
+        self.assertIn("(only this path; /api/* includes the paths below)", stream.getvalue())
+
     def test_command_is_printed_if_a_browser_cannot_open_the_endpoint(self) -> None:
         plain = AgentConfig(listeners=(ListenerConfig(endpoint_id="e", addr="4000"),))
         private = Connect(tenant_id="acme", tls=ClientTLS(root_cas="my ca.pem"))
@@ -37,7 +43,7 @@ class TextOutputTests(SynchronousTestCase):
             (
                 Connect(),
                 ProxyAddress(),
-                "  e → http://localhost:4000   (curl http://node:8000 -H 'x-pico-endpoint: e')",
+                "  e → http://localhost:4000   (curl https://node:8000 -H 'x-pico-endpoint: e')",
             ),
             (
                 private,

@@ -294,6 +294,12 @@ class AgentTests(SystemTestCase):
         self.assertEqual(agent.wait(), 0)
         self.assertIn("stopping after 1s, as ttl says", agent.log)
 
+    def test_agent_that_never_connects_fails_at_its_ttl_or_start_timeout(self) -> None:
+        for flag in ("--ttl=1s", "--start-timeout=1s"):
+            agent = self._agent("http", "e", "4000", flag, f"--connect.url=localhost:{free_port()}")
+            self.assertEqual(agent.wait(), 1)
+            self.assertIn("not connected after 1s", agent.log)
+
     def test_stopped_agent_finishes_requests_and_says_so(self) -> None:
         service = self.testbed.run(HTTPService("s"))
         node = self.testbed.node()

@@ -55,6 +55,11 @@ class RouteTests(SystemTestCase):
         agent.wait_for_log(r"GET /api/x 200 .* route=/api/\*")
         agent.wait_for_log(r"/u/\* \S+ unix:\.\./s")
 
+    def test_response_timeout_flag_applies_to_routes(self) -> None:
+        service = self.testbed.run(HTTPService("api"))
+        self.agent("http", "e", ".", f"--route=/gate={service.port}", "--response-timeout=1s")
+        self.assertEqual(self.node.fetch("/gate/x").status, 504)
+
     def test_password_is_verified_for_the_service_of_a_route(self) -> None:
         main, api = self.testbed.run(HTTPService("main")), self.testbed.run(HTTPService("api"))
         (self.site / "word").write_text("otter")

@@ -150,6 +150,7 @@ _RULES: Final = {
     b"x-forwarded-host": HeaderRule.FORWARDED,
     b"x-forwarded-proto": HeaderRule.FORWARDED,
     b"x-forwarded-port": HeaderRule.FORWARDED,
+    b"x-forwarded-prefix": HeaderRule.FORWARDED,
     b"x-real-ip": HeaderRule.FORWARDED,
     REQUEST_ID: HeaderRule.REQUEST_ID,
     b"authorization": HeaderRule.AUTHORIZATION,

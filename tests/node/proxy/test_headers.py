@@ -89,6 +89,7 @@ class RequestLinesTests(SynchronousTestCase):
         lines = self._lines(
             b"X-Forwarded-For: 10.0.0.1",
             b"X-Forwarded-Proto: https",
+            b"X-Forwarded-Prefix: /chosen",
             b"X-Real-IP: 10.0.0.1",
             b"Forwarded: for=10.0.0.1",
         )
