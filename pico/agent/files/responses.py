@@ -112,7 +112,7 @@ class Site:
                 continue
             except OSError as error:
                 return lookup.failed(error)
-        return lookup.error(503, "file not readable", "the file keeps changing; try again")
+        return lookup.refusal(503, "file not readable", "the file keeps changing; try again")
 
 
 @attrs.frozen
@@ -137,21 +137,21 @@ class _Lookup:
 
     def respond(self) -> Response | FileResponse | Listing:
         if self.head.method not in (b"GET", b"HEAD"):
-            return self.error(405, "method not allowed", "this folder is read-only", b"Allow: GET, HEAD")
+            return self.refusal(405, "method not allowed", "this folder is read-only", b"Allow: GET, HEAD")
         names = self.site.folder.names_in(self.path)
         response = self._existing(names) if names is not None else None
         return response or self._fallback(names) or self.failed(FileNotFoundError())
 
     def failed(self, error: OSError) -> Response:
         if isinstance(error, PermissionError):
-            return self.error(403, "file not readable", "the agent has no permission to read this file")
+            return self.refusal(403, "file not readable", "the agent has no permission to read this file")
         if not isinstance(error, FileNotFoundError):
-            return self.error(500, "file not readable", error.strerror or "")
+            return self.refusal(500, "file not readable", error.strerror or "")
         if not os.path.isdir(self.site.folder.path):
-            return self.error(503, "folder not available", "the folder does not exist at the moment; try again later")
-        return self.error(404, "file not found", "there is no file at this address")
+            return self.refusal(503, "folder not available", "the folder does not exist at the moment; try again later")
+        return self.refusal(404, "file not found", "there is no file at this address")
 
-    def error(self, status: int, error: str, detail: str, *lines: bytes) -> Response:
+    def refusal(self, status: int, error: str, detail: str, *lines: bytes) -> Response:
         date = _date_line(b"Date", self.now)
         return error_response(status, error, detail, headers=self.head.headers, lines=(date, *lines))
 
@@ -224,8 +224,10 @@ class _Lookup:
         if code in (412, 416):
             os.close(descriptor)
             if code == 412:
-                return self.error(412, "precondition failed", "the file has changed")
-            return self.error(416, "range not satisfiable", "the file is shorter", b"Content-Range: bytes */%d" % size)
+                return self.refusal(412, "precondition failed", "the file has changed")
+            return self.refusal(
+                416, "range not satisfiable", "the file is shorter", b"Content-Range: bytes */%d" % size
+            )
         lines = [b"ETag: " + etag, _date_line(b"Last-Modified", modified), *self.common_lines]
         if code != 304:
             lines += [content_type, b"Content-Encoding: " + coding if coding else b"Accept-Ranges: bytes"]
