@@ -50,7 +50,7 @@ PURE_IMPORTS = ("pico.errors", "pico.base.former_names", "pico.base.names")
 SHELLS = {
     "pico.access": {"gate", "store"},
     "pico.access.authenticators": {"forward_auth", "make", "password"},
-    "pico.agent.docker": {"engine", "watcher"},
+    "pico.agent.docker": {"engine", "machine", "watcher"},
     "pico.node.acme": {"account", "authority", "dns", "peers", "service"},
     "pico.node.gossip": {"push_pull", "udp"},
     "pico.node.login": {"github", "pages", "provider", "sessions"},

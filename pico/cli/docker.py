@@ -52,7 +52,9 @@ def docker(**values: object) -> None:
         from twisted.internet.endpoints import UNIXClientEndpoint
         from twisted.internet.interfaces import IReactorTime
 
+        from pico.agent.connect.settings import state_directory
         from pico.agent.docker.engine import TIMEOUT, Engine
+        from pico.agent.docker.machine import AgentMachine, CheckedImages
         from pico.agent.docker.watcher import ContainerWatcher
         from pico.net.ports import make_client_endpoint
 
@@ -61,6 +63,7 @@ def docker(**values: object) -> None:
             if isinstance(address, str)
             else make_client_endpoint(reactor, address.host, address.port, TIMEOUT)
         )
-        return ContainerWatcher(config, Engine(endpoint, reactor), use, IReactorTime(reactor))
+        engine = Engine(endpoint, reactor, AgentMachine.find(), CheckedImages(state_directory(), host))
+        return ContainerWatcher(config, engine, use, IReactorTime(reactor))
 
     run_agent(config, loaded.files, source=watch)

@@ -37,6 +37,11 @@ class DockerConfig(msgspec.Struct, frozen=True, kw_only=True):
         "Also expose containers that use the host's network. The labels of such a container can expose any port of "
         "this machine.",
     ] = False
+    trust_addresses: Annotated[
+        Bool,
+        "Use the containers' addresses even if the engine is remote or rootless. Set this only if those addresses are "
+        "routed from the agent to the containers.",
+    ] = False
 
 
 def parse_engine(text: str) -> Address | str:

@@ -7,6 +7,7 @@ import time
 from base64 import b64encode
 from pathlib import Path
 
+from pico.agent.docker.machine import own_container
 from tests.containers.engine import IMAGE, Engine
 from tests.executables import tool
 from tests.system.case import SystemTestCase, flags, leave_shared_scene
@@ -105,6 +106,9 @@ class DockerTests(EngineTestCase):
         self.assertEqual(self.get("shop").status, 401)
         self.assertEqual(len({self.get("shop", password).body for _ in range(20)}), 2)
         first, second = self.engine.compose(project, "ps", "--quiet").split()
+        self.engine.compose(project, "run", "--detach", "--name=migrate", "web")
+        self.agent.wait_for_log("container migrate is not exposed: it is a one-off container")
+        self.engine.docker("rm", "--force", "migrate")
         self.engine.docker("exec", first, "touch", "/sick")
         self.node.wait_for_tunnels("shop", 1)
         self.assertEqual({self.get("shop", password).body for _ in range(10)}, {f"{second[:12]}\n".encode()})
@@ -117,6 +121,11 @@ class DockerTests(EngineTestCase):
         self.engine.compose(project, "down", "--timeout=0")
         self.node.wait_for_tunnels("shop", 0)
         self.assertNotIn("otter-lamp", self.agent.log)
+
+    def test_agent_in_a_container_can_tell_which_container_that_is(self):
+        self.run_container("owner")
+        mounts = self.engine.docker("run", "--network=container:owner", IMAGE, "cat", "/proc/self/mountinfo")
+        self.assertEqual(own_container(mounts), self.engine.docker("inspect", "--format={{.Id}}", "owner").strip())
 
     def test_address_that_is_reused_while_the_socket_proxy_is_down_gets_no_requests(self):
         port, file = free_port(), self.testbed.directory / "haproxy.cfg"

@@ -1,6 +1,6 @@
 """Decides which containers are exposed, and with which listeners.
 
-Replicas are the containers that name the same endpoint. These invariants hold:
+Replicas are the containers that name the same endpoint, except those of ``docker compose run``. These invariants hold:
 
 - A listener has exactly the access rules that the labels of its container ask for.
 - A container is not exposed while a running replica has other rules, or rules that cannot be read. A stopped replica
@@ -18,6 +18,7 @@ from typing import Final
 import attrs
 
 from pico.agent.docker.labels import ENDPOINT, AccessLabels, access_of, endpoint_of, own_keys, service_of
+from pico.base.names import split_private_host
 from pico.config.access import AccessRule, simple_rules
 from pico.config.addresses import Address
 from pico.config.agent import ListenerConfig
@@ -26,6 +27,11 @@ from pico.config.text import quoted
 
 #: The longest time, in seconds, for which nodes refuse a listener without rules after a listener with rules has left.
 HOLD: Final = 360.0
+
+_OTHER_ADDRESSES: Final = (
+    "so its address may lead to something else from here; run the agent in a container on the same network, or set "
+    "docker.trust_addresses if the address is routed to the container"
+)
 
 #: Returns the password of an endpoint, or ``None`` if it has no file. It raises ValueError if that cannot be told.
 ReadPassword = Callable[[str], str | None]
@@ -37,6 +43,7 @@ class Container:
 
     :ivar labels: includes the labels that the container has inherited from its image.
     :ivar problem: why a running container cannot serve requests now; empty if it can.
+    :ivar is_rootless: whether the container itself shows that its engine is rootless.
     :ivar networks: the container's IP address on each of its networks.
     :ivar ports: the TCP ports that the container exposes.
     """
@@ -47,9 +54,34 @@ class Container:
     image_labels: Mapping[str, str] = attrs.Factory(dict)
     running: bool = True
     problem: str = ""
+    is_rootless: bool = False
     network_mode: str = ""
     networks: Mapping[str, str] = attrs.Factory(dict)
     ports: Sequence[int] = ()
+
+    @property
+    def is_one_off(self) -> bool:
+        """Whether ``docker compose run`` has created the container, with a copy of its service's labels."""
+        return self.labels.get("com.docker.compose.oneoff", "").lower() == "true"
+
+
+@attrs.frozen(kw_only=True)
+class EngineLocation:
+    """Where an engine runs, as seen from the agent. All engines use the same private addresses, so the address of a
+    container can belong to something else on the agent's side.
+
+    :ivar is_remote: whether the engine runs on another machine.
+    :ivar is_isolated: whether the engine's networks are hidden from its machine: it is rootless, or Docker Desktop.
+    :ivar own_networks: the engine's networks to which the agent's own container is connected.
+    """
+
+    is_remote: bool = False
+    is_isolated: bool = False
+    own_networks: Collection[str] = ()
+
+
+#: An engine whose addresses are valid for the agent.
+LOCAL: Final = EngineLocation()
 
 
 @attrs.frozen
@@ -79,7 +111,9 @@ class ExposurePlan:
         #: The IDs of the containers without rules that have run while their endpoint was protected.
         self._barred: set[str] = set()
 
-    def decide(self, containers: Sequence[Container], read_password: ReadPassword, now: float) -> Exposure:
+    def decide(
+        self, containers: Sequence[Container], read_password: ReadPassword, now: float, location: EngineLocation = LOCAL
+    ) -> Exposure:
         """Return the listener settings for each running container that may be exposed, and a reason for each that may
         not.
 
@@ -92,13 +126,13 @@ class ExposurePlan:
             rules = access[each.id]
             # An image must not be able to take down an endpoint by naming it.
             is_inherited = each.image_labels.get(ENDPOINT) == each.labels.get(ENDPOINT)
-            if not is_inherited and (each.running or rules is None or rules.restricts):
+            if not (is_inherited or each.is_one_off) and (each.running or rules is None or rules.restricts):
                 replicas[each.labels.get(ENDPOINT, "").strip().lower()].append(each)
         self._remember(containers, replicas, access, now)
         listeners, refusals = {}, {}
         for each in (each for each in containers if each.running):
             try:
-                listener = self._listener_for(each, read_password)
+                listener = self._listener_for(each, read_password, location)
                 self._check_replicas(each, replicas[listener.endpoint_id], access)
                 listeners[each.id] = listener
             except ValueError as error:
@@ -136,21 +170,25 @@ class ExposurePlan:
                 "to make the endpoint public"
             )
 
-    def _listener_for(self, container: Container, read_password: ReadPassword) -> ListenerConfig:
+    def _listener_for(
+        self, container: Container, read_password: ReadPassword, location: EngineLocation
+    ) -> ListenerConfig:
         """Build the listener settings (endpoint name, service address and access rules) from one container's labels,
         without regard to other containers.
 
         :raises ValueError: with the reason why the container cannot be exposed.
         """
+        if container.is_one_off:
+            raise ValueError("it is a one-off container of 'docker compose run'; start services with 'up'")
         if inherited := own_keys(container.image_labels):
             raise ValueError(f"its image has the label {quoted(inherited[0])}; set Pico's labels only on containers")
         name = endpoint_of(container.labels)
         access, service = access_of(container.labels), service_of(container.labels)
-        if name in self._reserved:
-            raise ValueError(f"{name} is a listener of the agent's configuration; choose another {ENDPOINT}")
+        if taken := next((each for each in _names_serving(name) if each in self._reserved), ""):
+            raise ValueError(f"{taken} is a listener of the agent's configuration; choose another {ENDPOINT}")
         if container.problem:
             raise ValueError(container.problem)
-        address = Address(self._host_of(container), service.port or _only_port(container))
+        address = Address(self._host_of(container, location), service.port or _only_port(container))
         return ListenerConfig(
             endpoint_id=name,
             addr=f"http://{address}",
@@ -159,7 +197,9 @@ class ExposurePlan:
             health=service.health,
         )
 
-    def _host_of(self, container: Container) -> str:
+    def _host_of(self, container: Container, location: EngineLocation) -> str:
+        if location.is_remote:
+            raise ValueError(f"its engine seems to run on another machine or in a virtual machine, {_OTHER_ADDRESSES}")
         if container.network_mode == "host" or "host" in container.networks:
             if not self._config.allow_host_network:
                 raise ValueError("it uses the host's network; to allow that, set docker.allow_host_network")
@@ -167,15 +207,28 @@ class ExposurePlan:
         if container.network_mode.startswith(("container:", "ns:")):
             raise ValueError("it shares the network of another container or process; label the owner of the network")
         wanted = self._config.network
-        found = [text for name, text in sorted(container.networks.items()) if text and wanted in ("", name)]
+        found = {name: text for name, text in sorted(container.networks.items()) if text and wanted in ("", name)}
         if not found:
             network = f"the network {wanted}" if wanted else "a network"
             raise ValueError(f"it has no IP address; connect it to {network} that the agent can reach")
-        address = ip_address(found[0])
+        if (location.is_isolated or container.is_rootless) and not self._config.trust_addresses:
+            found = {name: text for name, text in found.items() if name in location.own_networks}
+            if not found:
+                raise ValueError(f"its engine is rootless or Docker Desktop, {_OTHER_ADDRESSES}")
+        address = ip_address(next(iter(found.values())))
         address = getattr(address, "ipv4_mapped", None) or address
         if address.is_loopback or address.is_link_local or address.is_unspecified or address.is_multicast:
             raise ValueError(f"its address {address} could lead to something else; use an ordinary network")
         return str(address)
+
+
+def _names_serving(name: str) -> Sequence[str]:
+    """Return the endpoints that can get the requests for a host while no agent has exactly that name: the wildcards
+    above it, and the endpoint of which it would be a private address.
+    """
+    labels = name.split(".")
+    wildcards = (".".join(["*", *labels[count:]]) for count in range(1, len(labels)))
+    return [name, split_private_host(f"{name}.")[0].removesuffix("."), *wildcards]
 
 
 def _access_or_none(container: Container) -> AccessLabels | None:

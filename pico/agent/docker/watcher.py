@@ -24,7 +24,7 @@ from twisted.python.failure import Failure
 
 from pico.agent.connect.settings import read_secret
 from pico.agent.docker.engine import ContainerEvent, Engine, EventStream
-from pico.agent.docker.plan import Container, ExposurePlan
+from pico.agent.docker.plan import LOCAL, Container, ExposurePlan
 from pico.agent.endpoint_set import UseListeners
 from pico.config.agent import AgentConfig, ListenerConfig
 from pico.config.passwords import parse_password
@@ -106,12 +106,13 @@ class ContainerWatcher(Service):
             self._stream = await self._engine.subscribe(
                 self._event_received, partial(self._refresh_within, EVENT_DELAY)
             )
+        location = LOCAL if self._config.docker.trust_addresses else await self._engine.location()
         containers = await self._engine.containers(changed)
         if self._problem != "":
             _log.info("watching the containers of {host}", host=self._config.docker.host)
         self._known = {each.id for each in containers}
         passwords = cache(partial(read_password, self._config.docker.password_dir))
-        exposure = self._plan.decide(containers, passwords, self._clock.seconds())
+        exposure = self._plan.decide(containers, passwords, self._clock.seconds(), location)
         self._serve(exposure.listeners)
         self._report(containers, exposure.refusals)
         self._problem = ""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.docker.plan import HOLD, Container, ExposurePlan
+from pico.agent.docker.plan import HOLD, Container, EngineLocation, ExposurePlan
 from pico.config.agent import HealthConfig
 from pico.config.docker import DockerConfig
 
@@ -61,6 +61,37 @@ class PlanTests(SynchronousTestCase):
             ({"ports": []}, "exposes no TCP port"),
         ]:
             self.assertIn(reason, decide(container(**changes)).refusals["a"])
+
+    def test_no_container_takes_a_host_that_a_listener_of_the_configuration_serves(self):
+        plan = ExposurePlan(DockerConfig(), ["*.previews", "photos"])
+        for name, is_exposed in [
+            ("main.previews", False),
+            ("a.b.previews", False),
+            ("photos--k7m2q9xw4tn3hc5vd8", False),
+            ("previews", True),
+            ("main.photos", True),
+            ("my-previews", True),
+        ]:
+            found = plan.decide([container("a", {"pico.endpoint": name})], lambda name: None, 0)
+            self.assertEqual("a" in found.listeners, is_exposed, name)
+
+    def test_one_off_container_is_neither_exposed_nor_a_replica(self):
+        one_off = container("b", {"com.docker.compose.oneoff": "True", "pico.allow": "10.0.0.0/8"})
+        found = decide(container("a", {"com.docker.compose.oneoff": "False"}), one_off)
+        self.assertEqual(list(found.listeners), ["a"])
+        self.assertIn("one-off container", found.refusals["b"])
+
+    def test_only_addresses_that_are_valid_for_the_agent_are_used(self):
+        for location, is_rootless, addresses in [
+            (EngineLocation(), False, ["http://10.0.0.2:80"]),
+            (EngineLocation(), True, []),
+            (EngineLocation(is_remote=True), False, []),
+            (EngineLocation(is_isolated=True, own_networks={"other"}), False, []),
+            (EngineLocation(is_isolated=True, own_networks={"n"}), False, ["http://10.1.0.2:80"]),
+        ]:
+            labelled = container(networks={"m": "10.0.0.2", "n": "10.1.0.2"}, is_rootless=is_rootless)
+            found = ExposurePlan(DockerConfig()).decide([labelled], lambda name: None, 0, location)
+            self.assertEqual([each.addr for each in found.listeners.values()], addresses)
 
     def test_host_network_works_with_the_setting(self):
         found = decide(container(network_mode="host"), allow_host_network=True)

@@ -12,7 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Site
 
-from pico.agent.docker.engine import TIMEOUT, Engine
+from pico.agent.docker.engine import HUNG_INTERVAL, TIMEOUT, Engine
+from pico.agent.docker.machine import AgentMachine, CheckedImages, own_container
 from pico.agent.docker.watcher import POLL_INTERVAL, ContainerWatcher
 from pico.config.agent import AgentConfig
 from pico.config.docker import DockerConfig
@@ -29,6 +30,8 @@ class SimulatedEngine(Resource):
         super().__init__()
         self.labels, self.addresses, self.streams = {}, {}, []
         self.hangs = self.loses_events = False
+        #: The responses that replace the usual ones, by path: a status, a document, or ``None`` for no response.
+        self.answers = {"/info": {"Name": "home"}}
         self._numbers = count(1)
 
     def run(self, labels):
@@ -58,6 +61,10 @@ class SimulatedEngine(Resource):
             request.write(b"\n")
         if kind == "events" or self.hangs:
             return NOT_DONE_YET
+        answer = self.answers.get(request.path.decode(), "")
+        if answer != "":
+            request.setResponseCode(answer if isinstance(answer, int) else 200)
+            return NOT_DONE_YET if answer is None else json.dumps(answer).encode()
         if kind == "images":
             return b'{"Config": {"Labels": null}}'
         if key == "json":
@@ -109,15 +116,17 @@ def _enforced(listener):
 
 
 class WatcherTests(SynchronousTestCase):
-    def start(self):
+    def start(self, answers=(), *, state="", machine="", own="", **settings):
         self.passwords = Path(self.mktemp())
         self.passwords.mkdir()
         (self.passwords / "shop").write_text("otter\n")
         self.net, self.engine = AgentNetwork(), SimulatedEngine()
-        host = self.net.host("engine")
+        self.engine.answers.update(answers)
+        host = self.net.host(machine) if machine else self.net.agent_host
         self.port = host.listenTCP(2375, Site(self.engine, timeout=None, reactor=host))
-        config = AgentConfig(listeners=(LISTENER,), docker=DockerConfig(password_dir=str(self.passwords)))
-        engine = Engine(make_client_endpoint(self.net.agent_host, "engine", 2375), self.net.agent_host)
+        config = AgentConfig(listeners=(LISTENER,), docker=DockerConfig(password_dir=str(self.passwords), **settings))
+        endpoint = make_client_endpoint(self.net.agent_host, machine or "127.0.0.1", 2375)
+        engine = Engine(endpoint, self.net.agent_host, AgentMachine(lambda: "home", own), CheckedImages(state, "e"))
         self.net.agent.source = ContainerWatcher(config, engine, self.net.agent.endpoints.use, self.net.agent_host)
         self.net.start()
         self.net.advance(1)
@@ -184,6 +193,66 @@ class WatcherTests(SynchronousTestCase):
             self.engine.hangs = hangs
             self.net.advance(POLL_INTERVAL + TIMEOUT + 1)
             self.assertEqual(len(self.exposed()), number)
+
+    def names_after_running(self, name="blog"):
+        self.engine.run({"pico.endpoint": name})
+        self.net.advance(1)
+        return [each.endpoint_id for each in self.exposed()]
+
+    def test_containers_are_exposed_only_if_their_addresses_are_valid_on_the_agents_machine(self):
+        own, rootless = "f" * 64, {"/info": {"SecurityOptions": ["name=rootless"]}}
+        details = {"State": {"Status": "running"}, "Config": {}, "HostConfig": {"NetworkMode": "bridge"}}
+        inside = {f"/containers/{own}/json": {**details, "NetworkSettings": {"Networks": {"bridge": {}}}}}
+        for answers, options, names in [
+            (rootless, {}, []),
+            ({"/info": {"OperatingSystem": "Docker Desktop"}}, {}, []),
+            ({"/info": {"Name": "elsewhere"}}, {}, []),
+            ({"/info": 500}, {}, []),
+            ({"/info": 403}, {}, ["blog"]),
+            ({}, {"machine": "other"}, []),
+            ({f"/containers/{own}/json": 404}, {"machine": "other", "own": own}, []),
+            ({**rootless, **inside}, {"machine": "proxy", "own": own}, ["blog"]),
+            (rootless, {"machine": "other", "trust_addresses": True}, ["blog"]),
+        ]:
+            self.start(answers, **options)
+            self.assertEqual(self.names_after_running(), names, (answers, options))
+
+    def test_own_container_is_found_in_the_mounts(self):
+        key = "ab" * 32
+        for line, found in [
+            (f"/var/lib/docker/containers/{key}/hosts /etc/hosts", key),
+            (f"/containers/overlay-containers/{key}/userdata/resolv.conf /etc/resolv.conf", key),
+            (f"/ /var/lib/docker/containers/{key}/mounts/shm", ""),
+        ]:
+            self.assertEqual(own_container(f"41 30 8:1 {line} rw,relatime - ext4 /dev/sda1 rw\n"), found)
+
+    def test_container_that_cannot_be_inspected_affects_only_its_own_endpoint(self):
+        for answer in (500, {"State": 1}, None):
+            self.start()
+            self.names_after_running("blog")
+            self.names_after_running("wiki")
+            path = f"/containers/{self.engine.run({'pico.endpoint': 'wiki', 'pico.allow': '10.0.0.0/8'})}/json"
+            self.engine.answers[path] = answer
+            self.net.advance(TIMEOUT + 1)
+            self.assertEqual(self.names_after_running("news"), ["blog", "news"])
+            del self.engine.answers[path]
+            self.engine.remove(list(self.engine.labels)[1])
+            self.net.advance(HUNG_INTERVAL + POLL_INTERVAL)
+            self.assertEqual({each.endpoint_id for each in self.exposed()}, {"blog", "news", "wiki"})
+
+    def test_removed_image_is_accepted_only_if_an_earlier_agent_has_checked_it(self):
+        path = f"/images/sha256:{'0' * 64}/json"
+        for first, names in [({}, ["blog"]), ({"pico.endpoint": "blog"}, [])]:
+            state = self.mktemp()
+            for answer in ({"Config": {"Labels": first}}, 404):
+                self.start({path: answer, "/containers/json": None}, state=state)
+                self.engine.run({"pico.endpoint": "blog"})
+                del self.engine.answers["/containers/json"]
+                self.net.advance(TIMEOUT + 2)
+                self.assertEqual([each.endpoint_id for each in self.exposed()], names)
+            self.engine.remove(next(iter(self.engine.labels)))
+            self.net.advance(1)
+            self.assertEqual([each for each in Path(state).rglob("*") if each.is_file()], [])
 
     def test_password_follows_its_file(self):
         self.start()
