@@ -22,6 +22,12 @@ METRICS: Final = {
     "pico_gossip_health_score": "pico_gossip_illness",
 }
 
+#: For each metric with the single label ``reason``, maps the current name of each renamed value to its former name.
+REASONS: Final = {
+    "pico_cluster_link_refusals_total": {"old_generation": "old_life"},
+    "pico_gossip_packets_dropped_total": {"old generation": "former life"},
+}
+
 #: Maps former names in :mod:`pico.client` to current names.
 CLIENT: Final = {"Patience": "ReconnectPolicy", "Rotation": "RoundRobinDialer"}
 
@@ -33,6 +39,9 @@ ARGUMENTS: Final = {"Listener.__init__": {"chooser": "rng", "patience": "reconne
 
 #: The former positions of arguments of :class:`pico.client.DialSettings`, from the fifth on.
 DIAL_SETTINGS: Final = ("version", "tunnel", "tls")
+
+#: Maps the former methods of :class:`pico.client.ReconnectPolicy`, which subclasses override, to the current methods.
+POLICY_METHODS: Final = {"lost": "after_loss", "refused": "after_refusal", "relieved": "after_go_away"}
 
 #: For each SDK class, maps former attribute and method names to current names.
 ATTRIBUTES: Final = {

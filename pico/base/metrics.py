@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from pico.base.exposition import Description, Exposition, Kind, Samples
 from pico.base.former_names import METRICS as FORMER_NAMES
+from pico.base.former_names import REASONS as FORMER_REASONS
 
 if TYPE_CHECKING:
     from prometheus_client.registry import Collector
@@ -160,6 +161,9 @@ class Metrics:
 
         def write(text: Exposition) -> None:
             for description, samples in zip(descriptions, read(), strict=True):
+                if reasons := FORMER_REASONS.get(description.name):
+                    samples = list(samples)
+                    samples += [((reasons[labels[0]],), value) for labels, value in samples if labels[0] in reasons]
                 former = FORMER_NAMES.get(description.name)
                 if former is not None:
                     samples = list(samples)

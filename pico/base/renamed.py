@@ -50,3 +50,26 @@ def accept_former_order(settings: type[_T]) -> type[_T]:
 
     setattr(settings, "__init__", accept)  # noqa: B010 - mypy accepts no assignment
     return settings
+
+
+def accept_proxy_port(make_address: Callable[[int], object]) -> Callable[[type[_T]], type[_T]]:
+    """Let :class:`pico.client.Tunnel` accept its former argument ``proxy_port``, whose position was before ``url``.
+
+    :param make_address: converts the port into the value of the argument ``proxy``.
+    """
+
+    def decorate(tunnel: type[_T]) -> type[_T]:
+        construct = tunnel.__init__
+
+        @functools.wraps(construct)
+        def accept(self: _T, *args: object, proxy_port: int | None = None, **kwargs: object) -> None:
+            if len(args) > 3 and isinstance(args[3], int):
+                proxy_port, args = args[3], (*args[:3], *args[4:])
+            if proxy_port is not None:
+                kwargs["proxy"] = make_address(proxy_port)
+            construct(self, *args, **kwargs)
+
+        setattr(tunnel, "__init__", accept)  # noqa: B010 - mypy accepts no assignment
+        return tunnel
+
+    return decorate

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from pico.base.former_names import POLICY_METHODS
+
 #: Statuses of an upgrade request after which a retry may succeed.
 _TRANSIENT: Final = frozenset({408, 425, 429, 500, 502, 503, 504})
 
@@ -107,3 +109,20 @@ class ReconnectPolicy:
         delay = self._backoff.next_delay(jitter)
         self._lost_bound = self._backoff.bound
         return delay
+
+    # The former methods. They name this class, because in a subclass the current methods may lead back to them.
+
+    def refused(self, status: int | None, asked: float, jitter: float) -> float:
+        return ReconnectPolicy.after_refusal(self, status, asked, jitter)
+
+    def relieved(self, jitter: float) -> float:
+        return ReconnectPolicy.after_go_away(self, jitter)
+
+    def lost(self, stood: float, jitter: float) -> float:
+        return ReconnectPolicy.after_loss(self, stood, jitter)
+
+    def __init_subclass__(cls, **options: object) -> None:
+        super().__init_subclass__(**options)
+        for former, present in POLICY_METHODS.items():
+            if former in vars(cls) and present not in vars(cls):
+                setattr(cls, present, vars(cls)[former])

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import random
+import re
+from pathlib import Path
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -12,6 +14,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 import pico.client
 import pico.testing
+from pico.base.former_names import REASONS
+from pico.base.metrics import Metrics
 from pico.client import Backoff, Dialer, DialError, DialSettings, Listener, Tunnel, parse_node_url
 from pico.testing import MemoryGroup, MemoryPipe, PropagationMeasurement
 from pico.tunnel.handshake import ProxyAddress
@@ -77,7 +81,59 @@ class ListenerTests(SynchronousTestCase):
         self.assertEqual(dialer.times, [0.0, 40.0])
 
 
+class PolicyTests(SynchronousTestCase):
+    def test_former_methods_give_the_same_delays(self):
+        former, present = CLIENT.Patience(Backoff()), CLIENT.ReconnectPolicy(Backoff())
+        self.assertEqual(
+            [former.refused(503, asked=7.0, jitter=0.5), former.lost(stood=1.0, jitter=0.5), former.relieved(0.5)],
+            [present.after_refusal(503, 7.0, 0.5), present.after_loss(1.0, 0.5), present.after_go_away(0.5)],
+        )
+
+    def test_subclass_that_overrides_a_former_method_decides_when_to_reconnect(self):
+        class Slow(CLIENT.Patience):
+            def refused(self, status, asked, jitter):
+                return super().refused(status, asked, jitter) + 10
+
+        clock = Clock()
+        dialer, policy = FailingDialer(clock), Slow(Backoff(40.0, 40.0))
+        watcher = RecordingWatcher()
+        Listener("e", dialer=dialer, clock=clock, on_stream=print, watcher=watcher, patience=lambda: policy).start()
+        clock.pump([40.0, 10.0])
+        self.assertEqual(dialer.times, [0.0, 50.0])
+
+
+class ReasonTests(SynchronousTestCase):
+    def test_former_values_are_exported_beside_the_current_values(self):
+        for name, present, former in [
+            ("pico_cluster_link_refusals", "old_generation", "old_life"),
+            ("pico_gossip_packets_dropped", "old generation", "former life"),
+        ]:
+            metrics = Metrics()
+            metrics.totals(name, "Text.", ["reason"], lambda present=present: [((present,), 3), (("other",), 1)])
+            found = re.findall(r'reason="(.*)"} (\d)', b"".join(metrics.render(False)).decode())
+            self.assertEqual(dict(found), {present: "3", former: "3", "other": "1"})
+
+    def test_no_dashboard_or_alert_counts_a_former_value(self):
+        etc = Path(__file__).parents[2] / "etc"
+        files = [*etc.glob("grafana/dashboards/*.json"), etc / "prometheus" / "alerts.yaml"]
+        text = "".join(each.read_text() for each in files).replace("\\", "")
+        for name, reasons in REASONS.items():
+            (former,) = reasons.values()
+            self.assertIn(name, text)
+            for selector in re.findall(name + r"({.*?})?", text):
+                self.assertRegex(selector, f'reason="|reason!="{former}"')
+
+
 class AttributeTests(SynchronousTestCase):
+    def test_tunnel_accepts_its_former_arguments(self):
+        for tunnel in (
+            Tunnel(None, "n", frozenset(), 8000, "u"),
+            Tunnel(None, "n", frozenset(), 8000, url="u"),
+            Tunnel(None, "n", frozenset(), proxy_port=8000, url="u"),
+            Tunnel(None, "n", frozenset(), "u", ProxyAddress(8000)),
+        ):
+            self.assertEqual((tunnel.proxy, tunnel.url), (ProxyAddress(8000), "u"))
+
     def test_former_attributes_are_there(self) -> None:
         tunnel: Any = Tunnel(None, "n", frozenset(), proxy=ProxyAddress(8000))
         self.assertEqual(tunnel.proxy_port, 8000)

@@ -26,7 +26,7 @@ NAME_SERVER = "10.0.2.3"
 
 #: The kubelet writes three settings of the whole machine, even from inside namespaces, so it gets copies of them.
 _ISOLATE = """
-echo sandbox >/proc/sys/kernel/hostname
+[ -z "$NEW_HOST_NAME" ] || echo "$NEW_HOST_NAME" >/proc/sys/kernel/hostname
 mount -t sysfs sysfs /sys
 mount -t tmpfs tmpfs /sys/fs/cgroup
 while IFS=: read -r _ kind _; do
@@ -82,7 +82,11 @@ class Sandbox:
         self._make_cgroups()
         unshare = ["unshare", *self._namespaces, "--fork", "--kill-child", "--mount-proc"]
         unified = f"UNIFIED={'unified' if len(self._cgroups) > 1 else ''}"
-        self._spawn("sandbox", self._in_cgroups(["env", unified, *unshare, "sh", "-ec", _ISOLATE, "sh", *self._init]))
+        # An engine with another host name would seem to be remote to an agent that shares its network.
+        name = f"NEW_HOST_NAME={'sandbox' if '--net' in self._namespaces else ''}"
+        self._spawn(
+            "sandbox", self._in_cgroups(["env", unified, name, *unshare, "sh", "-ec", _ISOLATE, "sh", *self._init])
+        )
         self.wait_for((self.directory / "ready").exists, "the sandbox to start")
         self._pid = int(self._run(["pgrep", "--parent", str(self._processes["sandbox"].pid)]))
         if "--net" in self._namespaces:

@@ -9,6 +9,7 @@ from twisted.internet.task import Clock
 
 from pico.agent.assembly import Runtime, make_agent
 from pico.base.exposition import Description, Kind
+from pico.base.former_names import REASONS
 from pico.base.log.start import LogSettings, make_log
 from pico.base.metrics import Metrics
 from pico.config.agent import AgentConfig, AgentServer, ListenerConfig
@@ -69,6 +70,8 @@ def _table(descriptions: Iterable[Description]) -> str:
     for each in sorted(descriptions, key=lambda each: each.name):
         labels = f"{{{','.join(each.labels)}}}" if each.labels else ""
         meaning = each.help.rstrip(".").replace("|", r"\|")
+        for present, former in REASONS.get(each.name, {}).items():
+            meaning += f". The reason `{former}` is an alias of `{present}`, so leave it out of sums"
         kind = " (histogram)" if each.kind is Kind.HISTOGRAM else ""
         lines.append(f"| `{each.name}{labels}` | {meaning}{kind} |")
     return "\n".join(lines) + "\n"

@@ -30,7 +30,7 @@ from pico import __version__
 from pico.agent.connect.core import SLOW_NODE_TIMEOUT, NoticeFilter
 from pico.agent.connect.token import RenewingToken
 from pico.base.names import ACCESS, NO_REQUESTS, UDP, UNPROTECTED
-from pico.base.renamed import accept_former_attributes, accept_former_order
+from pico.base.renamed import accept_former_attributes, accept_former_order, accept_proxy_port
 from pico.config.addresses import UPSTREAM_PORT, NodeURL, parse_node_url
 from pico.config.agent import Connect, NodeConnection
 from pico.config.sections import ClientTLS
@@ -165,6 +165,7 @@ def make_dial_settings(
 
 
 @accept_former_attributes
+@accept_proxy_port(ProxyAddress)
 @attrs.frozen(eq=False)
 class Tunnel:
     """A connected tunnel.

@@ -271,7 +271,8 @@ _BETWEEN = (
         "Failed link handshakes by reason",
         "proof and mode: the nodes have different secrets. wrong_node and old_generation: a node was replaced.",
         (
-            'sum by (reason) (rate(pico_cluster_link_refusals_total{instance=~"$node"}[$__rate_interval]))',
+            'sum by (reason) (rate(pico_cluster_link_refusals_total{instance=~"$node", reason!="old_life"}'
+            "[$__rate_interval]))",
             "{{reason}}",
         ),
         unit="ops",

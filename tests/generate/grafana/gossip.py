@@ -169,7 +169,8 @@ _COST = (
         "unverified: different secret. old generation: the sender was restarted. unsent: sending failed.",
         [
             Query(
-                'sum by (reason) (rate(pico_gossip_packets_dropped_total{instance=~"$node"}[$__rate_interval]))',
+                'sum by (reason) (rate(pico_gossip_packets_dropped_total{instance=~"$node", reason!="former life"}'
+                "[$__rate_interval]))",
                 "{{reason}}",
             ),
             Query('sum(rate(pico_gossip_packets_unsent_total{instance=~"$node"}[$__rate_interval]))', "unsent"),
