@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from pico.access.auth_methods import INTERACTIVE_METHODS
+from pico.access.conditions import PathCondition
 from pico.access.rules import Rule
 
 CATCH_ALL: Final = "/*"
@@ -46,7 +47,8 @@ class LinkTargets:
 def _names_of(rule: Rule) -> Sequence[str]:
     paths = list(dict.fromkeys(map(str, rule.paths))) or [CATCH_ALL]
     # A rule that matches only some methods or clients is not the catch-all rule.
-    return [path for path in paths if path != CATCH_ALL or not (rule.methods or rule.networks)]
+    has_only_paths = all(isinstance(each, PathCondition) for each in rule.conditions)
+    return [path for path in paths if path != CATCH_ALL or has_only_paths]
 
 
 def link_secret(path: str) -> str:

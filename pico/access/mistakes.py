@@ -50,6 +50,6 @@ def _gaps(rule: Rule, rules: Sequence[Rule]) -> Iterator[str]:
             yield f"the path {path}/ matches nothing below it, unlike a prefix in nginx; write {wider} for that"
         elif path.folded.endswith(".php"):
             yield f"PHP also runs {path} for {path}/anything, which this rule does not match; write {wider}"
-    every = {network.version for network in rule.networks or () if network.prefixlen == 0}
+    every = {network.version for network in rule.networks if network.prefixlen == 0}
     if every == {4}:
         yield "0.0.0.0/0 does not match IPv6 clients; add ::/0, or write the rule for everyone"

@@ -1,29 +1,36 @@
 """The access rules of an endpoint, and what they decide about a request.
 
-Rules are checked in order, and the first match wins. A request that matches no rule is denied. A rule matches if its
-path, method and address all match. If the result depends on how the service reads the path
-(:mod:`pico.access.paths`), the request is ambiguous and gets status 400.
+Rules are checked in order, and the first match wins. A request that matches no rule is denied. A rule matches if the
+request meets all of its conditions (:mod:`pico.access.conditions`). If the result depends on how the service reads the
+path (:mod:`pico.access.paths`), the request is ambiguous and gets status 400.
 """
 
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterator, Sequence
-from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
-from typing import Final
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final, TypeVar
 
 import attrs
 
 from pico.access.auth_methods import AuthMethod, CheckAuth, auth_methods_of
-from pico.access.paths import Match, PathPattern, RequestPath
+from pico.access.conditions import (
+    CONDITIONS,
+    AddressCondition,
+    Condition,
+    MethodCondition,
+    Networks,
+    PathCondition,
+    RuleInput,
+    Source,
+)
+from pico.access.paths import Match, PathPattern
 from pico.base.bounded import BoundedDict
 from pico.config.access import AccessRule
 from pico.config.kinds import EVERYONE
 from pico.errors import ConfigError
 
-Networks = Sequence[IPv4Network | IPv6Network]
-
-_ANY_PATH: Final = PathPattern.parse("/*")
+C = TypeVar("C", bound=Condition)
 
 
 class Verdict(enum.Enum):
@@ -40,40 +47,51 @@ class Rule:
     """One access rule: its conditions, and its verdict for the requests that match them.
 
     :ivar origin: where the rule was written, as a file and line or as a flag.
-    :ivar networks: the client's address must be in one of these networks; ``None`` matches any client, known or not.
-    :ivar paths: the request's path must match one of these patterns; empty matches any path.
-    :ivar methods: the HTTP methods that match; empty matches any method.
+    :ivar conditions: a request must meet all of them. A rule has at most one condition of each class.
     :ivar auth_methods: the authentication methods that admit a client, if the verdict is :attr:`Verdict.ASK`.
     """
 
     verdict: Verdict
     origin: str
-    networks: Networks | None = None
-    paths: Sequence[PathPattern] = ()
-    methods: frozenset[str] = frozenset()
+    conditions: Sequence[Condition] = ()
     auth_methods: Sequence[AuthMethod] = ()
 
     def __str__(self) -> str:
         """Describe the rule as it is written in a configuration, without its secrets."""
-        clients = ", ".join(map(str, self.networks)) if self.networks is not None else EVERYONE
         if self.auth_methods:
-            text = " or ".join(map(str, self.auth_methods))
-            text += f" from {clients}" if self.networks is not None else ""
-        else:
-            text = f"{'allow' if self.verdict is Verdict.ALLOW else 'deny'}: {clients}"
-        if self.paths:
-            text += f" on {', '.join(map(str, self.paths))}"
-        return f"{text} ({', '.join(sorted(self.methods))})" if self.methods else text
+            return " ".join([" or ".join(map(str, self.auth_methods)), *map(str, self.conditions)])
+        clients = ", ".join(map(str, self.networks)) or EVERYONE
+        others = (str(each) for each in self.conditions if not isinstance(each, AddressCondition))
+        return " ".join([f"{'allow' if self.verdict is Verdict.ALLOW else 'deny'}: {clients}", *others])
 
-    def match(self, path: RequestPath, method: str, client: IPv4Address | IPv6Address | None) -> Match:
-        """Return whether a request meets this rule's conditions on path, method and client address: ``ALWAYS``,
-        ``NEVER``, or ``SOMETIMES`` if that depends on the backend service's path normalization.
-        """
-        if self.methods and method not in self.methods:
-            return Match.NEVER
-        if self.networks is not None and (client is None or not any(client in network for network in self.networks)):
-            return Match.NEVER
-        return max((pattern.match(path) for pattern in self.paths), default=Match.ALWAYS)
+    @property
+    def networks(self) -> Networks:
+        """The networks that the rule names. Like ``paths`` and ``methods``, they are only one of its conditions."""
+        return [network for each in self._conditions_of(AddressCondition) for network in each.networks]
+
+    @property
+    def paths(self) -> Sequence[PathPattern]:
+        return [pattern for each in self._conditions_of(PathCondition) for pattern in each.patterns]
+
+    @property
+    def methods(self) -> frozenset[str]:
+        return frozenset(method for each in self._conditions_of(MethodCondition) for method in each.methods)
+
+    def _conditions_of(self, kind: type[C]) -> Sequence[C]:
+        return [each for each in self.conditions if isinstance(each, kind)]
+
+    def match(self, request: RuleInput) -> Match:
+        """Return whether a request meets all conditions; ``SOMETIMES`` if that depends on how a service reads paths."""
+        return min((each.match(request) for each in self.conditions), default=Match.ALWAYS)
+
+    def match_any_client(self, request: RuleInput) -> Match:
+        """Do what :meth:`match` does, but return ``SOMETIMES`` also if the result depends on who sends the request."""
+        matches = (
+            each.match(request) if each.source is Source.REQUEST_LINE else Match.SOMETIMES
+            for each in self.conditions
+            if not each.matches_everything
+        )
+        return min(matches, default=Match.ALWAYS)
 
     def asks_for(self, auth_methods: tuple[type[AuthMethod], ...]) -> bool:
         """Whether this rule has an authentication method that is an instance of one of the given classes."""
@@ -81,14 +99,9 @@ class Rule:
 
     def hides(self, later: Rule) -> bool:
         """Whether this rule matches every request that a later rule matches, so that the later rule never applies."""
-        if self.methods and not (later.methods and later.methods <= self.methods):
-            return False
-        if self.networks is not None and not (
-            later.networks is not None and all(_is_within(each, self.networks) for each in later.networks)
-        ):
-            return False
-        paths = later.paths or (_ANY_PATH,)
-        return not self.paths or all(any(own.covers(path) for own in self.paths) for path in paths)
+        return all(
+            own.matches_everything or any(map(own.covers, later._conditions_of(type(own)))) for own in self.conditions
+        )
 
 
 @attrs.frozen
@@ -97,11 +110,14 @@ class Decision:
 
     :ivar rule: the rule that matched; ``None`` if no rule did, the path is ambiguous or the address is unknown.
     :ivar reason: explains a decision that has no rule.
+    :ivar is_public: whether the rules allow the same request from every client, so that shared caches may store the
+        response.
     """
 
     verdict: Verdict
     rule: Rule | None = None
     reason: str = "no rule fits"
+    is_public: bool = False
 
     def __str__(self) -> str:
         """Return where the deciding rule was written, or the rule itself if a program has created it."""
@@ -112,6 +128,7 @@ class Decision:
 _NO_ADDRESS: Final = Decision(Verdict.DENY, reason="the client's address is unknown")
 _AMBIGUOUS: Final = Decision(Verdict.AMBIGUOUS, reason="the path is ambiguous")
 _NO_RULE: Final = Decision(Verdict.DENY)
+_DENY_THE_REST: Final = Rule(Verdict.DENY, "")
 
 
 #: The number of decisions that are cached, and the maximum length of the method and path of a cached decision.
@@ -123,20 +140,20 @@ class Rules:
     """The access rules of one endpoint, in order.
 
     :ivar needs_address: whether the rules need the client's IP address to decide.
-    :ivar needs_http: the first rule that makes sense only for HTTP, because it has a path, a method or credentials.
+    :ivar needs_http: the first rule that makes sense only for HTTP, because of a condition or credentials.
     :ivar always: the decision for every request, if the first rule has no conditions.
     """
 
     def __init__(self, rules: Sequence[Rule]) -> None:
         self.rules = rules
+        sources = {each.source for rule in rules for each in rule.conditions}
         # A service that decides would take an unknown client for the agent itself.
-        self.needs_address = self.ask_for((CheckAuth,)) or any(rule.networks is not None for rule in rules)
-        only_http = (rule for rule in rules if rule.paths or rule.methods or rule.verdict is Verdict.ASK)
-        self.needs_http = next(only_http, None)
-        first = rules[0] if rules else None
-        has_conditions = first is None or self.needs_address or first.paths or first.methods
-        self.always = None if first is None or has_conditions else Decision(first.verdict, first)
-        #: Recent decisions by method, path and client. These are all inputs of a decision, and rules never change.
+        self.needs_address = Source.ADDRESS in sources or self.ask_for((CheckAuth,))
+        self.needs_http = next(filter(_needs_http, rules), None)
+        self.always: Decision | None = None
+        if rules and not rules[0].conditions and not self.needs_address:
+            self.always = Decision(rules[0].verdict, rules[0], is_public=rules[0].verdict is Verdict.ALLOW)
+        #: Recent decisions. A decision is computed from its key alone, and rules never change.
         self._decided: BoundedDict[tuple[bytes, bytes, str], Decision] = BoundedDict(_MAX_DECIDED)
 
     def ask_for(self, auth_methods: tuple[type[AuthMethod], ...]) -> bool:
@@ -151,25 +168,27 @@ class Rules:
         if self.always is not None:
             return self.always
         path = target.partition(b"?")[0]
-        decision = self._decided.get((method, path, client))
+        key = method, path, client
+        decision = self._decided.get(key)
         if decision is None:
-            decision = self._decide(method, path, client)
+            decision = self._decide(RuleInput.parse(*key))
             if len(method) + len(path) <= _MAX_REMEMBERED:
-                self._decided.put((method, path, client), decision)
+                self._decided.put(key, decision)
         return decision
 
-    def _decide(self, method: bytes, path: bytes, client: str) -> Decision:
-        address = _parse(client)
-        if address is None and self.needs_address:
+    def _decide(self, request: RuleInput) -> Decision:
+        if request.client is None and self.needs_address:
             return _NO_ADDRESS
-        # Some services accept methods in any case.
-        name = method.decode("latin-1").upper()
-        parsed = RequestPath.parse(path)
-        decision, *others = self._possible(parsed, name, address)
+        rule, *others = _candidates(self.rules, request, Rule.match)
         # An authentication service has path rules of its own, and may take /public/../admin for a public path.
-        if not parsed.prefix and decision.rule is not None and decision.rule.asks_for((CheckAuth,)):
+        if (not request.path.prefix and rule.asks_for((CheckAuth,))) or not all(_agree(rule, each) for each in others):
             return _AMBIGUOUS
-        return decision if all(_agree(decision, other) for other in others) else _AMBIGUOUS
+        if rule is _DENY_THE_REST:
+            return _NO_RULE
+        is_public = rule.verdict is Verdict.ALLOW and all(
+            each.verdict is Verdict.ALLOW for each in rules_for_any_client(self.rules, request)
+        )
+        return Decision(rule.verdict, rule, is_public=is_public)
 
     def decide_stream(self, client: str) -> Decision:
         """Return whether the access rules allow or deny a TCP, TLS or UDP connection from the IP address ``client``.
@@ -179,41 +198,33 @@ class Rules:
             Decision(Verdict.DENY, self.needs_http) if self.needs_http is not None else self.decide(b"", b"/", client)
         )
 
-    def _possible(self, path: RequestPath, method: str, client: IPv4Address | IPv6Address | None) -> Iterator[Decision]:
-        """Yield every decision that could result, depending on how the service interprets the path."""
-        for rule in self.rules:
-            match = rule.match(path, method, client)
-            if match is not Match.NEVER:
-                yield Decision(rule.verdict, rule)
-            if match is Match.ALWAYS:
-                return
-        yield _NO_RULE
 
-
-def _is_within(network: IPv4Network | IPv6Network, others: Networks) -> bool:
-    return any(network.network_address in other and network.prefixlen >= other.prefixlen for other in others)
-
-
-def _agree(one: Decision, other: Decision) -> bool:
-    """Return whether two access decisions have the same effect. Different rules that ask for credentials do not,
-    because each accepts different guest links.
+def rules_for_any_client(rules: Sequence[Rule], request: RuleInput) -> Sequence[Rule]:
+    """Return the rules that could be the first match for a request's method and path, whoever sends the request. A
+    final deny rule is added if some clients would match none of them.
     """
-    return one.verdict is other.verdict and (one.verdict is not Verdict.ASK or one.rule is other.rule)
+    return list(_candidates(rules, request, Rule.match_any_client))
 
 
-def _network(text: str) -> IPv4Network | IPv6Network:
-    """Read a network. Clients with IPv4-mapped addresses count as IPv4 clients, so such a network is converted, too."""
-    network = ip_network(text, strict=False)
-    mapped = network.network_address.ipv4_mapped if isinstance(network, IPv6Network) else None
-    return network if mapped is None else IPv4Network((mapped, network.prefixlen - 96))
+def _candidates(rules: Sequence[Rule], request: RuleInput, match: Callable[[Rule, RuleInput], Match]) -> Iterator[Rule]:
+    """Yield the rules that may match a request, up to the first rule that certainly does."""
+    for rule in (*rules, _DENY_THE_REST):
+        found = match(rule, request)
+        if found is not Match.NEVER:
+            yield rule
+        if found is Match.ALWAYS:
+            return
 
 
-def _parse(client: str) -> IPv4Address | IPv6Address | None:
-    try:
-        address = ip_address(client)
-    except ValueError:
-        return None
-    return getattr(address, "ipv4_mapped", None) or address
+def _needs_http(rule: Rule) -> bool:
+    return rule.verdict is Verdict.ASK or any(each.source is not Source.ADDRESS for each in rule.conditions)
+
+
+def _agree(one: Rule, other: Rule) -> bool:
+    """Return whether two rules have the same effect. Different rules that ask for credentials do not, because each
+    accepts different guest links.
+    """
+    return one.verdict is other.verdict and (one.verdict is not Verdict.ASK or one is other)
 
 
 def make_rule(line: AccessRule) -> Rule:
@@ -223,14 +234,10 @@ def make_rule(line: AccessRule) -> Rule:
     """
     if line.problem:
         raise ConfigError(f"{line.origin}: access: {line.problem}" if line.origin else f"access: {line.problem}")
-    clients = line.allow or line.deny
-    networks = line.address if clients in ((), (EVERYONE,)) else clients
-    methods = frozenset(method.upper() for method in line.method)
+    conditions = line.conditions
     return Rule(
         Verdict.ALLOW if line.allow else Verdict.DENY if line.deny else Verdict.ASK,
         line.origin,
-        list(map(_network, networks)) if networks else None,
-        [PathPattern.parse(path) for path in line.path],
-        methods | {"HEAD"} if "GET" in methods else methods,
+        [CONDITIONS[name].parse(conditions[name]) for name in sorted(conditions, key=list(CONDITIONS).index)],
         auth_methods_of(line),
     )

@@ -15,8 +15,9 @@ from urllib.parse import quote
 import attrs
 from msgspec.structs import replace
 
+from pico.access.conditions import RuleInput
 from pico.access.paths import Match, PathPattern, RequestPath
-from pico.access.rules import Rule, Verdict, make_rule
+from pico.access.rules import Rule, Verdict, make_rule, rules_for_any_client
 from pico.config.addresses import ServiceAddress, is_folder, is_local, parse_service_of
 from pico.config.agent import ListenerConfig, RouteConfig
 from pico.errors import ConfigError
@@ -94,23 +95,16 @@ def with_index_rules(config: ListenerConfig) -> ListenerConfig:
     return replace(config, access=tuple(rules))
 
 
-def rules_for(rules: Sequence[Rule], path: str) -> Sequence[Rule]:
-    """Return the access rules that could be the first match for a GET request to ``path``, for any client address. A
-    final deny rule is added if some clients would match none of them.
+def rules_for(rules: Sequence[Rule], path: str, method: str = "GET") -> Sequence[Rule]:
+    """Return the access rules that could be the first match for a request to ``path``, whoever sends it. A final deny
+    rule is added if some clients would match none of them.
     """
-    parsed, found = RequestPath.parse(path.encode("ascii")), []
-    for rule in rules:
-        match = attrs.evolve(rule, networks=None).match(parsed, "GET", None)
-        if match is not Match.NEVER:
-            found.append(rule)
-        if match is Match.ALWAYS and rule.networks is None:
-            return found
-    return [*found, Rule(Verdict.DENY, "")] if rules else []
+    return rules_for_any_client(rules, RuleInput.parse(method.encode(), path.encode("ascii"), "")) if rules else []
 
 
-def bypasses_rules(rules: Sequence[Rule], alias: str, path: str) -> bool:
+def bypasses_rules(rules: Sequence[Rule], alias: str, path: str, method: str = "GET") -> bool:
     """Return whether serving the content of a path at another public path could admit a client that the rules deny."""
-    own, other = rules_for(rules, path), rules_for(rules, alias)
+    own, other = rules_for(rules, path, method), rules_for(rules, alias, method)
     is_public = all(rule.verdict is Verdict.ALLOW for rule in own)
     return not (is_public or own == other or all(rule.verdict is Verdict.DENY for rule in other))
 
@@ -182,10 +176,7 @@ def _bypasses_for_a_method(rules: Sequence[Rule], alias: str, path: str) -> Iter
     denied the URL path ``path`` could get the same content at ``alias``.
     """
     for method in {"", *(method for rule in rules for method in rule.methods)}:
-        matching = [
-            attrs.evolve(each, methods=frozenset()) for each in rules if not each.methods or method in each.methods
-        ]
-        yield bypasses_rules(matching, alias, path)
+        yield bypasses_rules(rules, alias, path, method)
 
 
 def _move(path: str | None, old: str, new: str) -> str | None:

@@ -71,6 +71,13 @@ class AccessRule(msgspec.Struct, frozen=True, kw_only=True):
     origin: str = ""
 
     @property
+    def conditions(self) -> Mapping[str, tuple[str, ...]]:
+        """The values of the conditions that the rule has, by name. Addresses in allow or deny count as ``address``."""
+        found = {name: getattr(self, name) for name in CONDITION_NAMES if getattr(self, name)}
+        clients = self.allow or self.deny
+        return found if clients in ((), (EVERYONE,)) else {**found, "address": clients}
+
+    @property
     def problem(self) -> str:
         """The reason why the rule is invalid; empty if it is valid."""
         verbs = [name for name in ("allow", "deny", *_ASKING) if getattr(self, name)]
@@ -83,7 +90,7 @@ class AccessRule(msgspec.Struct, frozen=True, kw_only=True):
 
     def _problem_with_values(self) -> str:
         """Parse the values again, because a program can construct a rule without going through a file."""
-        for name in ("password", "secret", "path", "method"):
+        for name in ("password", "secret", *CONDITION_NAMES):
             value = getattr(self, name)
             try:
                 for text in (value,) if isinstance(value, str) else value:
@@ -109,6 +116,11 @@ class AccessRule(msgspec.Struct, frozen=True, kw_only=True):
 
 
 _SETTINGS: Mapping[str, Leaf] = {leaf.dotted: leaf for leaf in leaves(AccessRule)}
+
+#: Every setting of a rule is a condition unless it is listed here, so that a new setting cannot be ignored.
+CONDITION_NAMES: tuple[str, ...] = tuple(
+    name for name in AccessRule.__struct_fields__ if name not in ("allow", "deny", *_ASKING, "secret", "origin")
+)
 
 
 class EndpointRules(msgspec.Struct, frozen=True, kw_only=True):

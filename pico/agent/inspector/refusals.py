@@ -110,7 +110,7 @@ def _suggest(entry: Entry, rules: Rules, decision: Decision) -> tuple[str, str]:
 def _place(rules: Sequence[Rule], decision: Decision, who: str, text: str, client: str) -> tuple[str, str]:
     """Return instructions for where to put a suggested rule, and its text: a flag if the rules came from flags."""
     if any(rule.origin.startswith("--") for rule in rules):
-        allowed = [str(each) for rule in rules if rule.origin == "--allow" for each in rule.networks or ()]
+        allowed = [str(each) for rule in rules if rule.origin == "--allow" for each in rule.networks]
         return "To let this client in, start the agent with:", f"--allow {','.join([*allowed, client])}"
     line = decision.rule.origin.rpartition(":")[2] if decision.rule is not None else ""
     return f"To let {who}, {f'put this before line {line}' if line.isdecimal() else 'add this rule'}:", text
