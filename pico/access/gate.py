@@ -29,7 +29,6 @@ from pico.access.gate_responses import (
     is_from_elsewhere,
     make_error,
     own_form,
-    private_lines,
     refusal,
     take_parameter,
 )
@@ -40,6 +39,7 @@ from pico.access.rules import Decision, Rule, Rules, Verdict
 from pico.access.sealed import LINK_PARAMETER, Scope
 from pico.access.session_cookies import expired_cookie, write_ended
 from pico.access.sessions import Sessions
+from pico.access.shared_caches import private_lines
 from pico.base.names import ENDED_HEADER, LOGOUT_PATH, EndpointKey
 from pico.net.deadlines import Deadlines
 from pico.net.http.exchange import Exchange, Stage
@@ -137,6 +137,8 @@ class Gate(Filter):
         self._identity_of = identity_of
         self._hinted: set[bytes] = set()
         self._links = LinkTargets(settings.rules.rules if settings.links else ())
+        #: The exchanges that are allowed without credentials, but would not be for every client.
+        self._restricted: set[Exchange] = set()
         self._visitor_of = visitor_of
         self._visits: OpenExchanges[Visit] = OpenExchanges(deadlines, _must_abort)
         #: Pending exchanges, and whether their body is being read.
@@ -191,6 +193,7 @@ class Gate(Filter):
             # The page that it leads to may ask for nothing, but others do.
             return self._sessions.follow_link(exchange, link, scope, map(link_secret, self._links.paths))
         if decision.verdict is Verdict.ALLOW and device is None:
+            self._note_allowed(exchange, decision)
             return None
         visit = Visit(exchange, visitor, decision, scope, device=device)
         self._visits.add(exchange, visit)
@@ -205,11 +208,19 @@ class Gate(Filter):
             return refusal(exchange, visitor.host, 403, "access denied", detail)
         return self._ask(visit, decision.rule)
 
+    def _note_allowed(self, exchange: Exchange, decision: Decision) -> None:
+        if not decision.is_public and not self._settings.dry_run:
+            self._restricted.add(exchange)
+
+    def is_verifying(self, exchange: Exchange) -> bool:
+        """Whether a request is pending because this gate waits for its body or checks its credentials."""
+        return exchange in self._waiting
+
     def refuses(self, exchange: Exchange, former: Sequence[Gate]) -> bool:
         """Whether this gate, created by a reload, denies a request that is already in progress.
 
-        The request's body is gone, so nothing is verified again. Credentials that were accepted stay valid as long as
-        the new rule still has the same authentication methods.
+        The request's body is gone, so nothing is verified again. Credentials that were accepted, or are being verified,
+        stay valid as long as the new rule still has the same authentication methods.
 
         :param former: the gates that have checked the request before.
         """
@@ -217,14 +228,19 @@ class Gate(Filter):
         visitor = self._visitor_of(exchange)
         decision = settings.rules.decide(head.method, head.path, visitor.client)
         if settings.dry_run or decision.verdict is Verdict.ALLOW:
+            self._note_allowed(exchange, decision)
             return False
         if decision.rule is None or decision.verdict is not Verdict.ASK:
             return True
         scope = Scope(settings.tenant or key.tenant, settings.endpoint or key.endpoint, visitor.host)
-        for known in (gate._visits.get(exchange) for gate in former):
-            if known is None or known.admission is None or known.scope != scope:
+        for gate in former:
+            known = gate._visits.get(exchange)
+            if known is None or known.scope != scope or (known.admission is None and not gate.is_verifying(exchange)):
                 continue
-            if all(auth_method in decision.rule.auth_methods for auth_method in known.auth_methods):
+            if known.device is not None and known.admission is known.device.admission:
+                if known.device.path in self._links.paths_of(decision.rule):
+                    return False
+            elif all(auth_method in decision.rule.auth_methods for auth_method in known.auth_methods):
                 return False
         visit = Visit(exchange, visitor, decision, scope)
         self._prepare(visit, decision.rule)
@@ -479,16 +495,20 @@ class Gate(Filter):
         return [*(line for line in lines if _plain_name(line) not in names), *added]
 
     def response_lines(self, exchange: Exchange, status: int, lines: list[bytes]) -> list[bytes]:
-        """Mark the response to an authenticated request as private, so that shared caches do not serve it to others."""
+        """Mark a response that not every client may get as private, so that shared caches do not serve it to others."""
         visit = self._visits.get(exchange)
-        if visit is None or visit.admission is None or status in _INTERIM:
+        admission = visit.admission if visit is not None else None
+        if (admission is None and exchange not in self._restricted) or status in _INTERIM:
             return lines
-        if visit.device is not None:
+        if visit is not None and visit.device is not None:
             lines = visit.device.to_client(lines)
         if self._answered[0] is not lines:
             self._answered = lines, private_lines(lines)
-        answered = visit.admission.answered
+        answered = admission.answered if admission is not None else ()
         return [*self._answered[1], *answered] if answered else self._answered[1]
+
+    def own_response(self, exchange: Exchange, response: Response) -> Response:
+        return attrs.evolve(response, lines=self.response_lines(exchange, response.status, [*response.lines]))
 
     def finished(self, exchange: Exchange) -> None:
         """Forget an exchange that has ended, and record for the access log which rule denied it, or would have in a dry
@@ -499,6 +519,7 @@ class Gate(Filter):
             self._bodies.release(exchange)
         if self._waiting:
             self._waiting.pop(exchange, None)
+        self._restricted.discard(exchange)
         visit = self._visits.pop(exchange, None)
         if visit is not None and visit.admission is None and (exchange.status >= 400 or self.dry_run):
             exchange.rule = self._describe(visit.decision)
@@ -508,7 +529,7 @@ def _must_abort(exchange: Exchange, visit: Visit) -> bool:
     admission = visit.admission
     if admission is None or admission.is_valid is None or admission.is_valid():
         return False
-    if exchange.stage is Stage.RESPONDING and not admission.ends_responses:
+    if exchange.stage is Stage.RESPONDING and not exchange.uploading and not admission.ends_responses:
         return False
     name, client = visit.scope.endpoint, visit.visitor.client or "a client"
     _log.info("{endpoint}: connection of {client} closed: its permission has ended", endpoint=name, client=client)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from base64 import b64decode
 from collections.abc import Container, Mapping, Sequence
 from typing import Final
@@ -28,27 +27,6 @@ OWN_COOKIES: Final = b"__Host-pico"
 #: How the User-Agent of a browser begins. Some programs, such as Java's HttpURLConnection, also accept HTML.
 #: curl accepts HTML only when its user asks for a page.
 _BROWSERS: Final = (b"Mozilla/", b"Opera/", b"Lynx/", b"Links", b"ELinks", b"w3m/", b"curl/")
-
-#: The Cache-Control directives that let shared caches serve a response to other clients (RFC 9111 section 5.2.2).
-_SHARING: Final = re.compile(rb"(?i)\s*(?:public|s-maxage\s*=.*)\s*")
-
-#: Headers that only shared caches read.
-_SHARED_CACHES: Final = (b"cdn-cache-control", b"surrogate-control")
-
-
-def private_lines(lines: Sequence[bytes]) -> list[bytes]:
-    """Return a response's header lines, changed so that shared caches do not store the response."""
-    kept, directives = [], []
-    for line in lines:
-        name, _, value = line.partition(b":")
-        name = name.lower()
-        if name == b"cache-control":
-            directives += [each.strip() for each in value.split(b",") if _SHARING.fullmatch(each) is None]
-        elif name not in _SHARED_CACHES:
-            kept.append(line)
-    if not {b"private", b"no-store"} & {each.lower() for each in directives}:
-        directives.append(b"private")
-    return [*kept, b"Cache-Control: " + b", ".join(filter(None, directives))]
 
 
 def cookies_in(head: RequestHead, name: str) -> Sequence[str]:

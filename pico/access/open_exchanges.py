@@ -1,4 +1,4 @@
-"""Aborts long responses and upgraded connections when the permission that admitted their request ends."""
+"""Aborts uploads, long responses and upgraded connections when the permission that admitted their request ends."""
 
 from __future__ import annotations
 
@@ -6,12 +6,10 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from pico.net.deadlines import Deadline, Deadlines
-from pico.net.http.exchange import Exchange, Stage
+from pico.net.http.exchange import Exchange
 
 #: Seconds between checks of all exchanges in progress.
 CHECK_INTERVAL: Final = 5.0
-
-_OPEN_STAGES: Final = (Stage.RESPONDING, Stage.SWITCHED)
 
 P = TypeVar("P")
 
@@ -39,9 +37,9 @@ class OpenExchanges(dict[Exchange, P]):
             self._timer.set(CHECK_INTERVAL)
 
     def check(self) -> None:
-        """Abort the responses and upgraded connections whose permission has ended."""
+        """Abort the uploads, responses and upgraded connections whose permission has ended."""
         for exchange, permission in list(self.items()):
-            if exchange.stage in _OPEN_STAGES and self._must_abort(exchange, permission):
+            if exchange.in_transit and self._must_abort(exchange, permission):
                 exchange.server.abort()
                 # After a reload, the owner may no longer be told that the exchange has finished.
                 self.pop(exchange, None)

@@ -222,12 +222,12 @@ class AgentListener(Gateway):
             each.close()
 
     def abort_denied(self, gate: Gate) -> None:
-        """Abort the responses and upgraded connections that the access rules of a newer gate deny."""
+        """Abort the uploads, responses and upgraded connections that the access rules of a newer gate deny."""
         if gate not in self._newer_gates:
             self._newer_gates.append(gate)
         asked = [each for each in (self._settings.gate, *self._newer_gates) if each is not None]
         for exchange in list(self._exchanges):
-            if exchange.stage in (Stage.RESPONDING, Stage.SWITCHED) and gate.refuses(exchange, asked):
+            if exchange.in_transit and gate.refuses(exchange, asked):
                 _log.info(
                     "{endpoint}: connection closed: the access rules deny it now", endpoint=self._settings.endpoint
                 )

@@ -81,9 +81,10 @@ class SessionTests(GateCase):
             clients.append(self.send("GET /", cookie, *lines))
             self.door.say(self.door.services[0].peers[-1], b"HTTP/1.1 " + answer + b"\r\n\r\n")
         waiting = self.send("GET /", cookie)
+        clients.append(self.send("POST /", cookie, b"Transfer-Encoding: chunked"))
         for seconds, ended in ((10, False), (16, True)):
             self.door.advance(seconds)
-            self.assertEqual([client.over for client in clients], [ended, ended])
+            self.assertEqual([client.over for client in clients], [ended] * 3)
         # It may still be the answer to what the visitor has sent in time.
         self.assertFalse(waiting.over)
 
@@ -94,6 +95,7 @@ class SessionTests(GateCase):
             (b"Cache-Control: s-maxage=9,no-cache", b"Cache-Control: no-cache, private"),
             (b"Cache-Control: no-store", b"Cache-Control: no-store"),
             (b"X-A: b\r\nCDN-Cache-Control: max-age=9", b"Cache-Control: private"),
+            (b"Cloudflare-CDN-Cache-Control: max-age=9", b"Cache-Control: private"),
         ]
         for sent, expected in cases:
             response = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n" + sent + b"\r\n\r\nok"

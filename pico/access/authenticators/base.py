@@ -55,7 +55,8 @@ class Admission:
     :ivar added: header lines to add for the service. They replace the client's headers with any spelling of these
         names.
     :ivar answered: header lines to add to the service's response.
-    :ivar is_valid: returns whether the permission still holds. It is called every few seconds for upgraded connections.
+    :ivar is_valid: returns whether the permission still holds. It is called every few seconds for uploads and
+        upgraded connections.
     :ivar ends_responses: whether ``is_valid`` also ends long responses, such as event streams.
     :ivar is_session: whether the permission rests on a session cookie alone, so that the next request with the same
         headers may reuse it.

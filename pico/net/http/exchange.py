@@ -256,6 +256,19 @@ class Exchange(Requester):
         return bytes(self._held or b"")
 
     @property
+    def uploading(self) -> bool:
+        """Whether more of the request body may still arrive."""
+        return not self._request_ended
+
+    @property
+    def in_transit(self) -> bool:
+        """Whether aborting the exchange would keep data from the backend or interrupt the response.
+
+        That is not the case while the backend has the whole request and has not begun to respond.
+        """
+        return self.stage is not _ENDED and not (self.stage is _WAITING and self._request_ended)
+
+    @property
     def accepted(self) -> int:
         """The number of bytes that the backend has accepted; see :func:`pico.net.http.transport.accepted_by_peer`.
 

@@ -155,6 +155,8 @@ class Access(Middleware):
         return None
 
     def refuses(self, exchange: Exchange, route: HostRoute) -> bool:
+        if any(gate.is_verifying(exchange) for gate in self._asked.get(exchange, ())):
+            return False  # After that decision, reached() applies the current rules.
         gates, former = self._begin(exchange, route)
         return any(gate.refuses(exchange, former) for gate in gates)
 

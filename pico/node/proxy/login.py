@@ -8,8 +8,9 @@ from typing import Literal
 import msgspec
 
 from pico.access.authenticators.login_accounts import Person, write_person
-from pico.access.gate_responses import OWN_COOKIES, private_lines, without_node_cookies
+from pico.access.gate_responses import OWN_COOKIES, without_node_cookies
 from pico.access.sealed import Scope
+from pico.access.shared_caches import private_lines
 from pico.base.names import GROUPS_HEADER, LOGIN_HEADER, USER_HEADER, EndpointKey
 from pico.net.http.exchange import Exchange, Stage
 from pico.net.http.headers import header_value
@@ -50,6 +51,10 @@ class LoginMiddleware(Middleware):
         # An endpoint there could log visitors in without asking them.
         detail = "visitors of all endpoints log in at this host, so no endpoint can have it; call it by another name"
         return self._errors.refusal(exchange, 404, "not found", detail, label="path")
+
+    def refuses(self, exchange: Exchange, route: HostRoute) -> bool:
+        session = self._sessions.used.get(exchange)
+        return session is not None and not self._sessions.is_valid(session, exchange.endpoint.tenant)
 
     def own_path(self, exchange: Exchange) -> Response | Literal[Stage.PENDING] | None:
         return self._pages.request(exchange)

@@ -94,7 +94,7 @@ class Middleware:
         return None
 
     def refuses(self, exchange: Exchange, route: HostRoute) -> bool:
-        """Return whether to abort a request that was already forwarded, because of a reload or a logout since then."""
+        """Return whether to abort a request in progress, because of a reload, revocation or logout since it began."""
         return False
 
     def pending_received(self, exchange: Exchange) -> None:

@@ -22,7 +22,7 @@ from pico.net.http.responses import SHARED_LINES, Response
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.proxy.domains import HostRoute, key_of
 from pico.node.proxy.middleware import ErrorResponses, Middleware
-from pico.node.proxy.tokens import Tokens
+from pico.node.proxy.tokens import Tokens, has_lost_token
 from pico.wire.http1.events import RequestHead
 
 #: Where clients look for the metadata of a resource; its own path may follow.
@@ -141,6 +141,10 @@ class OAuth(Middleware):
         issuer = "Pico" if resource is None else "its authorization server"
         error = RemoteProtocolError(401, "invalid token", f"the endpoint needs a token of {issuer}")
         return self._refuse(exchange, error, exchange.endpoint.endpoint, resource)
+
+    def refuses(self, exchange: Exchange, route: HostRoute) -> bool:
+        resource = self._resource_of(route)
+        return resource is not None and has_lost_token(exchange, route, resource.identify)
 
     def _resource_of(self, route: HostRoute) -> ProtectedResource | None:
         """Return the OAuth settings of the first of a host's candidate endpoints that requires OAuth; ``None`` if none

@@ -177,12 +177,12 @@ class ProxyPort(Gateway):
         self._tokens = tokens
 
     def close_refused(self) -> None:
-        """Abort the responses, upgraded connections, TCP connections and UDP sessions that are no longer allowed."""
+        """Abort the requests, upgraded connections, TCP connections and UDP sessions that are no longer allowed."""
         handlers = [handler for server in self.clients.open for handler in server.handlers] if self._middleware else ()
-        responding = {each for each in handlers if isinstance(each, Exchange) and each.stage is Stage.RESPONDING}
-        # Pending requests will be checked by the middleware anyway.
-        for exchange in responding.union(self.upgrades).difference(self._undecided):
-            if self._refuses(exchange):
+        in_transit = {each for each in handlers if isinstance(each, Exchange) and each.in_transit}
+        for exchange in in_transit.union(self.upgrades):
+            # Requests for the node's own pages have no endpoint.
+            if exchange.endpoint.endpoint and self._refuses(exchange):
                 _log.info(
                     "{endpoint}: connection of {client} closed: the access rules refuse it now",
                     endpoint=exchange.endpoint.name,
@@ -344,7 +344,7 @@ class ProxyPort(Gateway):
         return self.domains.routed_host(exchange.endpoint, forwarded, head.host or b"")
 
     def _refuses(self, exchange: Exchange) -> bool:
-        """Return whether the current middleware refuses a request that has already been forwarded."""
+        """Return whether the current middleware refuses a request in progress."""
         route = self._route_taken(exchange)
         return any(step.refuses(exchange, route) for step in self._middleware)
 

@@ -12,13 +12,15 @@ from __future__ import annotations
 from collections.abc import Callable, Container
 from typing import Final
 
+from pico.access.shared_caches import private_lines
 from pico.base.names import DEFAULT_TENANT, TENANT_HEADERS, EndpointKey, TenantId
 from pico.errors import RemoteProtocolError
-from pico.net.http.exchange import Exchange
+from pico.net.http.exchange import Exchange, Stage
 from pico.net.http.responses import SHARED_LINES, Response
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.proxy.domains import HostRoute, key_of
 from pico.node.proxy.middleware import ErrorResponses, Middleware, has_header
+from pico.node.tokens.authorized_connections import is_withdrawal
 from pico.wire.http1.events import RequestHead, ResponseHead
 
 #: The error for a request whose header names one endpoint while its host belongs to another endpoint, which the client
@@ -72,9 +74,17 @@ class Tokens(Middleware):
             return self._errors.unauthorized(exchange, error, route.endpoints[0])
         return None
 
+    def refuses(self, exchange: Exchange, route: HostRoute) -> bool:
+        if any(key_of(route.tenant, endpoint) in self.resources for endpoint in route.endpoints):
+            return False  # The OAuth middleware decides.
+        return has_lost_token(exchange, route, lambda head: self.identify(route.tenant, head))
+
     def response(self, exchange: Exchange, head: ResponseHead, lines: list[bytes]) -> list[bytes]:
-        needed = self.required or exchange.endpoint in self.resources
-        return [*lines, *SHARED_LINES] if needed and not has_header(head, b"access-control-allow-origin") else lines
+        if not self.required and exchange.endpoint not in self.resources:
+            return lines
+        if head.status >= 200:
+            lines = private_lines(lines)
+        return lines if has_header(head, b"access-control-allow-origin") else [*lines, *SHARED_LINES]
 
     def permit(self, exchange: Exchange, route: HostRoute, identity: Identity, *, alone: bool = False) -> None:
         """Check that a client may use the first endpoint of a route, and set ``exchange.endpoint`` to it.
@@ -120,6 +130,16 @@ def identify(verifier: IVerifier, owner: TenantId, head: RequestHead) -> Identit
         sender = identity
     detail = "this host belongs to another tenant than the token; use a host of its tenant, or another token"
     raise RemoteProtocolError(401, "unknown tenant", detail, sender)
+
+
+def has_lost_token(exchange: Exchange, route: HostRoute, verify: Callable[[RequestHead], Identity]) -> bool:
+    """Return whether a request has not been forwarded completely, and its token has been withdrawn since it began."""
+    if not exchange.uploading and exchange.stage is not Stage.PENDING:
+        return False
+    try:
+        return not verify(exchange.head).may_use(route.endpoints[0])
+    except RemoteProtocolError as error:
+        return is_withdrawal(error)
 
 
 def check_other_site(identity: Identity, other: str, *, alone: bool = False) -> None:

@@ -288,6 +288,7 @@ class Clients(Part):
             None if isinstance(verifiers.clients, AllowAll) else verifiers.clients,
             {key: resource.verifier for key, resource in verifiers.resources.items()},
         )
+        self.port.close_refused()
 
     def drain(self) -> None:
         self.port.clients.stop_keep_alive()

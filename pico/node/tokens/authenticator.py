@@ -11,6 +11,7 @@ from pico.base.names import TOKEN_HEADERS, TenantId, authorization_of
 from pico.errors import RemoteProtocolError
 from pico.net.http.exchange import Exchange
 from pico.node.interfaces import Identity
+from pico.node.tokens.authorized_connections import is_withdrawal
 from pico.wire.http1.events import RequestHead
 
 #: A function that authenticates a request to a tenant's endpoint and returns the client's identity. It raises
@@ -76,5 +77,5 @@ class TokenHolders(Authenticator[TokenAuth]):
         """
         try:
             return self._identify(visit).may_use(name)
-        except RemoteProtocolError:
-            return False
+        except RemoteProtocolError as error:
+            return visit.exchange.head.upgrade is None and not is_withdrawal(error)

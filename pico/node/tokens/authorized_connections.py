@@ -29,6 +29,14 @@ CLOCK_INTERVAL = 1.0
 _Connection = TypeVar("_Connection")
 
 
+def is_withdrawal(error: RemoteProtocolError) -> bool:
+    """Return whether the refusal of a token that was valid before ends the uploads that use the token.
+
+    An upload may outlast a short-lived token, or continue while the keys of an issuer are not available.
+    """
+    return not isinstance(error, TokenExpired) and error.code != 503
+
+
 class AuthorizedConnections(Generic[_Connection]):
     """Tracks the token that authorized each long-lived connection: an agent's tunnel, or a client's WebSocket.
 
