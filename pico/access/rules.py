@@ -200,7 +200,7 @@ class Rules:
 
 
 def rules_for_any_client(rules: Sequence[Rule], request: RuleInput) -> Sequence[Rule]:
-    """Return the rules that could be the first match for a request's method and path, whoever sends the request. A
+    """Return the rules that could be the first match for a request's method and path, for any client. A
     final deny rule is added if some clients would match none of them.
     """
     return list(_candidates(rules, request, Rule.match_any_client))

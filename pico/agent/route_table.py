@@ -96,7 +96,7 @@ def with_index_rules(config: ListenerConfig) -> ListenerConfig:
 
 
 def rules_for(rules: Sequence[Rule], path: str, method: str = "GET") -> Sequence[Rule]:
-    """Return the access rules that could be the first match for a request to ``path``, whoever sends it. A final deny
+    """Return the access rules that could be the first match for a request to ``path`` from any client. A final deny
     rule is added if some clients would match none of them.
     """
     return rules_for_any_client(rules, RuleInput.parse(method.encode(), path.encode("ascii"), "")) if rules else []
