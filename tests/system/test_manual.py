@@ -295,7 +295,8 @@ class ManualTests(SystemTestCase):
         with Client(reader.replacements.ports[443]) as client:
             client.socket = context.wrap_socket(client.socket, server_hostname="s.example.com")
             pretended = [
-                (name, "9.9.9.9") for name in ("X-Forwarded-For", "X-Real-IP", "Forwarded", "X-Forwarded-Port")
+                (name, "9.9.9.9")
+                for name in ("X-Forwarded-For", "X-Real-IP", "Forwarded", "X-Forwarded-Port", "X-Forwarded-Prefix")
             ]
 
             def describe() -> Response | None:
