@@ -133,3 +133,12 @@ def id_prefix(client: str | bytes) -> bytes:
         is truncated.
     """
     return client[:_DIGITS] if isinstance(client, bytes) else sha256(client.encode()).hexdigest()[:_DIGITS].encode()
+
+
+def network_of(host: str) -> str:
+    """Return the IPv4 address of a client, or the /64 network of its IPv6 address, which one client may control."""
+    try:
+        address = ip_address(host) if ":" in host else None
+    except ValueError:
+        return host
+    return host if address is None else str(getattr(address, "ipv4_mapped", None) or address.packed[:8].hex())

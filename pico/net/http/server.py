@@ -19,6 +19,7 @@ from twisted.python.failure import Failure
 from pico.base.native import mypyc_attr
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.http.client import HTTPClientProtocol
+from pico.net.http.head_memory import HeadMemory
 from pico.net.http.responses import Response
 from pico.net.http.transport import IStreamTransport
 from pico.wire.events import Failed
@@ -46,6 +47,7 @@ class ServerSettings:
         sending side.
     :ivar max_requests: requests per connection (0 = unlimited).
     :ivar own_lines: header lines of the responses that Pico makes itself.
+    :ivar head_memory: shared by all connections with these settings.
     """
 
     head_timeout: float = 10.0
@@ -57,6 +59,7 @@ class ServerSettings:
     max_requests: int = 0
     limits: HTTP1Limits = DEFAULT_LIMITS
     own_lines: Sequence[bytes] = ()
+    head_memory: HeadMemory = attrs.field(factory=HeadMemory, eq=False)
 
 
 class RequestHandler(Protocol):

@@ -52,7 +52,17 @@ class HTTP1ServerProtocol(HTTPServerProtocol):
     :ivar half_closed: whether the client has closed its sending side, and everything before that was read.
     """
 
-    __slots__ = ("_core", "_idle_timeout", "_max_requests", "_out", "_paused", "_silent", "_watch", "half_closed")
+    __slots__ = (
+        "_core",
+        "_counted",
+        "_idle_timeout",
+        "_max_requests",
+        "_out",
+        "_paused",
+        "_silent",
+        "_watch",
+        "half_closed",
+    )
 
     def __init__(
         self,
@@ -65,6 +75,8 @@ class HTTP1ServerProtocol(HTTPServerProtocol):
     ) -> None:
         super().__init__(application, settings, deadlines, peer_host)
         self._core = ServerConnection(cache, settings.limits)
+        #: Whether the connection is counted in ``head_memory``.
+        self._counted = False
         self._idle_timeout = settings.idle_timeout
         self._max_requests = settings.max_requests
         self._out: list[bytes] = []
@@ -99,6 +111,8 @@ class HTTP1ServerProtocol(HTTPServerProtocol):
                 self._begin_head()
             elif (phase is _EXCHANGE or phase is _BLOCKED) and self._core.held >= MAX_HELD:
                 self.pause_reading(_PIPELINE)
+        if self._core.held or self._core.large_head or self._counted:
+            self._count_heads()
 
     def readConnectionLost(self) -> None:
         self.half_closed = True
@@ -118,6 +132,7 @@ class HTTP1ServerProtocol(HTTPServerProtocol):
         if self._watch is not None:
             self._watch.cancel()
         self._out.clear()
+        self._stop_counting()
         super().connectionLost(reason)
 
     # IPushProducer: the transport is full, or has room again
@@ -205,6 +220,7 @@ class HTTP1ServerProtocol(HTTPServerProtocol):
     def switched_lost(self) -> None:
         if self.phase is _SWITCHED:
             self.phase = _CLOSED
+            self._stop_counting()
             self._application.connection_lost(self)
 
     def truncate(self) -> None:
@@ -291,6 +307,31 @@ class HTTP1ServerProtocol(HTTPServerProtocol):
             self._begin_head()
         else:
             self._deadline.set(self._idle_timeout)
+        if self._counted:
+            self._count_heads()
+
+    def _count_heads(self) -> None:
+        """Report the bytes of an unfinished head or of pipelined requests, and of an unusually large current head."""
+        size = self._core.held + self._core.large_head
+        if size and self.phase is not _CLOSED:
+            self._counted = True
+            settings = self._settings
+            settings.head_memory.hold(self, self.peer_host, size, settings.limits.header_bytes, self._evict)
+        else:
+            self._stop_counting()
+
+    def _stop_counting(self) -> None:
+        if self._counted:
+            self._counted = False
+            self._settings.head_memory.release(self)
+
+    def _evict(self) -> None:
+        self._counted = False
+        self._core.discard()
+        if self.phase is _HEAD:
+            self._refuse(503, "too many large request heads")
+        else:
+            self.abort()
 
     def _begin_head(self) -> None:
         """Start the time limit of a head, which further bytes do not extend."""

@@ -143,6 +143,9 @@ class HTTP2Connection(StreamHost):
     def delivered(self) -> None:
         """Called after received data was passed to the protocols of all streams that are not paused."""
 
+    def processed(self) -> None:
+        """Called after received frames were processed, unless the connection is closing."""
+
     def settings_received(self) -> None:
         """The peer has sent its settings, or changed them."""
 
@@ -237,6 +240,8 @@ class HTTP2Connection(StreamHost):
                 return
         self._deliver()
         self._flush_soon()
+        if not self.closing:
+            self.processed()
 
     def connectionLost(self, reason: Failure) -> None:
         while self._client and not self.closing and self.session.held:

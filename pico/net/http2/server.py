@@ -268,6 +268,17 @@ class HTTP2ServerConnection(HTTP2Connection):
             self._has_unread = unread > 0
             self._unread_bodies.update(self, unread)
 
+    def processed(self) -> None:
+        size, memory = self.session.unfinished_head, self.server_settings.head_memory
+        if size:
+            memory.hold(self, self.peer_host, size, self._settings.max_header_bytes, self._evict)
+        elif memory.total:
+            memory.release(self)
+
+    def _evict(self) -> None:
+        self.session.discard()
+        self.fail(ErrorCode.ENHANCE_YOUR_CALM, "too many large request heads")
+
     def peer_goes_away(self, last: int) -> None:
         self._leaving = True
         if not self.streams:
@@ -275,6 +286,7 @@ class HTTP2ServerConnection(HTTP2Connection):
 
     def closed(self, reason: Failure) -> None:
         self.share.close()
+        self.server_settings.head_memory.release(self)
         self._unread_bodies.update(self, 0)
         self._deadline.cancel()
         self._counter.connection_closed(self)

@@ -11,9 +11,9 @@ the other connections of its address do.
 from __future__ import annotations
 
 from collections.abc import Callable
-from ipaddress import IPv6Address
 from typing import Final
 
+from pico.net.addresses import network_of
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.http2.stream import HTTP2Stream
 
@@ -42,7 +42,7 @@ class ClientShares:
 
     def join(self, host: str) -> Share:
         """Return the share of a new connection, which must call :meth:`Share.close` when it is lost."""
-        key: object = object() if self._is_proxy(host) else _network_of(host)
+        key: object = object() if self._is_proxy(host) else network_of(host)
         client = self._clients.get(key)
         if client is None:
             client = self._clients[key] = _Client(self, key)
@@ -160,12 +160,3 @@ class Share:
         self._admitted.add(stream)
         self._slots[stream] = True
         self._client.free_slots -= 1
-
-
-def _network_of(host: str) -> str:
-    """Return the IPv4 address of a client, or the /64 network of its IPv6 address, which one client may control."""
-    try:
-        address = IPv6Address(host)
-    except ValueError:
-        return host
-    return str(address.ipv4_mapped or address.packed[:8].hex())

@@ -29,6 +29,7 @@ from pico.errors import RemoteProtocolError
 from pico.net.http.access_log import AccessLogger, Route
 from pico.net.http.client import Backend, FailureKind
 from pico.net.http.exchange import Exchange, Gateway, Stage
+from pico.net.http.head_memory import HeadMemory
 from pico.net.http.headers import REQUEST_ID_LINE, RequestIds, header_value, received_id
 from pico.net.http.responses import Response, error_response, page_response
 from pico.net.http.server import HTTPServerProtocol, RequestHandler, ServerSettings, host_of
@@ -145,6 +146,7 @@ class ProxyPort(Gateway):
         )
         #: See :attr:`ServerSettings.own_lines`. All connections share them, so that a reload changes them everywhere.
         self._own_lines: list[bytes] = []
+        self._head_memory = HeadMemory()
         #: The requests that a middleware keeps pending, each with its route and the middleware that is still to run.
         self._undecided: dict[Exchange, tuple[HostRoute, Iterator[Middleware]]] = {}
         self.upgrades: dict[Exchange, tuple[EndpointKey, Identity]] = {}
@@ -158,7 +160,8 @@ class ProxyPort(Gateway):
         proxy = settings.section
         self._own_lines[:] = settings.server.own_lines
         self._secure = proxy.tls.enabled
-        self._settings = attrs.evolve(settings, server=attrs.evolve(settings.server, own_lines=self._own_lines))
+        server = attrs.evolve(settings.server, own_lines=self._own_lines, head_memory=self._head_memory)
+        self._settings = attrs.evolve(settings, server=server)
         self._access_log = settings.access_log
         self.response_timeout = proxy.timeout
         self.read_timeout = proxy.http.read_timeout

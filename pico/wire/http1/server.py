@@ -62,6 +62,9 @@ _W_ENDED: Final[Writing] = Writing.ENDED
 #: small pipelined requests would otherwise take quadratic time.
 _PIECE: Final = 4096
 
+#: The size above which a complete head is reported in ``large_head``. Browsers' heads are much smaller.
+LARGE_HEAD: Final = 32_768
+
 
 class ServerConnection:
     """Handles one request at a time. Pipelined data is buffered until :meth:`next_request` is called.
@@ -71,6 +74,7 @@ class ServerConnection:
     :ivar held: the number of received bytes that have not produced an event yet: a partial head or a pipelined request.
     :ivar closing: whether :meth:`close_after_response` or :meth:`close_with_next_head` was called.
     :ivar keep_alive: whether the connection stays open after the response; valid once the response head was sent.
+    :ivar large_head: the size of the current request's head if it exceeds :data:`LARGE_HEAD`; otherwise 0.
     :ivar request: the current request.
     :ivar unsent: the bytes of the response body that remain to be sent, according to its Content-Length.
     """
@@ -86,6 +90,7 @@ class ServerConnection:
         "closing",
         "held",
         "keep_alive",
+        "large_head",
         "reading",
         "request",
         "unsent",
@@ -104,6 +109,7 @@ class ServerConnection:
         self.held = 0
         self.closing = False
         self.keep_alive = True
+        self.large_head = 0
         self.reading = _R_HEAD
         self.request: RequestHead | None = None
         self.unsent = 0
@@ -138,6 +144,7 @@ class ServerConnection:
         self.reading = _R_HEAD
         self.writing = _W_HEAD
         self.request = None
+        self.large_head = 0
         events: list[Event] = []
         held = self._held
         start = self._held_from
@@ -148,6 +155,14 @@ class ServerConnection:
         self._held_from = start if self._held else 0
         self.held = len(self._held) - self._held_from + len(self._head.part)
         return events
+
+    def discard(self) -> None:
+        """Free the held bytes, and ignore all further input."""
+        self.reading = _R_DEAD
+        self._head.part.clear()
+        self._held = b""
+        self._held_from = 0
+        self.held = 0
 
     def take_leftover(self) -> bytes:
         """After a 101, return what the client sent after its request."""
@@ -186,6 +201,8 @@ class ServerConnection:
         except RemoteProtocolError as error:
             raise self._head.fault(head + b"\r\n\r\n", complete=True) or error from None
         self.request = request
+        if len(head) > LARGE_HEAD:
+            self.large_head = len(head)
         events.append(request)
         framing = request.framing
         if framing is NO_BODY:

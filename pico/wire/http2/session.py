@@ -215,6 +215,13 @@ class HTTP2Session:
         """Whether the connection's send window is open."""
         return self._send_window > 0
 
+    @property
+    def unfinished_head(self) -> int:
+        """The number of buffered bytes of a header section that has not arrived completely."""
+        if self._block_stream:
+            return self._block_size + len(self._rest)
+        return len(self._rest) if len(self._rest) > 3 and self._rest[3] == HEADERS and not self.held else 0
+
     # Receiving
 
     def receive_data(self, data: bytes, now: float) -> list[Event]:
@@ -238,6 +245,14 @@ class HTTP2Session:
             self.held = False
             events.append(Failed(error.with_traceback(None)))
         return events
+
+    def discard(self) -> None:
+        """Free the buffered input, and ignore all further input."""
+        self._failed = True
+        self._block = []
+        self._block_stream = 0
+        self._rest = b""
+        self.held = False
 
     def hold(self, data: bytes) -> None:
         """Buffer received bytes without processing them, until the next call of :meth:`receive_data`."""
