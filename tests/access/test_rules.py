@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+from urllib.parse import quote
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.access.mistakes import probable_mistakes
@@ -84,6 +86,25 @@ DISGUISED = [
     "/static/.%09./admin/users",
     "/static/%EF%BC%8E%EF%BC%8E/admin/users",
     "/static/%2525252e%2525252e/admin/users",
+    "/static/%c1%1c/admin/users",
+    "/static/%e0%80%ae%e0%80%ae/admin/users",
+    "/static/.%ff./admin/users",
+    "/static/..%20/admin/users",
+    "/static/..%00x/admin/users",
+    "/static/....//admin/users",
+    "/static/..%C2%A5admin/users",
+    "/static/%252%09e%252%09e/admin/users",
+    "/static/%EF%BC%852e%EF%BC%852e/admin/users",
+    "/static../admin/users",
+    "/static/x%0d%0aGET%20/admin/users",
+    "/ad%09min/users",
+    "/ad%E2%80%8Cmin/users",
+    "/%E2%82%ACadmin/users",
+    "/%E1dmin/users",
+    "/%2561dmin/users",
+    "/;x/admin/users",
+    "/a%3C",
+    "/" + "%EF%B7%BA" * 200,
     # Where these lead depends on what a service takes for a segment.
     "/x/../admin//../users",
     "/x/../admin/..;/users",
@@ -107,6 +128,27 @@ UNUSUAL = [
     ("/%C3%84rger", ASK),
     ("/v1/model:predict", ASK),
     ("/Photos/%C3%84pfel", ASK),
+]
+
+#: Paths of real sites and file servers, which no service reads as /admin or as the root.
+ORDINARY = [
+    "/_next/static/chunks/app/feed/@modal/(..)photo/[id]/page.js",
+    "/_next/static/chunks/app/(...)photo/(..)(..)feed/page.js",
+    "/wiki/Talk:When_Harry_Met_Sally.../Archive_1",
+    "/dav/100%cacao.jpg",
+    "/dav/50%10.txt",
+    "/dav/More…/a.txt",
+    "/dav/wait ... what",
+    "/...and more",
+    "/【お知らせ】.pdf",
+    "/¿Qué-es",
+    "/❤️",
+    "/✅ admin guide.txt",
+    "/€-prices",
+    "/a (1).png",
+    "/admin (1).png",
+    "/(1)/admin",
+    "/backup-2024~1.txt",
 ]
 
 
@@ -137,6 +179,20 @@ class DecisionTests(SynchronousTestCase):
     def test_disguised_path_never_passes_a_rule_that_stands_after_it(self) -> None:
         rules = _rules(AccessRule(deny=("everyone",), path=("/admin/*",)), AccessRule(allow=("everyone",)))
         self.assertEqual({_verdict(rules, path) for path in DISGUISED}, {AMBIGUOUS})
+
+    def test_ordinary_path_is_not_affected_by_rules_for_other_paths(self) -> None:
+        rules = _rules(AccessRule(deny=("everyone",), path=("/admin/*", "/")), AccessRule(allow=("everyone",)))
+        self.assertEqual([path for path in ORDINARY if _verdict(rules, quote(path)) is not ALLOW], [])
+
+    def test_rule_for_a_path_with_symbols_covers_its_other_spellings(self) -> None:
+        for pattern, paths in (
+            ("/€/*", ("/%25E2%2582%25AC/x", "/%E2%82%AC;a/x", "/./%E2%82%AC/x")),
+            ("/a (1)/b", ("/A%20(1)/b", "/a+(1)//b", "/a%20%281%29/b.")),
+            ("/büro/*", ("/b%FCro/x", "/B%C3%9CRO/(1)")),
+            ("/100%25ab/*", ("/100%25AB/x", "/100%2525ab/x")),
+        ):
+            rules = _rules(AccessRule(deny=("everyone",), path=(pattern,)), AccessRule(allow=("everyone",)))
+            self.assertEqual([path for path in paths if _verdict(rules, path) is ALLOW], [], pattern)
 
     def test_paths_do_not_matter_without_conditions_for_them(self) -> None:
         rules = _rules(AccessRule(allow=("everyone",)))

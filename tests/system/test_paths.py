@@ -36,6 +36,7 @@ OWNERS_ALIASES = ("/static/alias/users", "/static/private/")
 
 SEPARATORS = ("//", "%2f", "%2F", "\\", "%5c", "%252f", "/./", ";/", ";x/", "/;/", "%00/", "%20/", "./", "/%09/")
 PARENTS = ("..", "%2e%2e", ".%2E", "%252e%252e", "..;", ".%09.", "%c0%ae%c0%ae", "%EF%BC%8E%EF%BC%8E")
+SYMBOLS = ("(", ")", "...", "%E2%82%AC", "%E2%80%8B", "%ff", "%25", "%09", "%20", "+", "(..)", ";x", ":", "%0a")
 FILLERS = ("x", "%3F", "%23", ";", "%3B", "%00", "a%20b", "@x", "x:1", "static", "api")
 STARTS = ("//x", "/\\x", "///x", "/%2Fx", "//x:1", "//u@x")
 ENDS = ("/", "//", "/.", ";x", "%3Fx", "%23x", "%00", "%20", ".", "?/../x")
@@ -77,6 +78,11 @@ func main() { http.ListenAndServe("127.0.0.1:"+os.Args[1], http.FileServer(http.
 """
 
 
+def with_symbol(segment: str, rng: random.Random) -> str:
+    place = rng.choice((0, 1, len(segment)))
+    return segment[:place] + rng.choice(SYMBOLS) + segment[place:]
+
+
 def make_path(rng: random.Random) -> str:
     """Return the path of a page, possibly reached by a detour, with some parts spelled differently."""
     segments = rng.choice(PAGES).split("/")[1:]
@@ -85,7 +91,7 @@ def make_path(rng: random.Random) -> str:
         segments = [*detour, *(rng.choice(PARENTS[: rng.choice((3, 8))]) for _ in detour), *segments]
     path = rng.choice(STARTS) if rng.random() < 0.15 else ""
     for segment in segments:
-        spellings = (segment.upper(), f"%{ord(segment[0]):02x}{segment[1:]}")
+        spellings = (segment.upper(), f"%{ord(segment[0]):02x}{segment[1:]}", with_symbol(segment, rng))
         path += rng.choice(SEPARATORS) if path and rng.random() < 0.15 else "/"
         path += rng.choice(spellings) if rng.random() < 0.1 else segment
     return path + (rng.choice(ENDS) if rng.random() < 0.15 else "")
