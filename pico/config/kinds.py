@@ -323,15 +323,21 @@ def _parse_header_line(text: str) -> tuple[str, ...]:
     return (f"{_parse_header_name(name)}: {_parse_header(value.strip())}",)
 
 
+def _is_scheme_of_pages(scheme: str) -> bool:
+    """Return whether pages can have a URL scheme. Apps and browser extensions choose their own schemes."""
+    is_mistake = scheme in ("ws", "wss", "ftp", "file") or re.fullmatch("h+t*p*s*", scheme) is not None
+    return scheme in ("http", "https") or (re.fullmatch("[a-z][a-z0-9+.-]*", scheme) is not None and not is_mistake)
+
+
 def _parse_origin(word: str) -> str:
-    """Validate a CORS origin such as ``https://app.example.com``, or ``*`` for all origins."""
+    """Validate a CORS origin such as ``https://app.example.com`` or ``tauri://localhost``, or ``*`` for all."""
     scheme, _, authority = word.partition("://")
     if word != "*":
         try:
             address = parse_address(authority if ":" in authority else f"{authority}:1")
         except ValueError:
             address = None
-        if scheme not in ("http", "https") or address is None or not address.host or "/" in authority:
+        if not _is_scheme_of_pages(scheme) or address is None or not address.host or "/" in authority:
             raise ValueError(f"{quoted(word)} is not an origin such as https://app.example.com, or *")
     return word.lower()
 

@@ -19,6 +19,8 @@ EXAMPLE = """cors: [https://App.example.com, "http://[::1]:3000"]
 WRONG = [
     ("cors: [https://app.example.com/x]", "is not an origin such as https://app.example.com"),
     ("cors: [app.example.com]", "is not an origin"),
+    ("cors: [htps://app.example.com]", "is not an origin"),
+    ("cors: [wss://app.example.com]", "is not an origin"),
     ("cors: ['null']", "is not an origin"),
     ("headers: {request: {set: {Host: a}}}", "Host cannot be changed; use host_header"),
     ("headers: {request: {set: {X-Pico-Client: a}}}", "X-Pico-Client cannot be changed"),
@@ -38,6 +40,11 @@ WRONG = [
 
 
 class ChangesTests(SynchronousTestCase):
+    def test_apps_and_browser_extensions_can_be_cors_origins(self) -> None:
+        origins = ("capacitor://localhost", "app://obsidian.md", "chrome-extension://abcdefghijklmnop")
+        (listener,) = load(AgentConfig, yaml_text=f"{LISTENER}cors: [{', '.join(origins)}]").config.listeners
+        self.assertEqual(listener.cors, origins)
+
     def test_changes_are_read(self) -> None:
         (listener,) = load(AgentConfig, yaml_text=LISTENER + EXAMPLE).config.listeners
         self.assertEqual(listener.cors, ("https://app.example.com", "http://[::1]:3000"))

@@ -26,6 +26,7 @@ from pico.node.login.flow import PendingLogin
 from pico.node.login.groups import find_claim, groups_problem, spelling_problem
 from pico.node.tokens.key_set import PublishedKeys, fetch_key_set
 from pico.node.tokens.verify import UnknownKey, verify_signature
+from pico.wire.jwt import read_token
 
 _log: Final = Logger(namespace="login")
 
@@ -271,6 +272,12 @@ class OpenIDProvider(IdentityProvider):
     async def _verify(self, token: bytes) -> bytes:
         """Verify the signature of an ID token, and return its payload."""
         assert self._keys is not None
+        algorithm = _algorithm_of(token)
+        if algorithm in ("HS256", "HS384", "HS512"):
+            raise LoginFailed(
+                f"the ID token is signed with the client secret ({algorithm}), which is not supported; choose an RSA "
+                "or EC signing key for this client at the provider (in authentik: the provider's Signing Key)"
+            )
         if self._clock.seconds() >= self._keys.due:
             await self._keys.when_loaded()
         try:
@@ -286,6 +293,15 @@ class OpenIDProvider(IdentityProvider):
         self, method: str, url: str, headers: Headers | None = None, fields: Mapping[str, str] | None = None
     ) -> Document:
         return await send(self._client, self._clock, method, url, headers, fields)
+
+
+def _algorithm_of(token: bytes) -> object:
+    """Return the algorithm that the header of a token names, without verifying the token; ``None`` if malformed."""
+    try:
+        header = read_token(token)["header"]
+    except RemoteProtocolError:
+        return None
+    return header.get("alg") if isinstance(header, dict) else None
 
 
 async def send(

@@ -42,6 +42,8 @@ class Provider(Service):
             "jwks_uri": f"{ISSUER}/jwks",
         }
         self.key, self.kid = "ES256", "1"
+        #: The algorithm of the published key, if the tokens use another algorithm.
+        self.published = ""
         self.signer: object = None
         self.claims: dict[str, Any] = {
             "iss": ISSUER,
@@ -76,7 +78,7 @@ class Provider(Service):
             return self.refusal or {"id_token": token, "access_token": "a", "token_type": "Bearer"}
         documents = {
             "/.well-known/openid-configuration": self.metadata,
-            "/jwks": {"keys": [jwk_of(self.key, kid=self.kid)]},
+            "/jwks": {"keys": [jwk_of(self.published or self.key, kid=self.kid)]},
             "/userinfo": self.userinfo,
         }
         return {**documents, **self.others}.get(path)

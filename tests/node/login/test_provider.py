@@ -140,6 +140,12 @@ class ProviderTests(ProviderTestCase):
         self.result(self.accounts.identify(LOGIN, "c", ""))
         self.assertEqual(self.provider.paths.count("/jwks"), 2)
 
+    def test_token_that_is_signed_with_the_client_secret_is_explained(self) -> None:
+        self.result(self.accounts.identify(LOGIN, "c", ""))
+        self.provider.key, self.provider.signer = "HS256", "s" * 64
+        self.provider.published = "ES256"
+        self.assertIn("signed with the client secret (HS256)", self.failure(self.accounts.identify(LOGIN, "c", "")))
+
     def test_forged_token_is_refused(self) -> None:
         self.result(self.accounts.identify(LOGIN, "c", ""))
         self.provider.signer = ec.generate_private_key(ec.SECP256R1())
