@@ -24,6 +24,9 @@ MAX_FORM: Final = 4096
 #: The prefix of the names of Pico's cookies.
 OWN_COOKIES: Final = b"__Host-pico"
 
+#: The headers in which clients of Anthropic's, Azure's and Google's APIs send their key.
+API_KEY_HEADERS: Final = (b"x-api-key", b"api-key", b"x-goog-api-key")
+
 #: How the User-Agent of a browser begins. Some programs, such as Java's HttpURLConnection, also accept HTML.
 #: curl accepts HTML only when its user asks for a page.
 _BROWSERS: Final = (b"Mozilla/", b"Opera/", b"Lynx/", b"Links", b"ELinks", b"w3m/", b"curl/")
@@ -80,10 +83,16 @@ def bearer_password(head: RequestHead) -> str | None:
     A JSON Web Token is meant for a node or for the service, and must not count as a wrong password.
     """
     scheme, _, value = head.fields.value(b"authorization").partition(b" ")
-    value = value.strip()
-    if scheme.lower() != b"bearer" or not value or (value.startswith(b"eyJ") and value.count(b".") == 2):
-        return None
-    return _decode_password(value)
+    return _key_password(value.strip()) if scheme.lower() == b"bearer" else None
+
+
+def api_key_passwords(head: RequestHead) -> Mapping[bytes, str]:
+    """Return the values of a request's :data:`API_KEY_HEADERS` by their names, except for JSON Web Tokens."""
+    return {name: key for name in API_KEY_HEADERS if (key := _key_password(head.fields.value(name)))}
+
+
+def _key_password(value: bytes) -> str | None:
+    return None if not value or (value.startswith(b"eyJ") and value.count(b".") == 2) else _decode_password(value)
 
 
 def header_password(head: RequestHead) -> str | None:

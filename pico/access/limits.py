@@ -6,8 +6,9 @@ from collections.abc import Callable
 from math import ceil
 from typing import Final
 
-from pico.access.authenticators.password_check import MAX_CLIENTS, network_of
+from pico.access.authenticators.password_check import MAX_CLIENTS
 from pico.base.bounded import BoundedDict
+from pico.net.addresses import network_of
 
 #: The tolerance for rounding errors, as a fraction of the interval between two requests.
 _ROUNDING: Final = 0.001

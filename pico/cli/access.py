@@ -13,9 +13,15 @@ from urllib.parse import SplitResult, quote, urlsplit
 import click
 
 from pico.cli.command import Command, Decorated, Group, argument, option, output_flag, print_result
-from pico.cli.options import FILE_FLAGS
+from pico.cli.options import FILE_FLAGS, warn
 from pico.config.access import AccessRule, given_rules, simple_rules
-from pico.config.passwords import MAX_PASSWORD, check_typeable, normalize_password, parse_password
+from pico.config.passwords import (
+    MAX_PASSWORD,
+    check_typeable,
+    normalize_password,
+    parse_password,
+    password_file_warning,
+)
 from pico.config.text import is_text
 from pico.errors import ConfigError, PicoError
 
@@ -68,6 +74,8 @@ def rules_in(values: Mapping[str, object], tenant: str, endpoint: str) -> tuple[
                 raise ValueError("the file is empty")
         except ValueError as error:
             raise click.UsageError(f"--password-file: {path}: {error}") from None
+        if warning := password_file_warning(password):
+            warn([f"--password-file: {path}: {warning}"])
     elif values.get("password"):
         from pico.access.store import store_in
         from pico.agent.connect.settings import state_directory

@@ -6,7 +6,7 @@ import codecs
 import re
 from unicodedata import category, normalize
 
-from pico.config.text import encode_secret, is_blank, is_text, looks_like_variable, strip_around
+from pico.config.text import bare, encode_secret, is_blank, is_text, looks_like_variable, strip_around
 
 #: The prefix of a hashed password, and the complete PHC string format.
 HASHED = "$argon2id$"
@@ -70,3 +70,13 @@ def parse_password(text: str) -> str:
             "password_file, or, if the text is really the password, write its hash from: pico access hash"
         )
     return text
+
+
+def password_file_warning(text: str) -> str:
+    """Return a warning if the content of a password file is probably not the password that was meant; else ``""``."""
+    password = normalize_password(text)
+    if bare(password) != password:
+        return "the quotes are part of the password (cmd.exe's echo keeps them); remove them unless visitors type them"
+    if password.startswith(("# ", "// ")):
+        return "the line that looks like a comment is the password; replace it with the password"
+    return ""

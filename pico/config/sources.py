@@ -16,6 +16,7 @@ from pico.config.faults import Fault
 from pico.config.fields import Leaf, Path, Tree, parse_value, sections
 from pico.config.keys import OPTIONAL_SETTINGS, Keys, SourcedValue, Values, keys_of
 from pico.config.kinds import Kind
+from pico.config.passwords import password_file_warning
 from pico.config.text import bare, is_blank, is_text, quoted
 from pico.errors import ConfigError
 
@@ -140,6 +141,8 @@ class SecretFiles:
             if value:
                 if content.exposed and secret.setting.kind.secret:
                     self._warnings.append(f"{named.origin}: all users can read {path}; run: chmod 600 {path}")
+                if secret.setting.kind is Kind.PASSWORD and (warning := password_file_warning(text)):
+                    self._warnings.append(f"{named.origin}: {path}: {warning}")
                 return SourcedValue(value, named.source, named.line), path
         return None, ""
 

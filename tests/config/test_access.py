@@ -29,6 +29,17 @@ class AccessRuleTests(SynchronousTestCase):
         self.assertEqual((rules[0].allow, rules[0].path, rules[1].deny), (("everyone",), ("/health",), ("10.0.0.1",)))
         self.assertEqual(rules[2].password, "otter")
 
+    def test_password_file_with_quotes_or_a_comment_gets_a_warning(self) -> None:
+        for text, warning in (
+            ('"Open sesame" \r\n', "the quotes are part of the password"),
+            ("# paste here\n", "looks like a comment"),
+            ('#1 is "Ada"\n', ""),
+        ):
+            yaml = START + " [{password_file: secret}]"
+            loaded = load(AgentConfig, yaml_text=yaml, read_secret=lambda path, text=text: SecretFile(text))
+            self.assertEqual([warning in each for each in loaded.warnings], [True] if warning else [], text)
+            self.assertNotIn("sesame", "".join(loaded.warnings))
+
     def test_rule_that_would_be_ignored_or_misread_refuses_the_start(self) -> None:
         cases = [
             ("", "access: must not be empty; add a rule, or remove the setting (a.yaml:4)"),

@@ -10,8 +10,8 @@ from typing import Final
 
 import attrs
 
-from pico.access.authenticators.password_check import network_of
 from pico.access.sealed import Scope
+from pico.net.addresses import network_of
 
 #: Seconds in which the owner can answer, and for which the answer is remembered.
 WAIT: Final = 300.0

@@ -1,11 +1,13 @@
 """Password authentication. Browsers submit a form and get a cookie; programs send the password in a header.
 
-The first credential that a request has is checked: the form, ``x-pico-password``, or ``Authorization`` with the scheme
-Basic or Bearer. ``Authorization`` may be meant for the service, so it is removed only if it holds the password.
+The first credential that a request has is checked: the form, ``x-pico-password``, ``Authorization`` with the scheme
+Basic or Bearer, or a header for API keys. The last two may be meant for the service, so they are removed only if they
+hold the password that was checked.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from hmac import compare_digest
 from typing import Final
@@ -17,7 +19,15 @@ from twisted.python.failure import Failure
 from pico.access.auth_methods import PasswordAuth
 from pico.access.authenticators.base import Admission, Authenticator, Challenge, Visit
 from pico.access.authenticators.password_check import Attempts, PasswordCheck
-from pico.access.gate_responses import MAX_FORM, basic_password, bearer_password, header_password, may_be_form, own_form
+from pico.access.gate_responses import (
+    MAX_FORM,
+    api_key_passwords,
+    basic_password,
+    bearer_password,
+    header_password,
+    may_be_form,
+    own_form,
+)
 from pico.access.page import password_form
 from pico.access.sessions import Sessions
 from pico.base.bounded import BoundedDict
@@ -30,10 +40,6 @@ MAX_WAITING: Final = 20
 
 #: The maximum number of wrong guesses that are recognized without hashing.
 _MAX_WRONG: Final = 1000
-
-_BY_AUTHORIZATION: Final = Admission(removed=(b"authorization",))
-_BY_HEADER: Final = Admission(removed=(PASSWORD_HEADER,))
-_BY_BOTH: Final = Admission(removed=(b"authorization", PASSWORD_HEADER))
 
 
 class TooManyAttempts(Exception):
@@ -65,7 +71,8 @@ class PasswordThreads:
         """:param in_thread: calls a function in a thread. The result never comes at once.
         :param now: returns monotonic time, in seconds.
         """
-        self._attempts = Attempts()
+        #: Each password has its own limit, so that an outdated key for one endpoint does not lock other endpoints.
+        self._attempts: defaultdict[str, Attempts] = defaultdict(Attempts)
         self._check = check
         self._in_thread = in_thread
         self._now = now
@@ -81,23 +88,23 @@ class PasswordThreads:
         :param once: whether repeating a wrong guess is free. The client learns nothing new from a repetition.
         :raises TooManyAttempts: if the guess was not checked.
         """
-        guess, now = self._check.fingerprint(given), self._now()
+        guess, now, attempts = self._check.fingerprint(given), self._now(), self._attempts[password]
         running = self._running.get((password, guess))
         if running is None or client not in running.clients:
-            wait = self._attempts.wait(client, now)
+            wait = attempts.wait(client, now)
             if wait:
                 raise TooManyAttempts(wait)
             if password in self._right:
                 right = compare_digest(self._right[password], guess)
                 if not right:
-                    self._attempts.count(client, guess, now, once=once)
+                    attempts.count(client, guess, now, once=once)
                 return right
             if once and (password, guess) in self._wrong:
-                self._attempts.count(client, guess, now, once=True)
+                attempts.count(client, guess, now, once=True)
                 return False
             running = running or self._start(password, given, guess)
             running.clients.add(client)
-            self._attempts.count(client, guess, now)
+            attempts.count(client, guess, now)
         result: Deferred[bool] = Deferred()
         running.waiting.append(result)
         return await result
@@ -112,7 +119,7 @@ class PasswordThreads:
             if result is True:
                 self._right[password] = guess
                 for client in running.clients:
-                    self._attempts.succeeded(client, guess)
+                    self._attempts[password].succeeded(client, guess)
             elif result is False:
                 self._wrong.put((password, guess), None)
             for waiting in running.waiting:
@@ -137,7 +144,9 @@ class Passwords(Authenticator[PasswordAuth]):
 
     def is_last_resort(self, visit: Visit) -> bool:
         head = visit.exchange.head
-        return len(visit.auth_methods) > 1 and header_password(head) is None and bearer_password(head) is not None
+        if len(visit.auth_methods) < 2 or header_password(head) is not None:
+            return False
+        return bearer_password(head) is not None or bool(api_key_passwords(head))
 
     def body_size(self, visit: Visit, auth_method: PasswordAuth) -> int:
         return MAX_FORM if may_be_form(visit) else 0
@@ -147,12 +156,17 @@ class Passwords(Authenticator[PasswordAuth]):
     ) -> Admission | Response | Challenge | None:
         head = visit.exchange.head
         in_form = own_form(visit, body).get("password")
-        in_header, in_bearer = header_password(head), bearer_password(head)
-        given = next((each for each in (in_form, in_header, in_bearer, self._basic(visit)) if each is not None), None)
+        in_bearer, keys = bearer_password(head), api_key_passwords(head)
+        in_headers = {
+            PASSWORD_HEADER: header_password(head),
+            b"authorization": self._basic(visit) if in_bearer is None else in_bearer,
+            **keys,
+        }
+        given = next((each for each in (in_form, *in_headers.values()) if each is not None), None)
         if given is None:
             return None
         # A page keeps sending its service's token after the visitor's session has ended, which must not lock the form.
-        once = given == in_bearer and bool(head.fields.value(b"sec-fetch-site"))
+        once = given in (in_bearer, *keys.values()) and bool(head.fields.value(b"sec-fetch-site"))
         try:
             right = await self._threads.is_right(auth_method.password, given, visit.visitor.client, once=once)
         except TooManyAttempts as error:
@@ -164,9 +178,8 @@ class Passwords(Authenticator[PasswordAuth]):
             return _challenge(visit, auth_method, "wrong password", "ask the owner for the current one", text)
         if in_form is not None:
             return self._sessions.begin(visit, auth_method.password)
-        if in_header is None:
-            return _BY_AUTHORIZATION
-        return _BY_BOTH if given in (in_bearer, basic_password(head)) else _BY_HEADER
+        in_headers[b"authorization"] = in_bearer or basic_password(head)
+        return Admission(removed=[name for name, value in in_headers.items() if value == given])
 
     def challenge(self, visit: Visit, auth_method: PasswordAuth) -> Challenge:
         return _challenge(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hmac
 from collections import OrderedDict
-from ipaddress import IPv6Address
 from math import ceil
 from typing import Final
 from unicodedata import normalize
@@ -14,6 +13,7 @@ from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
 from pico.config.passwords import HASHED, MAX_PASSWORD, normalize_password
 from pico.config.text import encode_secret
+from pico.net.addresses import network_of
 
 SALT_SIZE: Final = 16
 
@@ -128,12 +128,3 @@ class Attempts:
             guesses.remove(guess)
         if not guesses:
             self._clients.pop(network, None)
-
-
-def network_of(client: str) -> str:
-    """Return the rate limit key of a client: its IPv4 address, or the /64 network of its IPv6 address."""
-    try:
-        address = IPv6Address(client)
-    except ValueError:
-        return client
-    return str(address.ipv4_mapped or address.packed[:8].hex())

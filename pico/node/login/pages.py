@@ -12,12 +12,12 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from pico.access.authenticators.login import login_required
-from pico.access.authenticators.password_check import network_of
 from pico.access.gate_responses import cookies_in, make_answer, make_error, navigates, without_parameter
 from pico.access.page import PAGE_LINES, Link, account_page, link_page
 from pico.access.sealed import Scope
 from pico.base.names import AGENT_COOKIE, LOGIN_PARAMETER, LOGOUT_PATH, NODE_COOKIES
 from pico.errors import PicoError
+from pico.net.addresses import network_of
 from pico.net.http.exchange import Exchange, Stage
 from pico.net.http.responses import Response
 from pico.node.fair_table import FairTable

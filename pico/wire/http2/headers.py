@@ -34,6 +34,7 @@ _OVERHEAD: Final = 32
 _NOT_STORED: Final = frozenset(
     {
         *(b"authorization", b"proxy-authorization", b"cookie", b"set-cookie", b"x-pico-password"),
+        *(b"x-api-key", b"api-key", b"x-goog-api-key"),
         *(b":path", b"age", b"content-length", b"etag", b"if-modified-since", b"if-none-match", b"location"),
     }
 )

@@ -109,6 +109,18 @@ class BasicTests(GateCase):
             self.assertEqual(status(self.ask("GET /", basic("otter"))), 200)
         self.assertEqual(self.door.threads.calls, 1)
 
+    def test_password_is_accepted_as_an_api_key_and_not_passed_on(self) -> None:
+        for name in (b"X-Api-Key", b"api-key", b"x-goog-api-key"):
+            self.assertEqual(status(self.ask("GET /", name + b": heron")), 401)
+            for others in ((), (b"Authorization: Bearer otter",)):
+                self.assertEqual(status(self.ask("GET /", name + b": otter", *others)), 200)
+                self.assertNotIn(b"otter", self.requested)
+
+    def test_api_key_of_the_service_passes_beside_the_password(self) -> None:
+        for password in (basic("otter"), b"Authorization: Bearer otter", b"x-pico-password: otter"):
+            self.assertEqual(status(self.ask("GET /", b"x-api-key: own", password)), 200)
+            self.assertIn(b"x-api-key: own", self.requested)
+
     def test_request_body_waits_for_the_password(self) -> None:
         answer = self.ask("PUT /", basic("otter"), body=b"content")
         self.assertEqual((status(answer), self.requested[-7:]), (200, b"content"))
@@ -123,6 +135,11 @@ class GuessingTests(GateCase):
             self.assertIn(b"Retry-After: ", answer)
         self.door.visitor = Visitor("192.0.2.2", "shop.example.com", True)
         self.assertEqual(status(self.post("otter")), 303)
+
+    def test_wrong_attempts_at_one_password_do_not_lock_another_password(self) -> None:
+        answers = [status(self.ask("GET /", b"Authorization: Bearer outdated")) for _ in range(LIMIT + 1)]
+        self.assertEqual(answers, [*[401] * LIMIT, 429])
+        self.assertEqual(status(self.ask("GET /other/x", basic("heron"))), 200)
 
     def test_limit_also_holds_after_another_client_has_sent_the_right_password(self) -> None:
         self.assertEqual(status(self.ask("GET /", basic("otter"))), 200)
