@@ -6,28 +6,17 @@ import json
 import os
 import sys
 from collections.abc import Sequence
-from itertools import pairwise
-from typing import Final
 
 import click
 
 from pico.cli.command import Command, Group, argument, option, output_flag
 from pico.cli.options import FILE_FLAGS, warn
-from pico.config.addresses import without_secrets
-from pico.config.agent import AgentConfig, ListenerConfig
+from pico.config.agent import AgentConfig
 from pico.config.directories import AGENT_FILE
-from pico.config.fields import flag_of
-from pico.config.keys import FILE_LEAVES, FORWARD, PROFILE, keys_of
-from pico.config.server import ServerConfig
+from pico.config.keys import FILE_LEAVES, FORWARD, PROFILE
 from pico.errors import PicoError
 from pico.tools.service.systemd import Manager, is_root, require_systemd
 from pico.tools.service.units import UNIT_NAMES
-
-#: Flags that are no settings, but whose secret would end up in the unit file or in the log.
-_OTHER_SECRETS: Final = {
-    "--token": "save it with pico login",
-    "--password": "it would be printed to the log; use --password-file FILE",
-}
 
 _which = argument(
     "program",
@@ -71,20 +60,25 @@ def install(arguments: Sequence[str], file: str) -> None:
     """
     if arguments and (file or arguments[0] not in UNIT_NAMES):
         raise click.UsageError("write either -c FILE, or a command that begins with agent or server")
-    _refuse_secrets(arguments)
-    require_systemd()
-    from pico.tools.service.install import Caller, make_plan, start_at_boot
+    from pico.cli.service_command import examine
+    from pico.tools.service.install import Caller, make_plan, start_at_boot, warnings_about
     from pico.tools.service.install import install as install_service
 
+    if sys.platform == "win32":
+        require_systemd()
     caller, manager = Caller.find(os.environ), Manager(is_system=is_root())
-    _refuse_variables()
     if not arguments or list(arguments) == ["agent"]:
+        require_systemd()
         arguments = _arguments_for(file or os.path.join(caller.configuration_directory(os.environ), AGENT_FILE))
-    plan = make_plan(arguments, _file_in(arguments), caller, manager)
+    command = examine(arguments, click.get_current_context().find_root(), caller.environment(os.environ))
+    require_systemd()
+    _refuse_variables()
+    plan = make_plan(command, caller, manager)
     text = install_service(plan, manager)
     click.echo(f"wrote {manager.directory / plan.unit}:\n")
     click.echo("".join(f"  {line}".rstrip() + "\n" for line in text.splitlines()))
     click.echo(f"{plan.unit} runs as {caller.name}; see 'pico service status' and 'pico service logs'")
+    warn(warnings_about(plan))
     if not manager.is_system:
         warn(start_at_boot(caller))
 
@@ -100,27 +94,6 @@ def _arguments_for(file: str) -> Sequence[str]:
         raise PicoError(f"{file} configures pico forward, but only an agent or a node can be installed as a service")
     start = ["agent", "start"] if program.tree is AgentConfig else ["server"]
     return [*start, FILE_LEAVES[0].flag, os.path.abspath(file)]
-
-
-def _file_in(arguments: Sequence[str]) -> str:
-    """Return the configuration file that a command names; empty if there is none."""
-    words = [part for word in arguments for part in (word.split("=", 1) if word.startswith("--") else [word])]
-    return next((value for flag, value in pairwise(words) if flag in FILE_FLAGS), "")
-
-
-def _refuse_secrets(arguments: Sequence[str]) -> None:
-    """Refuse flags with secrets, because all users can read a unit file and the arguments of a process."""
-    leaves = [leaf for tree in (AgentConfig, ListenerConfig, ServerConfig) for leaf in keys_of(tree).leaves]
-    advice = "put it into a configuration file that only you can read"
-    secrets = {
-        flag_of(path): advice for leaf in leaves if leaf.setting.kind.secret for path in leaf.paths
-    } | _OTHER_SECRETS
-    for word in arguments:
-        flag, _, value = word.partition("=") if word.startswith("--") else ("", "", word)
-        if flag in secrets:
-            raise click.UsageError(f"{flag}: a service cannot keep this secret in its command; {secrets[flag]}")
-        if "://" in value and without_secrets(value) != value:
-            raise click.UsageError(f"{without_secrets(value)}: a service cannot keep this URL's secret; {advice}")
 
 
 def _refuse_variables() -> None:

@@ -103,6 +103,24 @@ class ServiceCommandTests(MachineCase):
         self.assertIn("the service would run as root, but another user can change /home/ada", refused.stderr)
         self.assertFalse(self.machine.root.inside("/etc/systemd/system/pico-agent.service").exists())
 
+    def test_service_keeps_its_variables_and_secrets_without_its_directory_and_ends_on_purpose(self):
+        self.by_sudo("service install server")
+        token = shlex.quote("""--connect.token-command=sh -c 'echo "$0" "$HTTPS_PROXY" >~/seen; echo t' 'ot"ter\\$`'""")
+        install = f"HTTPS_PROXY=http://a:otter@proxy:3128 SUDO_UID=1000 {_PICO} service install agent http shop 4000"
+        run = self.machine.run
+        run(f"mkdir /srv/gone; cd /srv/gone; {install} {token}; rmdir /srv/gone; rm -f /home/ada/seen")
+        run("systemctl restart pico-agent")
+        self.wait_for(200)
+        self.assertEqual(run("cat /home/ada/seen"), 'ot"ter\\$` http://a:otter@proxy:3128\n')
+        self.assertNotRegex(self.as_ada("systemctl cat pico-agent; systemctl show pico-agent"), "ot.*ter@|ter.*`")
+        self.assertEqual(run("stat -c %a /etc/systemd/system/pico-agent.env"), "600\n")
+
+        self.by_sudo("service install agent http shop 4000 --ttl 3s")
+        ended = "inactive\n", "failed\n"
+        eventually(lambda: self.machine.try_run("systemctl is-active pico-agent").stdout in ended, "the agent to end")
+        self.assertEqual(run("systemctl show --value --property=NRestarts pico-agent"), "0\n")
+        run("test ! -e /etc/systemd/system/pico-agent.env")
+
 
 class PackagedAgentTests(MachineCase):
     def test_private_files_state_and_commands_work_under_the_unit(self):

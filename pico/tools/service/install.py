@@ -14,14 +14,18 @@ from pico.base.state_files import FORMAT_FILE
 from pico.config.directories import configuration_directory
 from pico.errors import PicoError
 from pico.tools.service.ownership import find_writable
+from pico.tools.service.selinux import explain_denial
 from pico.tools.service.systemd import Manager, is_root, run_program
-from pico.tools.service.units import ServicePlan, render
+from pico.tools.service.units import UNIT_NAMES, ServiceCommand, ServicePlan, render, render_private
 
 #: Where ``sudo pico server`` keeps its state.
 _SYSTEM_STATE: Final = Path("/var/lib/pico")
 
-#: The variables that a service inherits, because they say where the saved login and the state are.
-_INHERITED: Final = ("XDG_CONFIG_HOME", "XDG_STATE_HOME", "PICO_PROFILE")
+#: The variables that say where the saved login, the state, programs, certificate authorities and proxies are.
+_INHERITED: Final = (
+    *("XDG_CONFIG_HOME", "XDG_STATE_HOME", "PICO_PROFILE", "PATH", "SSL_CERT_FILE", "SSL_CERT_DIR", "DOCKER_HOST"),
+    *("HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "NO_PROXY", "no_proxy"),
+)
 
 #: How many lines of the log explain a failed start.
 _LOG_LINES: Final = 12
@@ -59,27 +63,51 @@ class Caller:
         return configuration_directory(self.environment(own), os.path.exists)
 
 
-def make_plan(arguments: Sequence[str], file: str, caller: Caller, manager: Manager) -> ServicePlan:
-    """Work out the settings of the systemd unit that runs ``pico`` with the given arguments.
+def make_plan(command: ServiceCommand, caller: Caller, manager: Manager) -> ServicePlan:
+    """Work out the settings of the systemd unit that runs a command.
 
-    :param file: the configuration file that the arguments name, if any.
     :raises PicoError: the service would run as root from files that other users can change.
     """
-    program, directory = arguments[0], os.getcwd()
+    program, directory = command.arguments[0], os.getcwd()
+    variables = {name: value for name, value in caller.environment(os.environ).items() if name != "HOME"}
+    if not command.uses_docker:
+        variables.pop("DOCKER_HOST", None)
+    authorities = [variables[name] for name in ("SSL_CERT_FILE", "SSL_CERT_DIR") if variables.get(name)]
+    if not all(map(os.path.isabs, authorities)):
+        command = attrs.evolve(command, needs_directory=True)
+    folders = [each for each in variables.pop("PATH", "").split(":") if os.path.isabs(each)]
     if caller.is_root:
-        _check_ownership([directory, *([os.path.abspath(file)] if file else [])])
-    environment = {name: value for name, value in caller.environment(os.environ).items() if name != "HOME"}
+        _check_ownership([directory, *map(os.path.abspath, (*command.trusted_files, *authorities))])
+        folders = [each for each in folders if not find_writable([each])]
+    if folders:
+        variables["PATH"] = ":".join(dict.fromkeys(folders))
+    private = {name: value for name, value in variables.items() if name.lower().endswith("_proxy") and "@" in value}
     return ServicePlan(
-        program=program,
         # With -P, Python imports nothing from the working directory.
         pico=(sys.executable, "-P", "-m", "pico"),
-        arguments=arguments,
+        command=command,
         directory=directory,
-        environment=environment,
+        environment={name: value for name, value in variables.items() if name not in private},
+        private_environment=private,
+        private_file=str(manager.private_file(UNIT_NAMES[program])),
         user=caller.name if manager.is_system else "",
         system_state=program == "server" and manager.is_system and _uses_system_state(caller),
-        reloads=program == "server" or (bool(file) and "docker" not in arguments[1:2]),
     )
+
+
+def warnings_about(plan: ServicePlan) -> Iterator[str]:
+    """Yield what the user should know about an installed service, and cannot see in its unit."""
+    if plan.private_environment:
+        yield f"the service gets {', '.join(plan.private_environment)} from the private file {plan.private_file}"
+    if plan.command.private:
+        yield (
+            f"the arguments for other programs are in the private file {plan.private_file}, but all users can see them "
+            "in the list of processes; if they contain a secret, move them into a script that only you can read"
+        )
+    if plan.command.needs_directory:
+        yield f"the command may use relative paths, so the service starts only as long as {plan.directory} exists"
+    if plan.command.ends_itself:
+        yield "because of ttl or start_timeout, the service is not restarted when it ends, but only at the next boot"
 
 
 def _check_ownership(files: Sequence[str]) -> None:
@@ -112,38 +140,59 @@ def install(plan: ServicePlan, manager: Manager) -> str:
 
     :raises PicoError: the service does not start. The unit that was installed before, if any, is then restored.
     """
-    path, text = manager.directory / plan.unit, render(plan)
+    path, texts = manager.directory / plan.unit, (render(plan), render_private(plan))
     if path.exists() and not manager.has(plan.unit):
         raise PicoError(f"{path} exists, and was not written by this command; move it away first")
     manager.run("show", "--property=Version")  # This fails if there is no service manager to talk to.
-    former = path.read_text(encoding="utf-8") if path.exists() else ""
-    _write(path, text, manager)
+    former, former_private = map(_read, (path, manager.private_file(plan.unit)))
+    _write(plan.unit, *texts, manager)
     try:
         manager.run("restart", plan.unit)
     except PicoError:
-        log = run_program([*manager.journal(plan.unit), "--output=cat", f"--lines={_LOG_LINES}"]).stdout
-        _restore(plan.unit, former, manager)
+        reason = _explain_failure(plan, manager)
+        if former:
+            _write(plan.unit, former, former_private, manager)
+            manager.run("restart", "--no-block", plan.unit)
+        else:
+            uninstall(plan.unit, manager)
         outcome = "the previous service is restored" if former else "nothing is installed"
-        raise PicoError(f"{log.strip()}\nthe service did not start, so {outcome}".strip()) from None
+        raise PicoError(f"{reason}\nthe service did not start, so {outcome}") from None
     manager.run("enable", plan.unit)
-    return text
+    return texts[0]
 
 
-def _restore(unit: str, former: str, manager: Manager) -> None:
-    if former:
-        _write(manager.directory / unit, former, manager)
-        manager.run("restart", "--no-block", unit)
-    else:
-        uninstall(unit, manager)
+def _explain_failure(plan: ServicePlan, manager: Manager) -> str:
+    """Return the end of the service's log, or say how else to find the reason."""
+    try:
+        done = run_program([*manager.journal(plan.unit), "--quiet", "--output=cat", f"--lines={_LOG_LINES}"])
+        log, problem = done.stdout.strip(), done.stderr.strip().partition("\n")[0]
+    except PicoError as error:
+        log, problem = "", str(error)
+    if not log:
+        match = f"--unit {plan.unit}" if manager.is_system else f"_SYSTEMD_USER_UNIT={plan.unit}"
+        log = (
+            f"cannot read the service's log in the journal{f' ({problem})' if problem else ''}; to see the reason, run "
+            f"the same command without 'service install', or run: sudo journalctl {match}"
+        )
+    return f"{log}\n{explain_denial(plan.pico[0]) if manager.is_system else ''}".strip()
 
 
-def _write(path: Path, text: str, manager: Manager) -> None:
+def _read(path: Path) -> str:
+    return path.read_text(encoding="utf-8") if path.exists() else ""
+
+
+def _write(unit: str, text: str, private_text: str, manager: Manager) -> None:
+    path, private = manager.directory / unit, manager.private_file(unit)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
+        private.unlink(missing_ok=True)
+        if private_text:
+            private.touch(0o600, exist_ok=False)
+            private.write_text(private_text, encoding="utf-8")
         path.write_text(text, encoding="utf-8")
         path.chmod(0o644)
     except OSError as error:
-        raise PicoError(f"cannot write {path}: {error.strerror}") from None
+        raise PicoError(f"cannot write {error.filename or path}: {error.strerror}") from None
     manager.run("daemon-reload")
 
 
@@ -160,4 +209,5 @@ def uninstall(unit: str, manager: Manager) -> None:
     """Stop a service and remove its unit. Its configuration and state stay."""
     manager.run("disable", "--now", unit)
     (manager.directory / unit).unlink()
+    manager.private_file(unit).unlink(missing_ok=True)
     manager.run("daemon-reload")

@@ -45,6 +45,10 @@ class Manager:
             return Path("/etc/systemd/system")
         return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "systemd" / "user"
 
+    def private_file(self, unit: str) -> Path:
+        """Return the file for those variables of a unit that other users must not read."""
+        return (self.directory / unit).with_suffix(".env")
+
     def has(self, unit: str) -> bool:
         """Whether ``pico service install`` has written this unit."""
         try:

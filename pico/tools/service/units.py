@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 import attrs
@@ -22,7 +22,6 @@ _PLAIN: Final = re.compile(r"[\w@+=:,./-]+", re.ASCII)
 _STARTED_FIRST: Final = ("network-online.target", "modprobe@tcp_bbr.service")
 
 _COMMON: Final = """\
-RestartSec=1
 # Status 2 is a usage error, which restarting does not fix.
 RestartPreventExitStatus=2
 WatchdogSec=30
@@ -35,26 +34,50 @@ UMask=0077"""
 
 
 @attrs.frozen(kw_only=True)
+class ServiceCommand:
+    """The command that a service runs.
+
+    :ivar arguments: the arguments of ``pico``, beginning with ``agent`` or ``server``.
+    :ivar private: the positions of the arguments that are free text for another program, and so may contain secrets.
+    :ivar trusted_files: the files that decide which code the service runs.
+    :ivar needs_directory: whether the arguments may contain relative paths.
+    :ivar reloads: whether the program has a configuration that ``systemctl reload`` can apply.
+    :ivar ends_itself: whether a setting such as ``ttl`` ends the program on purpose.
+    """
+
+    arguments: Sequence[str]
+    private: Collection[int] = ()
+    trusted_files: Sequence[str] = ()
+    needs_directory: bool = False
+    reloads: bool = False
+    ends_itself: bool = False
+    uses_docker: bool = False
+
+
+@attrs.frozen(kw_only=True)
 class ServicePlan:
     """Everything that the unit file of a service says.
 
-    :ivar program: ``agent`` or ``server``.
     :ivar pico: the command that runs this installation of Pico.
-    :ivar arguments: the arguments of that command, beginning with the program.
     :ivar directory: the working directory, against which relative paths in the arguments are resolved.
+    :ivar private_environment: the variables that other users must not read.
+    :ivar private_file: where those variables and the private arguments are stored.
     :ivar user: the user of a system service; empty for a service of the user's own service manager.
     :ivar system_state: whether a node keeps its state in ``/var/lib/pico`` instead of the user's home directory.
-    :ivar reloads: whether the program has a configuration that ``systemctl reload`` can apply.
     """
 
-    program: str
     pico: Sequence[str]
-    arguments: Sequence[str]
+    command: ServiceCommand
     directory: str
     environment: Mapping[str, str] = attrs.Factory(dict)
+    private_environment: Mapping[str, str] = attrs.Factory(dict)
+    private_file: str = ""
     user: str = ""
     system_state: bool = False
-    reloads: bool = True
+
+    @property
+    def program(self) -> str:
+        return self.command.arguments[0]
 
     @property
     def unit(self) -> str:
@@ -69,6 +92,11 @@ def render(plan: ServicePlan) -> str:
     is_node = plan.program == "server"
     environment = {"PICO_WORKERS": "1"} if is_node else {"PICO_INSPECT__ALWAYS": "true"}
     reload = [*plan.pico, "reload", *([] if is_node else ["--agent"])]
+    command = plan.command
+    words = [
+        f"${{{_variable(number)}}}" if number in command.private else _command([word])
+        for number, word in enumerate(command.arguments)
+    ]
     lines = [
         MARKER,
         "[Unit]",
@@ -77,20 +105,44 @@ def render(plan: ServicePlan) -> str:
         "",
         "[Service]",
         "Type=notify",
-        f"ExecStart={_command([*plan.pico, *plan.arguments])}",
-        *([f"ExecReload={_command(reload)} $MAINPID"] if plan.reloads else []),
-        f"WorkingDirectory={_escape(plan.directory)}",
+        f"ExecStart={_command(plan.pico)} {' '.join(words)}",
+        *([f"ExecReload={_command(reload)} $MAINPID"] if command.reloads else []),
+        # With "-", systemd uses / if the directory is gone. A folder such as "." must never come to mean that.
+        f"WorkingDirectory={'' if command.needs_directory else '-'}{_escape(plan.directory)}",
         *(f"Environment={_quote(f'{name}={value}')}" for name, value in {**environment, **plan.environment}.items()),
+        *([f"EnvironmentFile={_escape(plan.private_file)}"] if render_private(plan) else []),
         *([f"User={_escape(plan.user)}"] if plan.user else []),
         *(["AmbientCapabilities=CAP_NET_BIND_SERVICE"] if is_node and plan.user else []),
         *(["StateDirectory=pico", "StateDirectoryMode=0700"] if plan.system_state else []),
-        f"Restart={'on-failure' if is_node else 'always'}",
+        f"Restart={'no' if command.ends_itself else 'on-failure'}",
+        # After five starts within ten seconds, systemd would give up on an agent for good.
+        f"RestartSec={1 if is_node else 3}",
         _COMMON,
         "",
         "[Install]",
         f"WantedBy={'multi-user' if plan.user else 'default'}.target",
     ]
     return "\n".join(lines) + "\n"
+
+
+def render_private(plan: ServicePlan) -> str:
+    """Return the text of the service's private file of variables; empty if the service needs none.
+
+    :raises PicoError: a value cannot be written into such a file.
+    """
+    arguments = {_variable(number): plan.command.arguments[number] for number in sorted(plan.command.private)}
+    lines = []
+    for name, value in {**plan.private_environment, **arguments}.items():
+        if not value.isprintable():
+            what = "an argument of the command" if name in arguments else name
+            raise PicoError(f"{what} cannot be stored for a service; remove its control characters")
+        escaped = re.sub(r'["\\$`]', r"\\\g<0>", value)
+        lines.append(f'{name}="{escaped}"\n')
+    return "".join(lines)
+
+
+def _variable(position: int) -> str:
+    return f"_PICO_ARGUMENT_{position}"
 
 
 def _command(words: Sequence[str]) -> str:

@@ -6,12 +6,13 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.errors import PicoError
 from pico.tools.service.ownership import find_writable
-from pico.tools.service.units import ServicePlan, render
+from pico.tools.service.selinux import advice_for
+from pico.tools.service.units import ServiceCommand, ServicePlan, render, render_private
 
 
 def lines(*arguments, **settings):
     plan = ServicePlan(
-        **{"program": arguments[0], "pico": ["/p"], "arguments": arguments, "directory": "/d", **settings}
+        **{"pico": ["/p"], "command": ServiceCommand(arguments=arguments), "directory": "/d", **settings}
     )
     return render(plan).splitlines()
 
@@ -38,6 +39,30 @@ class RenderTests(SynchronousTestCase):
         low = "AmbientCapabilities=CAP_NET_BIND_SERVICE"
         found = [low in each for each in (lines("server", user="ada"), lines("server"), lines("agent", user="ada"))]
         self.assertEqual(found, [True, False, False])
+
+
+class PrivateTests(SynchronousTestCase):
+    def test_private_arguments_and_variables_are_only_in_the_private_file(self):
+        command = ServiceCommand(arguments=["agent", 'KEY="otter$'], private={1})
+        proxy = {"HTTPS_PROXY": "http://a:otter@p"}
+        plan = ServicePlan(pico=["/p"], command=command, directory="/d", private_environment=proxy, private_file="/e")
+        self.assertNotIn("otter", render(plan))
+        self.assertLessEqual(
+            {"ExecStart=/p agent ${_PICO_ARGUMENT_1}", "EnvironmentFile=/e"}, set(render(plan).split("\n"))
+        )
+        self.assertEqual(render_private(plan), 'HTTPS_PROXY="http://a:otter@p"\n_PICO_ARGUMENT_1="KEY=\\"otter\\$"\n')
+
+    def test_no_private_text_can_add_a_variable(self):
+        command = ServiceCommand(arguments=["agent", "otter\nA=b"], private={1})
+        error = self.assertRaises(PicoError, render_private, ServicePlan(pico=["/p"], command=command, directory="/d"))
+        self.assertNotIn("otter", str(error))
+
+
+class SELinuxTests(SynchronousTestCase):
+    def test_only_programs_in_home_directories_get_advice(self):
+        kinds = [b"user_home_t", b"data_home_t", b"admin_home_t", b"home_bin_t", b"bin_t", b"usr_t"]
+        found = [advice_for("/p", [b"system_u:object_r:%s:s0" % kind, b"unlabeled"]) for kind in kinds]
+        self.assertEqual(["without sudo" in each for each in found], [True] * 4 + [False] * 2)
 
 
 class OwnershipTests(SynchronousTestCase):
