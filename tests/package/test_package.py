@@ -18,7 +18,7 @@ PACKAGE = os.environ.get("PACKAGE", "")
 
 #: Files of dpkg and the user database.
 _OTHERS = re.compile(
-    r"/(proc|dev|sys|run|tmp)/|/var/(lib/dpkg|log/dpkg|cache)|/etc/\.?(passwd|group|g?shadow|sub[ug]id)"
+    r"/(proc|dev|sys|run|tmp)/|/var/(lib/dpkg|log/(dpkg|alternatives)|cache)|/etc/\.?(passwd|group|g?shadow|sub[ug]id)"
 )
 
 #: Replaces systemctl, because systemd does not run in the root. Records its arguments.
@@ -78,6 +78,15 @@ class PackageTests(SystemTestCase):
         self.assertEqual(len(list(units.glob("pico*"))), 5)
         # Running Pico has changed no files of the package.
         self.assertEqual(self.root.run(["dpkg", "--verify", "pico-proxy"]), "")
+
+    def test_command_survives_an_upgrade_of_the_editor_nano_and_returns_to_it_on_removal(self) -> None:
+        editor = ["update-alternatives", "--install", "/usr/bin/pico", "pico", "/usr/bin/echo", "10"]
+        self.root.run(editor)
+        self.dpkg("--install", "/tmp/pico.deb")
+        self.root.run(editor)
+        self.assertRegex(self.root.run(["pico", "version"]), "^pico ")
+        self.dpkg("--remove", "pico-proxy")
+        self.assertEqual(self.root.run(["pico", "version"]), "version\n")
 
     def test_node_runs_as_its_own_user(self) -> None:
         self.dpkg("--install", "/tmp/pico.deb")
