@@ -269,6 +269,11 @@ class PodTests(SynchronousTestCase):
             ports = {part(each, "name") for each in parts(services[part(backend, "name")], "spec", "ports")}
             self.assertIn(part(backend, "port", "name"), ports)
 
+    def test_health_check_for_gke_is_created_only_on_request_in_other_clusters(self) -> None:
+        (policy,) = of_kind(_NODES[1].manifests(), "HealthCheckPolicy")
+        self.assertEqual(part(policy, "spec", "targetRef", "name"), "tunnels-proxy")
+        self.assertEqual(part(policy, "spec", "default", "config", "type"), "TCP")
+
     def test_routes_lead_to_services_of_the_release(self) -> None:
         manifests = _NODES[1].manifests()
         backends = [part(each, "spec", "rules", 0, "backendRefs", 0) for each in of_kind(manifests, "HTTPRoute")]

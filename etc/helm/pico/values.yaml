@@ -100,12 +100,15 @@ httpRoute:
     # "0s" turns off the Gateway's timeout, which would end downloads and event streams. Set it to "" if the Gateway does
     # not support timeouts in routes.
     requestTimeout: 0s
+    # Replaces the health check of GKE's Gateway, which expects status 200 for /. "auto" does so if the cluster is GKE.
+    gkeHealthCheck: auto
   upstream:
     enabled: false
     parentRefs: []
     hostnames: []
     annotations: {}
     requestTimeout: 0s
+    gkeHealthCheck: auto
 
 # Ingresses for clients and agents, as an alternative to httpRoute. They terminate TLS.
 ingress:

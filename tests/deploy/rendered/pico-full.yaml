@@ -524,6 +524,26 @@ spec:
         - name: tunnels-upstream
           port: 8001
 ---
+# Source: pico/templates/httproute.yaml
+# A TCP check needs no access to the admin port. The readiness probe still decides which nodes get traffic.
+apiVersion: networking.gke.io/v1
+kind: HealthCheckPolicy
+metadata:
+  name: tunnels-proxy
+  namespace: tunnels
+  labels:
+    app.kubernetes.io/name: pico
+    app.kubernetes.io/instance: pico
+    app.kubernetes.io/version: "1.2.3"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: pico-0.1.0
+spec:
+  targetRef: {group: "", kind: Service, name: tunnels-proxy}
+  default:
+    config:
+      type: TCP
+      tcpHealthCheck: {portSpecification: USE_SERVING_PORT}
+---
 # Source: pico/templates/monitoring.yaml
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

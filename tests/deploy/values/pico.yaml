@@ -28,7 +28,7 @@ service:
   upstream: {type: NodePort, port: 8001, annotations: {example.com/lb: "no"}, externalTrafficPolicy: Local, appProtocol: kubernetes.io/ws}
   admin: {port: 8002, annotations: {example.com/internal: "yes"}}
 httpRoute:
-  proxy: {enabled: true, parentRefs: [{name: edge}], hostnames: ["*.tunnels.example.com"], annotations: {example.com/e: f}}
+  proxy: {enabled: true, parentRefs: [{name: edge}], hostnames: ["*.tunnels.example.com"], annotations: {example.com/e: f}, gkeHealthCheck: true}
   upstream: {enabled: true, parentRefs: [{name: edge, namespace: gateways}], hostnames: [agents.example.com], requestTimeout: ""}
 configCheck: {timeout: 60, podAnnotations: {sidecar.istio.io/inject: "false"}}
 ingress:

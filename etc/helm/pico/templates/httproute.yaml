@@ -28,5 +28,22 @@ spec:
       timeouts:
         request: {{ . | quote }}
       {{- end }}
+{{- $check := dig "gkeHealthCheck" "auto" $route | toString }}
+{{- if or (eq $check "true") (and (eq $check "auto") ($.Capabilities.APIVersions.Has "networking.gke.io/v1/HealthCheckPolicy")) }}
+---
+# A TCP check needs no access to the admin port. The readiness probe still decides which nodes get traffic.
+apiVersion: networking.gke.io/v1
+kind: HealthCheckPolicy
+metadata:
+  name: {{ include "pico.fullname" $ }}-{{ $name }}
+  namespace: {{ $.Release.Namespace }}
+  labels: {{- include "pico.labels" $ | nindent 4 }}
+spec:
+  targetRef: {group: "", kind: Service, name: {{ include "pico.fullname" $ }}-{{ $name }}}
+  default:
+    config:
+      type: TCP
+      tcpHealthCheck: {portSpecification: USE_SERVING_PORT}
+{{- end }}
 {{- end }}
 {{- end }}
