@@ -6,6 +6,7 @@ The package's metadata is in setup.cfg. ``make wheels`` builds wheels of both ki
 from __future__ import annotations
 
 import os
+import re
 import sys
 import sysconfig
 from configparser import RawConfigParser
@@ -148,4 +149,18 @@ def _extensions() -> list[Extension]:
     return extensions
 
 
-setup(ext_modules=_extensions(), setup_requires=_requirements())
+def _description() -> str:
+    """Return the README for a package index, where relative links lead nowhere.
+
+    README_LINKS is the address at which GitHub shows the files of this version. Without it, the links stay as they are.
+    """
+    text = (Path(__file__).parent / "README.md").read_text(encoding="utf-8")
+    base = os.environ.get("README_LINKS", "").rstrip("/")
+
+    def absolute(link: re.Match[str]) -> str:
+        return f"]({base}/{link[1]}{'?raw=true' if link[1].endswith(('.png', '.svg')) else ''})"
+
+    return re.sub(r"\]\((?!#|\w+:)([^)\s]+)\)", absolute, text) if base else text
+
+
+setup(long_description=_description(), ext_modules=_extensions(), setup_requires=_requirements())

@@ -17,10 +17,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with:
           python-version: |
             3.11
@@ -28,7 +28,7 @@ jobs:
             3.13
             3.14
       - name: Install Kubernetes and Helm
-        uses: mamba-org/setup-micromamba@v2
+        uses: mamba-org/setup-micromamba@v3
         with:
           environment-name: tools
           create-args: >-
@@ -45,8 +45,10 @@ jobs:
       - name: Build and try all files
         run: |
           sudo git config --system --add safe.directory "$PWD"
-          sudo env PATH="$PATH:$MAMBA_ROOT_PREFIX/envs/tools/bin" make release PULL=1 TAG="$GITHUB_REF_NAME"
-      - uses: actions/upload-artifact@v4
+          sudo env PATH="$PATH:$MAMBA_ROOT_PREFIX/envs/tools/bin" \
+            README_LINKS="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME" \
+            make release PULL=1 TAG="$GITHUB_REF_NAME"
+      - uses: actions/upload-artifact@v7
         with:
           name: dist
           path: dist
@@ -60,7 +62,7 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: dist
@@ -79,12 +81,12 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
           sparse-checkout: CHANGELOG.md
           sparse-checkout-cone-mode: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: dist

@@ -124,7 +124,9 @@ class DockerTests(EngineTestCase):
 
     def test_agent_in_a_container_can_tell_which_container_that_is(self):
         self.run_container("owner")
-        mounts = self.engine.docker("run", "--network=container:owner", IMAGE, "cat", "/proc/self/mountinfo")
+        mounts = self.engine.docker(
+            "run", "--network=container:owner", IMAGE, "/bin/sh", "-c", "cat /proc/self/mountinfo"
+        )
         self.assertEqual(own_container(mounts), self.engine.docker("inspect", "--format={{.Id}}", "owner").strip())
 
     def test_address_that_is_reused_while_the_socket_proxy_is_down_gets_no_requests(self):
