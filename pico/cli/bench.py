@@ -1,19 +1,22 @@
-"""``pico bench``: generate load for a running node."""
+"""``pico bench``: generate load for a running node, or compare Pico with nginx."""
 
 from __future__ import annotations
 
 import json
 import random
 import shutil
+import signal
 import sys
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import closing
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from pico.cli.command import Decorated, Group, is_terminal, option, output_flag
 from pico.config.text import parse_duration, parse_size
+from pico.errors import PicoError
 
 if TYPE_CHECKING:
     from pico.tools.bench.run import Run
@@ -65,7 +68,7 @@ _output = output_flag(["text", "json"], "Output format.")
 
 @click.group("bench", cls=Group)
 def bench() -> None:
-    """Generate load for a running node.
+    """Generate load for a running node, or compare Pico with nginx.
 
     \b
     Example:
@@ -208,6 +211,68 @@ def upstreams(
         return 130 if interrupted else 1 if load.lost or load.tally.failed else 0
 
     _run(measure)
+
+
+#: Maps each stage of ``pico bench nginx`` to the measurement that covers it.
+_STAGES: Final = {
+    "requests": "requests",
+    "watching": "variants",
+    "bodies": "bodies",
+    "nodes": "nodes",
+    "tunnels": "tunnels",
+    "ready": "tunnels",
+    "gossip": "gossip",
+}
+
+_FILE: Final = click.Path(path_type=Path, dir_okay=False)
+
+
+@bench.command("nginx")
+@option("--quick", is_flag=True, help="Run one short round instead of five long rounds.")
+@option("--output", type=_FILE, help="Also write all samples to this file, as JSON. [default: none]")
+@option("--docs", type=_FILE, help="Also write the results to this file, as a Markdown page. [default: none]")
+@option(
+    "--only",
+    multiple=True,
+    metavar="STAGE",
+    type=click.Choice(list(_STAGES)),
+    help="Run only this stage: requests, watching (metrics and logs), bodies, nodes, tunnels, ready or gossip. The "
+    "flag can be repeated. [default: all]",
+)
+def nginx(quick: bool, output: Path | None, docs: Path | None, only: tuple[str, ...]) -> None:
+    """Compare a node and an agent with two nginx on this machine.
+
+    The command starts all programs itself. It needs Linux, nginx, wrk, and an otherwise idle machine.
+
+    \b
+    Example:
+      pico bench nginx --quick --only requests
+    """
+    if sys.platform != "linux":
+        raise PicoError("pico bench nginx needs Linux; here, use pico bench http")
+    from pico.net.process import raise_open_files_limit
+    from pico.tools.bench.comparison import PICO, compare, describe_machine
+    from pico.tools.bench.figures import make_table
+    from pico.tools.bench.programs import NGINX
+
+    raise_open_files_limit()
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda number, frame: sys.exit(128 + number))  # which stops the programs
+    machine = describe_machine()
+    samples = compare(list(dict.fromkeys(_STAGES[each] for each in only or _STAGES)), quick=quick)
+    text = f"{machine}\n\n{make_table(samples, {PICO: [NGINX]})}"
+    click.echo(text, nl=False)
+    _save(output, json.dumps({"machine": machine, "samples": samples}, indent=2, ensure_ascii=False) + "\n")
+    _save(docs, f"# Pico compared with nginx\n\n{text}")
+
+
+def _save(path: Path | None, text: str) -> None:
+    try:
+        if path is not None:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(text, "utf-8")
+    except OSError as error:
+        raise PicoError(f"cannot write {path}: {error.strerror}") from None
 
 
 def _read_token(token: str, file: str) -> str:

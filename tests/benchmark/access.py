@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import attrs
 
-from tests.benchmark.programs import Bench, Route, start_node, wait_for
+from pico.tools.bench.programs import Route, start_node, wait_for
+from tests.benchmark.programs import Bench
 from tests.system.http_client import fetch
 
 _AGENT = """

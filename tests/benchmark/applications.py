@@ -6,8 +6,9 @@ from pathlib import Path
 
 import attrs
 
-from tests.benchmark.programs import HERE, Bench, Route, start_agent, start_node, wait_for
-from tests.system.processes import free_port
+from pico.tools.bench.processes import free_port
+from pico.tools.bench.programs import Route, start_agent, start_node, wait_for
+from tests.benchmark.programs import HERE, Bench
 
 _APP = "application:app"
 

@@ -18,7 +18,7 @@ from unittest import SkipTest
 
 import jwt
 
-from tests.benchmark.figures import Samples, format_table, show
+from pico.tools.bench.figures import Samples, format_table, show
 from tests.benchmark.link import CLOUD, HOME, Line, open_link
 from tests.benchmark.programs import HERE, Bench
 from tests.benchmark.visitor import SCRIPTS

@@ -11,13 +11,14 @@ from pathlib import Path
 from subprocess import PIPE
 from unittest import SkipTest
 
-from tests.benchmark.bodies import MEBIBYTE, transfer
-from tests.benchmark.figures import parse_redis_benchmark
-from tests.benchmark.handshakes import make_context
-from tests.benchmark.programs import HERE, NGINX, Bench, Route, start_node
+from pico.tools.bench.bodies import MEBIBYTE, make_context, transfer
+from pico.tools.bench.figures import parse_redis_benchmark
+from pico.tools.bench.processes import free_port
+from pico.tools.bench.programs import NGINX, Route, start_node
+from tests.benchmark.programs import HERE, Bench
 from tests.executables import tool
 from tests.net.tls import Authority
-from tests.system.processes import Program, eventually, free_port
+from tests.system.processes import Program, eventually
 
 _NGINX_MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
 
@@ -95,7 +96,7 @@ def _start_services(bench: Bench) -> Mapping[str, int]:
     ports = {service: free_port() for service in _SERVICES}
     cert, key = Authority().write_files(bench.testbed.directory, "streams")
     for service, files in (("sink", ()), ("sink-tls", (cert, key))):
-        command = [sys.executable, "-m", "tests.benchmark.bodies", str(ports[service]), *files]
+        command = [sys.executable, "-m", "pico.tools.bench.bodies", str(ports[service]), *files]
         bench.testbed.start(service, command)
     flags = {
         "port": ports["redis"],

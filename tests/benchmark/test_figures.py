@@ -2,7 +2,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.benchmark.figures import (
+from pico.tools.bench.figures import (
     Load,
     make_table,
     parse_h2load,

@@ -144,7 +144,9 @@ class NodeTests(SynchronousTestCase):
         kinds = [{str(each["kind"]) for each in rendering.manifests()} for rendering in _NODES]
         usual = "StatefulSet Service ConfigMap Secret ServiceAccount PodDisruptionBudget NetworkPolicy Job"
         self.assertEqual(kinds[0], set(usual.split()))
-        self.assertEqual(kinds[1], kinds[0] | {"Ingress", "HTTPRoute", "HealthCheckPolicy", "ServiceMonitor", "PrometheusRule"})
+        self.assertEqual(
+            kinds[1], kinds[0] | {"Ingress", "HTTPRoute", "HealthCheckPolicy", "ServiceMonitor", "PrometheusRule"}
+        )
 
 
 class AgentTests(SynchronousTestCase):

@@ -1,4 +1,4 @@
-"""Tests for the driver of `make bench`."""
+"""Tests for `pico bench nginx` and the driver of `make bench`."""
 
 from __future__ import annotations
 
@@ -23,6 +23,23 @@ class BenchmarkTests(SystemTestCase):
         self.assertEqual(set(samples["TLS: 8 MiB up, 8 at once, GB/s"]), {"nginx → nginx", "Pico, this"})
         self.assertEqual(set(samples["TLS: resumed connections per second"]), {"nginx → nginx", "Pico, this"})
         self.assertEqual(set(samples["from start to ready, s"]), {"Pico, this"})
+
+    def test_command_runs_all_stages_and_writes_its_files(self):
+        tool("wrk"), tool("nginx", "nginx-light")
+        results, page = (self.testbed.directory / "new" / name for name in ("results.json", "page.md"))
+        options = ["--quick", f"--output={results}", f"--docs={page}"]
+        ended = run([sys.executable, "-m", "pico", "bench", "nginx", *options], timeout=600)
+        self.assertEqual(ended.returncode, 0, ended.stderr)
+        self.assertIn(ended.stdout, page.read_text())
+        samples = json.loads(results.read_text())["samples"]
+        for figure in (
+            "requests/s, 50 connections",
+            "8 MiB up, 8 at once, GB/s",
+            "two nodes: requests/s, 1 connection",
+        ):
+            self.assertEqual(set(samples[figure]), {"nginx → nginx", "Pico"})
+        self.assertLessEqual({"cost of metrics, %", "from start to ready, s"}, set(samples))
+        self.assertGreater(samples["gossip, 10 simulated nodes, 1,000 changes/s: delay p99, ms"]["Pico"][0], 0)
 
     def test_slow_lines_are_measured_beside_a_direct_connection(self):
         results = self.testbed.directory / "results.json"

@@ -347,6 +347,8 @@ CASES: Mapping[str, Sequence[Use]] = {
         wrong("--size=65MiB", "Invalid value for '--size': 65MiB is too large"),
         wrong("--endpoints=200", "--endpoints 200 is more than --upstreams 100"),
     ),
+    # tests/system/test_benchmark.py runs all stages.
+    "bench nginx": (wrong("--only=all", "Invalid value for '--only'"), wrong("now", "Got unexpected extra")),
     "bench upstreams": (
         Use("--upstreams=5 --endpoints=5 --duration=1ms " + _BENCH, out="^tunnels     5 of 5 (.|\n)*lost        0\n$"),
         Use("--upstreams=5 --endpoints=5 --duration=1ms -o json " + _BENCH, out=JSON),

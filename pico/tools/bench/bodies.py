@@ -15,12 +15,25 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from threading import Thread
 
-from tests.benchmark.handshakes import make_context
-
 MEBIBYTE = 1024 * 1024
 
 _DOWNLOAD = b"GET /body?%d HTTP/1.1\r\nHost: bench\r\nx-pico-endpoint: bench\r\n\r\n"
 _UPLOAD = b"POST /sink HTTP/1.1\r\nHost: bench\r\nx-pico-endpoint: sink\r\nContent-Length: %d\r\n\r\n"
+
+
+def make_context() -> ssl.SSLContext:
+    """Make a client's context that accepts any certificate, because checking it would cost the client time.
+
+    It offers one key exchange, so that all servers use the same, whatever the OpenSSL of each of them prefers.
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    try:
+        context.set_ecdh_curve("X25519")
+    except ssl.SSLError:  # Some versions of Python know only older groups.
+        context.set_ecdh_curve("prime256v1")
+    return context
 
 
 def transfer(
