@@ -82,16 +82,22 @@ class Rule:
 
     def match(self, request: RuleInput) -> Match:
         """Return whether a request meets all conditions; ``SOMETIMES`` if that depends on how a service reads paths."""
-        return min((each.match(request) for each in self.conditions), default=Match.ALWAYS)
+        result = Match.ALWAYS
+        for condition in self.conditions:
+            result = min(result, condition.match(request))
+            if result is Match.NEVER:
+                break
+        return result
 
     def match_any_client(self, request: RuleInput) -> Match:
         """Do what :meth:`match` does, but return ``SOMETIMES`` also if the result depends on who sends the request."""
-        matches = (
-            each.match(request) if each.source is Source.REQUEST_LINE else Match.SOMETIMES
-            for each in self.conditions
-            if not each.matches_everything
-        )
-        return min(matches, default=Match.ALWAYS)
+        result = Match.ALWAYS
+        for condition in self.conditions:
+            if condition.source is Source.REQUEST_LINE:
+                result = min(result, condition.match(request))
+            elif not condition.matches_everything:
+                result = min(result, Match.SOMETIMES)
+        return result
 
     def asks_for(self, auth_methods: tuple[type[AuthMethod], ...]) -> bool:
         """Whether this rule has an authentication method that is an instance of one of the given classes."""
@@ -149,6 +155,7 @@ class Rules:
         sources = {each.source for rule in rules for each in rule.conditions}
         # A service that decides would take an unknown client for the agent itself.
         self.needs_address = Source.ADDRESS in sources or self.ask_for((CheckAuth,))
+        self._depends_on_client = bool(sources - {Source.REQUEST_LINE})
         self.needs_http = next(filter(_needs_http, rules), None)
         self.always: Decision | None = None
         if rules and not rules[0].conditions and not self.needs_address:
@@ -185,10 +192,12 @@ class Rules:
             return _AMBIGUOUS
         if rule is _DENY_THE_REST:
             return _NO_RULE
-        is_public = rule.verdict is Verdict.ALLOW and all(
-            each.verdict is Verdict.ALLOW for each in rules_for_any_client(self.rules, request)
-        )
-        return Decision(rule.verdict, rule, is_public=is_public)
+        return Decision(rule.verdict, rule, is_public=rule.verdict is Verdict.ALLOW and self._allows_everyone(request))
+
+    def _allows_everyone(self, request: RuleInput) -> bool:
+        if not self._depends_on_client:
+            return True
+        return all(rule.verdict is Verdict.ALLOW for rule in _candidates(self.rules, request, Rule.match_any_client))
 
     def decide_stream(self, client: str) -> Decision:
         """Return whether the access rules allow or deny a TCP, TLS or UDP connection from the IP address ``client``.
