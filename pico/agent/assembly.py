@@ -350,10 +350,9 @@ class EndpointFactory:
         if not config.routes:
             return self._make_service(AgentListener, config, local, gate, shared)
         from pico.agent.route_table import RouteTable  # Most agents do not need these.
-        from pico.agent.router import AmbiguityCheck, RouteListener, Router
+        from pico.agent.router import RouteListener, Router
 
         table = RouteTable(config.routes)
-        shared = [*shared, AmbiguityCheck(table)]
         routes = [
             self._make_service(
                 partial(RouteListener, route), config.for_route(route.config), None, gate, shared, route

@@ -1,15 +1,15 @@
 """Decides which service of an endpoint gets a request, and how routes and folders interact with access rules.
 
-Routes use the matcher of access rules (:mod:`pico.access.paths`), and both see the public path. If services could
-disagree about whether a path belongs to a route, the request goes to none of them.
+Routes use the matcher of access rules (:mod:`pico.access.paths`), and both see the public path. A route is not a guard,
+so a path that does not plainly match a route goes to the main service.
 """
 
 from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
-from itertools import permutations
-from typing import Final, Literal
+from functools import cache
+from typing import Final
 from urllib.parse import quote
 
 import attrs
@@ -61,22 +61,10 @@ class RouteTable:
     def __init__(self, routes: Sequence[RouteConfig]) -> None:
         self.routes = list(map(PathRoute, routes))
 
-    def find(self, target: bytes) -> PathRoute | Literal[Verdict.AMBIGUOUS] | None:
+    def find(self, target: bytes) -> PathRoute | None:
         """Return the first route that matches a request target, or ``None`` if the main service gets the request."""
         path = RequestPath.parse(target)
-        for route in self.routes:
-            match = route.pattern.match(path)
-            if match is not Match.NEVER:
-                return route if match is Match.ALWAYS else Verdict.AMBIGUOUS
-        return None
-
-
-def with_flag_routes(config: ListenerConfig, routes: Sequence[RouteConfig]) -> ListenerConfig:
-    """Add the routes of ``--route`` flags to a listener. The flags ``--spa`` and ``--list`` apply to every folder."""
-    routes = [replace(each, spa=config.spa, list=config.list) if is_folder(each.addr) else each for each in routes]
-    if not is_folder(config.addr) and any(is_folder(each.addr) for each in routes):
-        config = replace(config, spa=False, list=False)
-    return replace(config, routes=tuple(routes))
+        return next((route for route in self.routes if route.pattern.match(path) is Match.ALWAYS), None)
 
 
 def with_index_rules(config: ListenerConfig) -> ListenerConfig:
@@ -122,6 +110,10 @@ class _Mount:
     prefix: str
     inner: str
 
+    @property
+    def mapping(self) -> tuple[str, str]:
+        return self.prefix, self.inner
+
     @classmethod
     def of(cls, route: PathRoute | None, service: ServiceAddress) -> _Mount:
         prefix = route.prefix if route is not None else ""
@@ -144,8 +136,10 @@ def route_warnings(config: ListenerConfig) -> Iterator[str]:
     rules = list(map(make_rule, with_index_rules(config).access))
     mounts = [_Mount.of(None, parse_service_of("http", config.addr))]
     mounts += [_Mount.of(each, each.service) for each in table.routes]
-    for own, other in permutations(mounts, 2):
-        found = next(_second_addresses(rules, table, own, other), None) if own.server == other.server else None
+    search = _AliasSearch(rules, table)
+    for own in mounts if search.patterns else ():
+        others = (each for each in mounts if each.server == own.server and each.mapping != own.mapping)
+        found = next((pair for other in others for pair in search.second_addresses(own, other)), None)
         if found is not None:
             yield (
                 f"{config.endpoint_id}: the protected path {found[0]} can also be reached as {found[1]}, which has "
@@ -153,22 +147,44 @@ def route_warnings(config: ListenerConfig) -> Iterator[str]:
             )
 
 
-def _second_addresses(
-    rules: Sequence[Rule], table: RouteTable, own: _Mount, other: _Mount
-) -> Iterator[tuple[str, str]]:
-    """Find content that access rules protect under one route (``own``) but that another route (``other``) also serves.
-    Yield each protected public path with that second path.
+class _AliasSearch:
+    """Finds content that access rules protect under one route, but that another route also serves.
+
+    Every pair of routes is searched, so whatever depends on a single path is computed only once.
+
+    :ivar patterns: the paths of all rules.
     """
-    patterns = [*(path for rule in rules for path in rule.paths), *(route.pattern for route in table.routes)]
-    named = [*(each.literal for each in patterns), "", *(f"{each.literal}/x" for each in patterns if each.below), "/x"]
-    for inner in (_move(path, mount.prefix, mount.inner) for mount in (own, other) for path in named):
-        path, alias = _move(inner, own.inner, own.prefix), _move(inner, other.inner, other.prefix)
-        if path is None or alias is None:
-            continue
-        path, alias = path or "/", alias or "/"
-        is_reached = table.find(path.encode("ascii")) is own.route and table.find(alias.encode("ascii")) is other.route
-        if is_reached and any(_bypasses_for_a_method(rules, alias, path)):
-            yield path, alias
+
+    def __init__(self, rules: Sequence[Rule], table: RouteTable) -> None:
+        self.patterns = patterns = [path for rule in rules for path in rule.paths]
+        self._examples = _examples(patterns)
+        self._matches = cache(lambda path: _matches(patterns, path))
+        self._route_of = cache(lambda path: table.find(path.encode("ascii")))
+        self._rules = rules
+
+    def second_addresses(self, own: _Mount, other: _Mount) -> Iterator[tuple[str, str]]:
+        """Yield each protected public path of ``own`` with the path at which ``other`` serves the same content."""
+        named = [*self._examples, *_examples([each.route.pattern for each in (own, other) if each.route is not None])]
+        for inner in dict.fromkeys(_move(path, *mount.mapping) for mount in (own, other) for path in named):
+            path, alias = _move(inner, own.inner, own.prefix), _move(inner, other.inner, other.prefix)
+            if path is None or alias is None:
+                continue
+            path, alias = path or "/", alias or "/"
+            if self._matches(path) == self._matches(alias):
+                continue
+            is_reached = self._route_of(path) is own.route and self._route_of(alias) is other.route
+            if is_reached and any(_bypasses_for_a_method(self._rules, alias, path)):
+                yield path, alias
+
+
+def _examples(patterns: Sequence[PathPattern]) -> Sequence[str]:
+    """Return a path at and below each pattern, and at and below the root."""
+    return [*(each.literal for each in patterns), "", *(f"{each.literal}/x" for each in patterns if each.below), "/x"]
+
+
+def _matches(patterns: Sequence[PathPattern], path: str) -> Sequence[Match]:
+    parsed = RequestPath.parse(path.encode("ascii"))
+    return [each.match(parsed) for each in patterns]
 
 
 def _bypasses_for_a_method(rules: Sequence[Rule], alias: str, path: str) -> Iterator[bool]:

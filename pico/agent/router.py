@@ -10,8 +10,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Literal
 
 from pico.access.filter import Filter
-from pico.access.gate_responses import ambiguous
-from pico.access.rules import Verdict
 from pico.agent.backend import ServiceBackend
 from pico.agent.headers import with_prefix
 from pico.agent.listener import AgentListener, ListenerSettings
@@ -26,19 +24,6 @@ from pico.wire.http1.events import RequestHead
 if TYPE_CHECKING:
     from pico.access.gate import Gate
     from pico.agent.http2 import HTTP2Backend
-
-
-class AmbiguityCheck(Filter):
-    """Refuses a request if its route depends on how a service reads its path."""
-
-    def __init__(self, table: RouteTable) -> None:
-        self._table = table
-
-    def request(self, exchange: Exchange) -> Response | None:
-        # Only the exchanges of routes have an endpoint, and these have matched for certain.
-        if exchange.endpoint.endpoint or self._table.find(exchange.head.path) is not Verdict.AMBIGUOUS:
-            return None
-        return ambiguous(exchange)
 
 
 class StrippedPrefix(Filter):

@@ -20,7 +20,6 @@ from pico.config.conditions import parse_rule_path
 from pico.config.docker import DockerConfig
 from pico.config.fields import Traits
 from pico.config.kinds import (
-    EVERYONE,
     Bool,
     Count,
     Duration,
@@ -376,7 +375,7 @@ class ListenerConfig(msgspec.Struct, frozen=True, kw_only=True):
         if not self.access or self.access_dry_run:
             return False
         first = self.access[0]
-        allows_everything = first.allow == (EVERYONE,) and not (first.path or first.method or first.address)
+        allows_everything = bool(first.allow) and not first.conditions
         return not allows_everything or len(self.access) == 1
 
 

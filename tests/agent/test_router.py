@@ -47,11 +47,12 @@ class RouterTests(SynchronousTestCase):
         network.stop_all()
         self.assertEqual([*self.main.open, *self.api.open], [])
 
-    def test_ambiguous_path_reaches_no_service(self) -> None:
+    def test_path_that_does_not_plainly_match_a_route_goes_to_the_main_service(self) -> None:
         network = self.start(API)
         for target in (b"/API/x", b"/%61pi/x", b"/x/../api/x", b"/api/../x", b"//api/x", b"/api%2Fx", b"/api;a/x"):
-            self.assertIn(b"ambiguous path", network.fetch(request(b"GET " + target)), target)
-        self.assertEqual([*self.main.peers, *self.api.peers], [])
+            self.assertIn(b"200 OK", network.fetch(request(b"GET " + target)), target)
+            self.assertIn(b"GET " + target + b" HTTP", self.main.last.received)
+        self.assertEqual(self.api.peers, [])
 
     def test_route_does_not_inherit_host_or_headers_even_if_requests_repeat_their_headers(self) -> None:
         secret, own = (Headers(request=HeaderChanges(set=(line,))) for line in ("X-Secret: main", "X-Own: api"))
