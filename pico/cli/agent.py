@@ -98,7 +98,7 @@ class _AgentGroup(TreeGroup):
         if _is_address(name):
             args = ["http", *args]
         elif (
-            name not in (*kinds, "start")
+            name not in self.list_commands(ctx)
             and os.path.isdir(name)
             and not (rest and _is_address(rest[0]))
             and not ctx.resilient_parsing
