@@ -28,7 +28,7 @@ _FIRST_WINSOCK_ERROR: Final = 10_000
 
 
 class PicoError(Exception):
-    """A setting is valid, but cannot be applied to a running node without a restart."""
+    """The base class of Pico's errors."""
 
 
 class ConfigError(PicoError):
@@ -36,7 +36,13 @@ class ConfigError(PicoError):
 
 
 class NeedsRestart(ConfigError):
-    """A setting can be used, but not by a node that runs already."""
+    """A setting is valid, but cannot be applied to a running node without a restart."""
+
+
+class StateUnavailable(PicoError):
+    """A file in the state directory cannot be read right now. Unlike after a :class:`ConfigError`, trying again may
+    help.
+    """
 
 
 class ListenError(PicoError):
@@ -44,7 +50,7 @@ class ListenError(PicoError):
 
 
 class ProtocolError(PicoError):
-    """The identity claims of a token whose signature is valid. Each claim may be empty."""
+    """One side of a connection has violated its protocol."""
 
 
 class LocalProtocolError(ProtocolError):
@@ -52,7 +58,7 @@ class LocalProtocolError(ProtocolError):
 
 
 class Sender(Protocol):
-    """What a token with a good signature says about its owner. Each may be empty."""
+    """The identity claims of a token whose signature is valid. Each claim may be empty."""
 
     @property
     def tenant(self) -> str: ...

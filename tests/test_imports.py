@@ -29,7 +29,7 @@ LEVELS: dict[str, list[set[str]]] = {
         {"__main__"},
     ],
     "pico.node": [
-        {"interfaces", "fair_table", "parent"},
+        {"interfaces", "facts", "fair_table", "parent"},
         {"tokens", "gossip"},
         {"cluster"},
         {"upstream", "acme", "login"},

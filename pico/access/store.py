@@ -6,10 +6,11 @@ It consists of the key for cookies and links, the revocations of links, the keys
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Callable, Mapping
-from contextlib import nullcontext, suppress
+from contextlib import suppress
+from functools import partial
 from hashlib import sha256
+from math import inf
 from pathlib import Path
 from typing import Final
 
@@ -19,7 +20,8 @@ from twisted.logger import Logger
 from pico.access.links import split_device_entry
 from pico.access.sealed import SECRET_SIZE, Sealer
 from pico.base.names import PRIVATE_KEY_LENGTH, READABLE
-from pico.base.state_files import locked, read_json, write_private
+from pico.base.state_files import Saver, StateFile, json_file, unavailable
+from pico.errors import PicoError
 from pico.tunnel.endpoint import readable_name
 
 _log: Final = Logger(namespace="access")
@@ -39,6 +41,8 @@ class EndpointRecord(msgspec.Struct, frozen=True, kw_only=True):
     :ivar key: ``access_key`` from the agent's configuration, if it is set.
     :ivar url: the public URL of the endpoint.
     :ivar links_ended: when the endpoint's links were last revoked, in seconds since the epoch.
+    :ivar last_link: when the endpoint's latest link was created, so that a revocation covers that link even if the
+        clock has gone back since.
     :ivar replies: the owner's answers to access requests, see
         :data:`pico.access.authenticators.approval_requests.Replies`.
     :ivar private: the pattern of device addresses, see :class:`pico.tunnel.handshake.ProxyAddress`.
@@ -52,6 +56,7 @@ class EndpointRecord(msgspec.Struct, frozen=True, kw_only=True):
     key: str = ""
     url: str = ""
     links_ended: float = 0.0
+    last_link: float = 0.0
     replies: Mapping[str, tuple[str, float]] = {}
     private: str = ""
     devices: Mapping[str, str] = {}
@@ -66,28 +71,23 @@ class AccessStore:
         self._directory = directory
         self._random_bytes = random_bytes
         self._secret = b""
-        #: The path of each endpoint's file, by tenant and endpoint.
-        self._paths: dict[tuple[str, str], Path] = {}
+        #: The file of each endpoint, by tenant and endpoint.
+        self._files: dict[tuple[str, str], StateFile[EndpointRecord]] = {}
         #: When the use of each device was last written, by tenant, endpoint and device.
         self._used: dict[tuple[str, str, str], float] = {}
-        #: The cached record of each endpoint, with the modification time of its file; 0 without a directory.
-        self._read: dict[tuple[str, str], tuple[int, EndpointRecord | None]] = {}
+        #: The last known record of each endpoint, by tenant and endpoint.
+        self._known: dict[tuple[str, str], EndpointRecord] = {}
 
     @property
     def secret(self) -> bytes:
         """The machine's key for encrypting session cookies and guest links, which is generated when it is first
-        needed.
+        needed. If no key can be stored, the key lasts until the program ends.
+
+        :raises pico.errors.StateUnavailable: there may be a stored key, but it cannot be read right now.
         """
         if not self._secret:
-            try:
-                self._secret = self._load() if self._directory is not None else b""
-            except OSError as error:
-                _log.warn(
-                    "cannot keep the key of cookies in {path}: {reason}; visitors must log in again after a restart",
-                    path=str(self._directory),
-                    reason=error.strerror,
-                )
-            self._secret = self._secret or self._random_bytes(SECRET_SIZE)
+            new = self._random_bytes(SECRET_SIZE)
+            self._secret = new if self._directory is None else _stored_secret(self._directory / _KEY, new)
         return self._secret
 
     def sealer(self, key: str = "") -> Sealer:
@@ -102,50 +102,89 @@ class AccessStore:
         return readable_name(self.sealer().digest("password", tenant, endpoint).hex())
 
     def find(self, tenant: str, endpoint: str) -> EndpointRecord | None:
-        """Return the saved access state of an endpoint, such as its URL and link revocations, or ``None`` if there is
-        none. The endpoint's file is read again when it has changed.
-        """
-        path = self._path_of(tenant, endpoint)
-        known = self._read.get((tenant, endpoint))
-        if path is None:
-            return known[1] if known is not None else None
-        try:
-            changed = os.stat(path).st_mtime_ns
-        except (FileNotFoundError, NotADirectoryError):
-            return None
-        except OSError:
-            return _all_revoked(tenant, endpoint, time.time())
-        if known is None or known[0] != changed:
-            notes = read_json(path, EndpointRecord) or _all_revoked(tenant, endpoint, changed / 1e9)
-            known = self._read[tenant, endpoint] = changed, notes
-        return known[1]
+        """Return the access state of an endpoint for deciding about a request, or ``None`` if there is none.
 
-    def note(self, tenant: str, endpoint: str, **changes: object) -> bool:
-        """Set fields of an endpoint's saved access state (:class:`EndpointRecord`) from the keyword arguments. Return
-        ``False`` if its file cannot be written.
+        While the endpoint's file cannot be read, its last known record applies. If there is no such record, no link or
+        device is valid until the file can be read.
         """
-        path = self._path_of(tenant, endpoint)
+        file, known = self._file_of(tenant, endpoint), self._known.get((tenant, endpoint))
+        if file is None:
+            return known
         try:
-            # An agent that connects must not undo what a command has just ended.
-            with locked(path.parent) if path is not None else nullcontext():
-                former = self.find(tenant, endpoint) or EndpointRecord(tenant=tenant, endpoint=endpoint)
-                notes = msgspec.structs.replace(former, **changes)
-                if path is None:
-                    self._read[tenant, endpoint] = 0, notes
-                elif notes != former:
-                    write_private(path, msgspec.json.encode(notes))
+            record = file.read()
+        except OSError:
+            return known or EndpointRecord(tenant=tenant, endpoint=endpoint, links_ended=inf)
+        if record is None:
+            return self._current(tenant, endpoint, None) if known is not None else None
+        self._known[tenant, endpoint] = record
+        return record
+
+    def load(self, tenant: str, endpoint: str) -> EndpointRecord | None:
+        """Return the stored access state of an endpoint for a command, or ``None`` if there is none.
+
+        :raises pico.errors.StateUnavailable: the endpoint's file cannot be read right now.
+        """
+        file = self._file_of(tenant, endpoint)
+        return file.load() if file is not None else self._known.get((tenant, endpoint))
+
+    def change(self, tenant: str, endpoint: str, change: Callable[[EndpointRecord], EndpointRecord]) -> EndpointRecord:
+        """Replace an endpoint's record with the result of ``change``, and return the new record. No other process can
+        change the record in between, so an agent that connects cannot undo what a command has just revoked.
+
+        :raises PicoError: the endpoint's file cannot be read or written right now, so nothing has changed.
+        """
+        file = self._file_of(tenant, endpoint)
+        if file is None:
+            record = self._known[tenant, endpoint] = change(self._current(tenant, endpoint, None))
+            return record
+        try:
+            file.update(lambda stored: change(self._current(tenant, endpoint, stored)))
         except OSError as error:
-            _log.warn("cannot write {path}: {reason}", path=str(path), reason=error.strerror)
-            return False
-        return True
+            raise PicoError(
+                f"nothing has changed, because {file.path} cannot be written: {error.strerror}; check its disk and "
+                "permissions, and try again"
+            ) from None
+        return self._current(tenant, endpoint, file.content)
+
+    def note(self, tenant: str, endpoint: str, saver: Saver | None = None, **changes: object) -> None:
+        """Set fields of an endpoint's record from the keyword arguments. A failure is only logged.
+
+        :param saver: tries again after a failure.
+        """
+
+        def change(stored: EndpointRecord | None) -> EndpointRecord:
+            return msgspec.structs.replace(self._current(tenant, endpoint, stored), **changes)
+
+        file = self._file_of(tenant, endpoint)
+        if file is None:
+            self._known[tenant, endpoint] = change(None)
+            return
+        save = partial(file.save, change, "pico link cannot create links for this endpoint")
+        if saver is not None:
+            saver.attempt(file.path, save)
+        else:
+            save()
 
     def reply(self, tenant: str, endpoint: str, number: int, reply: str, now: float) -> None:
         """Store the owner's answer to an access request. The agent reads the answer when the visitor's browser
         polls.
+
+        :raises PicoError: the answer cannot be stored right now.
         """
-        former = self.find(tenant, endpoint)
-        kept = list(former.replies.items())[-MAX_REPLIES:] if former is not None else []
-        self.note(tenant, endpoint, replies={**dict(kept), str(number): (reply, now)})
+
+        def add(record: EndpointRecord) -> EndpointRecord:
+            kept = list(record.replies.items())[-MAX_REPLIES:]
+            return msgspec.structs.replace(record, replies={**dict(kept), str(number): (reply, now)})
+
+        self.change(tenant, endpoint, add)
+
+    def _current(self, tenant: str, endpoint: str, stored: EndpointRecord | None) -> EndpointRecord:
+        """Return the record that applies, given the content of the endpoint's file."""
+        if stored is not None:
+            return stored
+        known = self._known.get((tenant, endpoint)) or EndpointRecord(tenant=tenant, endpoint=endpoint)
+        # A deleted file takes its devices with it, but must not undo revocations.
+        return known if self._directory is None else msgspec.structs.replace(known, devices={})
 
     def device_key(self, notes: EndpointRecord, device: str) -> str:
         """Return the ``KEY`` in the secret host name ``NAME--KEY.example.com``, which an app uses instead of a login.
@@ -188,42 +227,47 @@ class AccessStore:
             return 0.0
 
     def _use_of(self, tenant: str, endpoint: str, device: str) -> Path | None:
-        path = self._path_of(tenant, endpoint)
+        file = self._file_of(tenant, endpoint)
         name = sha256(device.encode("utf-8", "replace")).hexdigest()[:16]
-        return path.with_suffix(f".{name}") if path is not None else None
+        return file.path.with_suffix(f".{name}") if file is not None else None
 
-    def _path_of(self, tenant: str, endpoint: str) -> Path | None:
-        if self._directory is None:
-            return None
-        path = self._paths.get((tenant, endpoint))
-        if path is None:
+    def _file_of(self, tenant: str, endpoint: str) -> StateFile[EndpointRecord] | None:
+        file = self._files.get((tenant, endpoint))
+        if file is None and self._directory is not None:
             name = sha256(f"{tenant}/{endpoint}".encode("utf-8", "replace")).hexdigest()[:32]
-            path = self._paths[tenant, endpoint] = self._directory / f"{name}.json"
-        return path
+            path, if_damaged = self._directory / f"{name}.json", partial(_all_revoked, tenant, endpoint)
+            file = self._files[tenant, endpoint] = json_file(path, EndpointRecord, if_damaged)
+        return file
 
-    def _load(self) -> bytes:
-        """Read the machine's key, or generate and store it; raise :class:`OSError` if that fails."""
-        assert self._directory is not None
-        path = self._directory / _KEY
-        if not path.exists():
-            # Another agent may start at the same time: the first link stays.
-            made = path.with_name(f"{_KEY}.{os.getpid()}")
-            write_private(made, self._random_bytes(SECRET_SIZE).hex().encode())
-            with suppress(FileExistsError):
-                os.link(made, path)
-            made.unlink()
-        try:
-            secret = bytes.fromhex(path.read_text(encoding="ascii"))
-        except ValueError:
-            secret = b""
-        if len(secret) != SECRET_SIZE:
-            raise OSError(0, f"{path.name} holds no key; remove it")
-        return secret
+
+def _stored_secret(path: Path, new: bytes) -> bytes:
+    """Return the key in a file. Return the key ``new`` if the file is damaged, or if it is missing; in the latter case,
+    try to store that key.
+    """
+    file = StateFile(path, _decode_secret, lambda secret: secret.hex().encode())
+    try:
+        file.read()
+    except OSError as error:
+        # A user without a home directory has never had a key there.
+        if not isinstance(error, PermissionError) or os.path.lexists(path):
+            raise unavailable(path, error) from None
+    if file.content is None and not file.damage:
+        # Another agent may start at the same time: the first key stays.
+        file.save(lambda stored: stored or new, "visitors must log in again after a restart")
+    return file.content or new
+
+
+def _decode_secret(data: bytes) -> bytes:
+    with suppress(ValueError):
+        secret = bytes.fromhex(data.decode("ascii"))
+        if len(secret) == SECRET_SIZE:
+            return secret
+    raise ValueError("it holds no key, so visitors must log in again after each restart until you remove it")
 
 
 def _all_revoked(tenant: str, endpoint: str, until: float) -> EndpointRecord:
-    """Return the record to use in place of an unreadable file: all guest links and device addresses created up to the
-    time ``until`` count as revoked.
+    """Return the record to use in place of a damaged file: all guest links and device addresses created up to the time
+    ``until`` count as revoked.
     """
     return EndpointRecord(tenant=tenant, endpoint=endpoint, links_ended=until, devices_ended=int(until))
 

@@ -50,6 +50,7 @@ from pico.base.names import (
     USER_HEADER,
     split_private_host,
 )
+from pico.base.state_files import Saver
 from pico.config.addresses import is_own_name
 from pico.config.agent import AgentConfig, ListenerConfig
 from pico.errors import ConfigError
@@ -93,6 +94,7 @@ class AccessTools:
         """
         self._deadlines = deadlines
         self._store = store
+        self._saver = Saver(deadlines.clock)
         self._key = config.access_key
         self._tenant = config.connect.tenant_id
         # The callbacks do not refer to this object, which would form reference cycles.
@@ -167,7 +169,9 @@ class AccessTools:
             link = link_to(endpoint, tunnel.url, tunnel.proxy, tenant)
             if rules.ask_for(INTERACTIVE_METHODS) and not link.problem and "x-pico-endpoint" not in link.headers:
                 paths, private = LinkTargets(rules.rules).for_new_links, tunnel.proxy.private
-                self._store.note(tenant, endpoint, url=link.url, key=self._key, private=private, link_paths=paths)
+                self._store.note(
+                    tenant, endpoint, self._saver, url=link.url, key=self._key, private=private, link_paths=paths
+                )
 
         return gate, [CheckedDialer(dialer, rules, connected) for dialer in dialers]
 

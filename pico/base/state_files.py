@@ -1,23 +1,34 @@
-"""Reads and writes the files in ``state_dir``. Writes are atomic, and only the directory's owner can read the files.
+"""Reads and writes the files in ``state_dir``. Start with :class:`StateFile`, which every store uses.
 
-A separate file records the format version. Every version of Pico reads the files of earlier versions. It never modifies
-the files of a newer version, and keeps a copy of any unreadable file that it replaces.
+Invariants:
+
+- Writes are atomic, and only the directory's owner can read the files. A process that is killed at any point leaves
+  either the former content or the new content.
+- A file that cannot be read right now, for example for lack of file descriptors, is neither missing nor damaged. It is
+  never replaced, and the next call tries again.
+- A damaged file is replaced only after a copy of it has been kept.
+- A separate file records the format version. Every version of Pico reads the files of earlier versions, and never
+  modifies the files of a newer version.
 """
 
 from __future__ import annotations
 
-import errno
 import os
 import sys
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from itertools import count
 from pathlib import Path
 from tempfile import mkstemp
-from typing import TypeVar
+from typing import Final, Generic, TypeVar
 
 import msgspec
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
+
+from pico.errors import PicoError, StateUnavailable
 
 if sys.platform == "win32":
     import msvcrt
@@ -34,10 +45,184 @@ FORMAT_FILE = "format-version"
 #: The format version that this release writes. It is raised when earlier releases can no longer read the files.
 FORMAT = 1
 
-#: The state directories whose format version is recorded at the next write, and the unreadable files that are renamed
-#: before they are replaced. Reading changes nothing, because some commands only check a configuration.
+#: Seconds after which a store tries again to save what it could not save.
+RETRY_INTERVAL: Final = 10.0
+
+#: Seconds to wait for another process to release a directory's lock, and seconds between two attempts. The wait is
+#: bounded because the other process may be frozen.
+_LOCK_TIMEOUT: Final = 1.0
+_LOCK_INTERVAL: Final = 0.005
+
+#: The errors which mean that a file does not exist.
+_MISSING: Final = (FileNotFoundError, NotADirectoryError)
+
+#: The state directories whose format version is recorded at the next write. Reading changes nothing, because some
+#: commands only check a configuration.
 _directories: set[Path] = set()
-_unusable: set[Path] = set()
+
+
+class StateFile(Generic[_T]):
+    """One file in a state directory, which several processes may share. Its content is ``None`` while it is missing.
+
+    :ivar content: the content when the file was last read or written.
+    :ivar damage: why that content could not be decoded; empty if it could.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        decode: Callable[[bytes], _T],
+        encode: Callable[[_T], bytes],
+        if_damaged: Callable[[float], _T | None] = lambda modified: None,
+    ) -> None:
+        """:param decode: raises :class:`ValueError` or :class:`~pico.errors.PicoError` if the file is damaged.
+        :param if_damaged: returns the content to assume for a damaged file, given the file's modification time. That
+            content must deny everything that the file may have denied.
+        """
+        self.path = path
+        self.content: _T | None = None
+        self.damage = ""
+        self._decode = decode
+        self._encode = encode
+        self._if_damaged = if_damaged
+        #: The bytes from which ``content`` was decoded, and the file's inode, time and size when it had these bytes.
+        self._data: bytes | None = None
+        self._version: tuple[int, ...] = ()
+        #: Whether the failure of the last :meth:`save` has been logged.
+        self._has_failed = False
+
+    def read(self) -> _T | None:
+        """Return the content. This costs one system call unless the file has changed.
+
+        :raises OSError: the file cannot be read right now.
+        """
+        with suppress(*_MISSING):
+            if _version_of(os.stat(self.path)) == self._version:
+                return self.content
+        return self._read_again()
+
+    def load(self) -> _T | None:
+        """Return the content for a program that is starting, and so has nothing in memory to fall back on.
+
+        :raises StateUnavailable: the file cannot be read right now.
+        """
+        try:
+            return self.read()
+        except OSError as error:
+            raise unavailable(self.path, error) from None
+
+    def update(self, change: Callable[[_T | None], _T | None]) -> None:
+        """Replace the content with the result of ``change``, while no other process can change it.
+
+        :param change: returns ``None`` to leave the file as it is.
+        :raises OSError: the file cannot be read or written right now. It is then unchanged.
+        """
+        with locked(self.path.parent):
+            # A file can change twice within one tick of the file system's clock, so its time proves nothing here.
+            content = change(self._read_again())
+            if content is not None and self._differs(content):
+                if self.damage and self._data is not None:
+                    _keep_copy(self.path, self._data)
+                data = self._encode(content)
+                write_private(self.path, data)
+                self.content, self.damage, self._data, self._version = content, "", data, ()
+
+    def save(self, change: Callable[[_T | None], _T | None], consequence: str) -> bool:
+        """Update the file like :meth:`update`, but take the lock only if there is something to write, and return
+        whether the file is up to date. A failure is logged once, until a call succeeds.
+
+        :param change: may be called twice.
+        :param consequence: what happens while the file stays as it is, for the log.
+        """
+        try:
+            content = change(self.read())
+            if content is not None and self._differs(content):
+                self.update(change)
+        except OSError as error:
+            if not self._has_failed:
+                _log.warn(
+                    "cannot write {path}: {reason}; until that works, {consequence}; check state_dir",
+                    path=str(self.path),
+                    reason=error.strerror,
+                    consequence=consequence,
+                )
+            self._has_failed = True
+        else:
+            self._has_failed = False
+        return not self._has_failed
+
+    def _differs(self, content: _T) -> bool:
+        return bool(self.damage) or content != self.content
+
+    def _read_again(self) -> _T | None:
+        try:
+            with open(self.path, "rb") as file:
+                status, data = os.fstat(file.fileno()), file.read()
+        except _MISSING:
+            if os.path.islink(self.path):
+                raise  # The link may lead to a disk that is not mounted yet.
+            self.content, self.damage, self._data, self._version = None, "", None, ()
+            return None
+        if data != self._data:
+            try:
+                self.content, self.damage = self._decode(data), ""
+            except (ValueError, msgspec.MsgspecError, RecursionError, PicoError) as error:
+                self.content, self.damage = self._if_damaged(status.st_mtime), str(error) or "it is not valid"
+                _log.warn("cannot use {path}: {reason}; the file is kept", path=str(self.path), reason=self.damage)
+        self._data, self._version = data, _version_of(status)
+        return self.content
+
+
+def json_file(
+    path: Path, content: type[_T], if_damaged: Callable[[float], _T | None] = lambda modified: None
+) -> StateFile[_T]:
+    """Return a state file that holds JSON of the type ``content``."""
+    return StateFile(path, partial(msgspec.json.decode, type=content), msgspec.json.encode, if_damaged)
+
+
+class Saver:
+    """Saves state files, and keeps trying to save those that could not be written."""
+
+    def __init__(self, clock: IReactorTime) -> None:
+        self._clock = clock
+        #: The function that makes the next attempt, for each file that is not up to date.
+        self._unsaved: dict[Path, Callable[[], bool]] = {}
+        self._timer: IDelayedCall | None = None
+
+    def save(self, file: StateFile[_T], content: _T, consequence: str) -> None:
+        """Replace the content of a file. See :meth:`StateFile.save` for ``consequence``."""
+        self.attempt(file.path, partial(file.save, lambda _: content, consequence))
+
+    def attempt(self, path: Path, save: Callable[[], bool]) -> None:
+        """Call ``save`` until it returns true, or until there is something newer to save in the same file."""
+        self._unsaved.pop(path, None)
+        if not save():
+            self._unsaved[path] = save
+        if self._unsaved and self._timer is None:
+            self._timer = self._clock.callLater(RETRY_INTERVAL, self._retry)
+
+    def stop(self) -> None:
+        """Make a last attempt for each file."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer, unsaved, self._unsaved = None, self._unsaved, {}
+        for save in unsaved.values():
+            save()
+
+    def _retry(self) -> None:
+        self._timer = None
+        for path, save in list(self._unsaved.items()):
+            self.attempt(path, save)
+
+
+def unavailable(path: Path, error: OSError) -> StateUnavailable:
+    """Return the error for a file or directory in ``state_dir`` that cannot be read right now."""
+    reason = (error.strerror or str(error)).lower()
+    return StateUnavailable(f"state_dir: cannot read {path}: {reason}; check its disk and permissions, and try again")
+
+
+def _version_of(status: os.stat_result) -> tuple[int, ...]:
+    return status.st_ino, status.st_mtime_ns, status.st_size
 
 
 def record_format(directory: Path) -> None:
@@ -58,13 +243,11 @@ def write_private(path: Path, content: bytes) -> None:
         format of a newer version of Pico. The file is then unchanged.
     """
     # The directory above may have a file of another program with the same name.
-    directories = _directories & {*path.parents}
-    for directory in directories:
-        _check_format(directory)
+    unmarked = [directory for directory in _directories & {*path.parents} if not _check_format(directory)]
     _make_directory(path.parent)
     _write(path, content)
-    for directory in directories:
-        if not (directory / FORMAT_FILE).exists():
+    for directory in unmarked:
+        with suppress(OSError):  # The next write tries again.
             _write(directory / FORMAT_FILE, f"{FORMAT}\n".encode())
 
 
@@ -77,25 +260,30 @@ def _write(path: Path, content: bytes) -> None:
             file.flush()
             os.fsync(file.fileno())
             _give_to_owner(file.fileno(), path.parent)
-        if path in _unusable:
-            _rename(path)
         os.replace(temporary, path)
     except BaseException:
         with suppress(OSError):
             os.unlink(temporary)
         raise
+    # The new name survives a power cut only once the directory is synced. Windows and some file systems cannot do that.
+    with suppress(OSError):
+        descriptor = os.open(path.parent, os.O_RDONLY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
 
 
 @contextmanager
 def locked(directory: Path) -> Iterator[None]:
     """Hold an exclusive advisory lock on a directory, blocking other processes that call this function.
 
-    :raises OSError: the directory cannot be used.
+    :raises OSError: the directory cannot be used, or another process does not release the lock.
     """
     _make_directory(directory)
     if sys.platform == "win32":  # directories cannot be opened there
         with open(directory / ".lock", "ab") as file:
-            msvcrt.locking(file.fileno(), msvcrt.LK_LOCK, 1)
+            _wait_for(partial(msvcrt.locking, file.fileno(), msvcrt.LK_NBLCK, 1))
             try:
                 yield
             finally:
@@ -103,51 +291,51 @@ def locked(directory: Path) -> Iterator[None]:
     else:
         descriptor = os.open(directory, os.O_RDONLY)
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
+            _wait_for(partial(fcntl.flock, descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB))
             yield
         finally:
             os.close(descriptor)
 
 
-def read_json(path: Path, content: type[_T]) -> _T | None:
-    """Read a JSON file as the given type.
+def _wait_for(lock: Callable[[], object]) -> None:
+    deadline = time.monotonic() + _LOCK_TIMEOUT
+    while True:
+        try:
+            lock()
+            return
+        except (BlockingIOError, PermissionError):
+            if time.monotonic() >= deadline:
+                raise OSError(None, "another process has locked its directory") from None
+        time.sleep(_LOCK_INTERVAL)
 
-    :return: the content, or ``None`` if the file is missing, unreadable or invalid.
+
+def _keep_copy(path: Path, data: bytes) -> None:
+    """Copy a damaged file. Renaming it would leave no file for a moment, and a missing file denies nothing."""
+    for number in count(1):
+        kept = path.with_name(f"{path.name}.unusable-{number}")
+        try:
+            if kept.read_bytes() == data:
+                return  # An earlier attempt has failed after this step.
+        except FileNotFoundError:
+            write_private(kept, data)
+            _log.warn("{path} is replaced; the former file is kept as {kept}", path=str(path), kept=str(kept))
+            return
+
+
+def _check_format(directory: Path) -> bool:
+    """Return whether a ``state_dir`` records its format version.
+
+    :raises OSError: the files are in the format of a newer version of Pico, or the version cannot be read right now.
     """
     try:
-        return msgspec.json.decode(path.read_bytes(), type=content)
-    except FileNotFoundError:
-        return None
-    except OSError as error:
-        keep_unusable(path, error.strerror or str(error))
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        keep_unusable(path, str(error))
-    return None
-
-
-def keep_unusable(path: Path, reason: str) -> None:
-    """Log that a file is unusable, and mark it so that it is renamed instead of overwritten by the next write."""
-    _unusable.add(path)
-    _log.warn("cannot use {path}: {reason}; the file is kept", path=str(path), reason=reason)
-
-
-def _rename(path: Path) -> None:
-    _unusable.discard(path)
-    names = (path.with_name(f"{path.name}.unusable-{number}") for number in count(1))
-    kept = next(name for name in names if not name.exists())
-    with suppress(FileNotFoundError):
-        path.rename(kept)
-        _log.warn("{path} is replaced; the former file is kept as {kept}", path=str(path), kept=str(kept))
-
-
-def _check_format(directory: Path) -> None:
-    """Raise :class:`OSError` if the files of a ``state_dir`` are in the format of a newer version of Pico."""
-    try:
-        version = int((directory / FORMAT_FILE).read_text(encoding="ascii"))
-    except (OSError, ValueError):
-        return
+        version = int((directory / FORMAT_FILE).read_bytes())
+    except _MISSING:
+        return False
+    except ValueError:
+        return True
     if version > FORMAT:
-        raise OSError(errno.EPERM, f"a newer version of Pico has written the files there (format {version})")
+        raise OSError(None, f"a newer version of Pico has written the files there (format {version})")
+    return True
 
 
 def _make_directory(path: Path) -> None:

@@ -139,7 +139,7 @@ def answer(endpoint: str, number: int, reply: str, tenant: str) -> None:
     from pico.cli.agent_state import store_of
 
     store = store_of(tenant, endpoint)
-    if store.find(tenant, endpoint) is None:
+    if store.load(tenant, endpoint) is None:
         raise PicoError(f"no agent of this user and machine has served {endpoint!r} with --ask")
     store.reply(tenant, endpoint, number, reply, time.time())
     click.echo(f"number {number} is {'not let in' if reply == 'no' else 'let in, if they still wait'}")

@@ -31,7 +31,7 @@ def store_of(tenant: str, endpoint: str) -> AccessStore:
     symbolic links.
     """
     own, *others = state_directories()
-    directory = next((each for each in others if store_in(each).find(tenant, endpoint) is not None), None)
+    directory = next((each for each in others if store_in(each).load(tenant, endpoint) is not None), None)
     if directory is None or sys.platform == "win32":
         return store_in(own)
     os.chdir(directory)  # The unit's user cannot pass through /var/lib/private.

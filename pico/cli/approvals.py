@@ -20,7 +20,7 @@ from pico.agent.connect.settings import state_directory
 from pico.agent.endpoints import AccessRequested, AgentEvent
 from pico.cli.agent_output import write_line
 from pico.config.agent import AgentConfig
-from pico.errors import ConfigError
+from pico.errors import ConfigError, PicoError
 
 if sys.platform != "win32":
     import termios
@@ -70,7 +70,10 @@ class TerminalPrompts:
             return
         visitor, reply = answer
         if reply is not None:
-            self._store.reply(self._tenant, visitor.endpoint, visitor.number, reply.value, time.time())
+            try:
+                self._store.reply(self._tenant, visitor.endpoint, visitor.number, reply.value, time.time())
+            except PicoError as error:
+                write_line(sys.stdout, str(error))
         else:
             write_line(sys.stdout, too_late(visitor))
         self._ask()

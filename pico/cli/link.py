@@ -7,11 +7,13 @@ import shlex
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import click
 from click.core import ParameterSource
+from msgspec.structs import replace
 
 from pico.base.names import MAX_LABEL, PRIVATE_KEY_LENGTH, is_host, private_host
 from pico.cli.command import Command, argument, option, output_flag, print_result, read_duration
@@ -86,7 +88,7 @@ def link(
         name = endpoint.partition("://")[2].partition(".")[0].lower()
         raise click.UsageError(f"write the name of the endpoint instead of its URL; it is probably {name!r}")
     store = store_of(tenant, endpoint)
-    record = store.find(tenant, endpoint)
+    record = store.load(tenant, endpoint)
     if record is not None and not record.url:
         raise PicoError(f"the stored URL of {endpoint!r} is missing or damaged; restart its agent, and let it connect")
     if record is None:
@@ -137,7 +139,15 @@ def _make_link(store: AccessStore, record: EndpointRecord, expires: float, path:
 
     now = time.time()
     scope = Scope(record.tenant, record.endpoint, urlsplit(record.url).hostname or "")
-    grant = Grant(began=round(now, 3), ends=round(now + expires), by_link=True)
+
+    def note_link(stored: EndpointRecord) -> EndpointRecord:
+        # The clock may have gone back since the last revocation.
+        return replace(stored, last_link=round(max(now, stored.last_link, stored.links_ended + 0.002), 3))
+
+    began = max(now, record.links_ended + 0.002)
+    with suppress(PicoError):  # A link also works if the state directory is read-only.
+        began = store.change(record.tenant, record.endpoint, note_link).last_link
+    grant = Grant(began=round(began, 3), ends=round(now + expires), by_link=True)
     key = store.sealer(record.key).seal(LINK, grant, scope, link_secret(path), os.urandom(NONCE_SIZE))
     return f"{record.url}{path.removesuffix('*') or '/'}?{LINK_PARAMETER.decode()}={key}"
 
@@ -169,7 +179,13 @@ def _link_device(store: AccessStore, record: EndpointRecord, device: str, path: 
     if not is_host(host):
         longest = MAX_LABEL - PRIVATE_KEY_LENGTH - 2
         raise PicoError(f"{record.endpoint} is too long for a private address; its name may have {longest} characters")
-    store.note(record.tenant, record.endpoint, devices={**record.devices, device: device_entry(key, path)})
+
+    def add_device(stored: EndpointRecord) -> EndpointRecord:
+        if stored.devices_ended != record.devices_ended:
+            raise PicoError(f"another command has just revoked addresses of {record.endpoint}; try again")
+        return replace(stored, devices={**stored.devices, device: device_entry(key, path)})
+
+    store.change(record.tenant, record.endpoint, add_device)
     url = parts._replace(netloc=host if parts.port is None else f"{host}:{parts.port}").geturl()
     print_result(output, url, {"url": url, "device": device})
     if sys.stdout.isatty() and output == "text":
@@ -183,12 +199,13 @@ def _revoke_links(store: AccessStore, record: EndpointRecord, device: str) -> st
     if device and device not in record.devices:
         known = ", ".join(map(repr, record.devices)) or "none"
         raise PicoError(f"{record.endpoint} has no device {device!r}; there are: {known}")
-    kept = {name: key for name, key in record.devices.items() if device and name != device}
-    changes: dict[str, object] = {"devices": kept, "devices_ended": record.devices_ended + 1}
-    if not device:
-        changes["links_ended"] = time.time()
-    if not store.note(record.tenant, record.endpoint, **changes):
-        raise PicoError("nothing was revoked, because the agent's state directory cannot be written; check its disk")
+
+    def revoke(stored: EndpointRecord) -> EndpointRecord:
+        kept = {name: key for name, key in stored.devices.items() if device and name != device}
+        links_ended = stored.links_ended if device else max(time.time(), stored.last_link, stored.links_ended)
+        return replace(stored, devices=kept, devices_ended=stored.devices_ended + 1, links_ended=links_ended)
+
+    store.change(record.tenant, record.endpoint, revoke)
     ended = f"the address of {device}" if device else "all links"
     return f"{ended} to {record.endpoint} {'has' if device else 'have'} ended"
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TypeVar
 
 import click
@@ -12,6 +14,7 @@ import msgspec
 from pico.cli.admin import TIMEOUT, AdminCommand, AdminURL, fetch, route
 from pico.cli.command import argument, is_terminal, option, output_flag, printable
 from pico.cli.options import warn
+from pico.config.text import format_duration
 from pico.errors import PicoError
 
 _T = TypeVar("_T")
@@ -55,10 +58,28 @@ class _Problem(msgspec.Struct):
     reason: str
 
 
+class _Similar(msgspec.Struct):
+    tenant: str
+    subject: str
+
+
+class _WrongClock(msgspec.Struct):
+    node: str
+    ahead_seconds: int
+
+
 class _Result(_Revocation, frozen=True):
+    """The result of a revocation. Nodes of earlier versions do not send the fields that have defaults."""
+
     confirmed: list[str]
     unconfirmed: list[_Problem]
     other_tenants: list[str]
+    not_asked: list[str] = []
+    matched_tokens: int | None = None
+    closed_connections: int | None = None
+    similar: list[_Similar] = []
+    wrong_clocks: list[_WrongClock] = []
+    time_is_certain: bool = True
 
 
 @click.command("list", cls=AdminCommand)
@@ -95,8 +116,9 @@ def list_tokens(url: AdminURL, output: str) -> None:
 def revoke(subject: str, tenant: str, url: AdminURL, output: str) -> None:
     """Revoke all tokens issued to a subject so far, and close their connections on all nodes.
 
-    A token that is issued afterwards works. The command names the nodes that did not confirm the revocation, and fails
-    if no node could store the revocation.
+    A token that is issued afterwards works. The command says how many tokens and connections it has matched, and names
+    the nodes that did not confirm. It fails if no node could store the revocation, if it has matched nothing although
+    a similar subject is in use, or if the clocks disagree so much that it may have missed tokens.
 
     Nodes accept this command from their own machine and from the addresses in admin.allow_control_from.
 
@@ -110,19 +132,65 @@ def revoke(subject: str, tenant: str, url: AdminURL, output: str) -> None:
     problem = Subject(tenant, subject).problem
     if problem:
         raise click.UsageError(problem)
-    result = _request(url, route("tokens", "revoke", subject=subject, tenant=tenant or None), _Result, "POST")
+    path = route("tokens", "revoke", subject=subject, tenant=tenant or None, time=str(max(int(time.time()), 1)))
+    result = _request(url, path, _Result, "POST")
+    similar = result.similar or [_Similar(other, subject) for other in result.other_tenants]
+    suggestions = [printable(_suggestion(result, each)) for each in similar]
+    has_missed = result.matched_tokens == 0 and bool(similar)
     if output == "json":
-        _print_json(result)
-    else:
-        click.echo(f"revoked {_describe(result)}; confirmed by {printable(', '.join(result.confirmed))}")
-    warn([printable(f"node {each.node} did not confirm: {each.reason}") for each in result.unconfirmed])
-    if not result.other_tenants and _is_unknown(url, tenant, subject):
-        warn(
-            [printable(f"no node has seen a token of {subject} since it started; check the name with: pico token list")]
+        _print_json({**msgspec.structs.asdict(result), "suggestions": suggestions})
+    elif not has_missed:
+        click.echo(
+            f"revoked {_describe(result)}; {_matched(result)}confirmed by {printable(', '.join(result.confirmed))}"
         )
-    for other in result.other_tenants:
-        where, advice = (f"of tenant {other}", f"add --tenant {other}") if other else ("without one", "omit --tenant")
-        warn([printable(f"this covers only one tenant, but {subject} also has tokens {where}; for those, {advice}")])
+    warn([printable(each) for each in _warnings(result)])
+    if has_missed:
+        raise PicoError(
+            f"the revocation was stored, but it matches no token that a node has seen; {'; '.join(suggestions)}"
+        )
+    warn(suggestions)
+    if not result.time_is_certain:
+        raise PicoError(
+            f"the clocks disagree, so tokens that were issued after {printable(result.issued_before)} and have not "
+            "been used yet may still work; correct the clocks, and run the command again"
+        )
+
+
+def _matched(result: _Result) -> str:
+    if result.matched_tokens is None:
+        return ""
+    tokens, closed = result.matched_tokens, result.closed_connections
+    return (
+        f"matched {tokens} token{'' if tokens == 1 else 's'}, closed {closed} connection{'' if closed == 1 else 's'}; "
+    )
+
+
+def _suggestion(result: _Result, other: _Similar) -> str:
+    """Say why the operator may have meant another subject, and how to revoke that subject."""
+    words = ["pico", "token", "revoke", other.subject, *(["--tenant", other.tenant] if other.tenant else [])]
+    if other.subject == result.subject:
+        where = f"of tenant {other.tenant}" if other.tenant else "without a tenant"
+        return f"{other.subject} has tokens {where}; to revoke those, run: {shlex.join(words)}"
+    advice = f", or revoke all tokens of its subject with: {shlex.join(words)}" if other.subject else ""
+    return f"{result.subject} is the ID of a token; list that ID in revoked_tokens{advice}"
+
+
+def _warnings(result: _Result) -> Iterator[str]:
+    for problem in result.unconfirmed:
+        yield f"node {problem.node} did not confirm: {problem.reason}"
+    for node in result.not_asked:
+        yield (
+            f"node {node} has confirmed, but its clock and its tokens were not checked; that needs the current version "
+            "of Pico, and cluster.secret_keys if the admin port uses TLS or tokens"
+        )
+    for clock in result.wrong_clocks:
+        whose = f"node {clock.node}" if clock.node else "this machine"
+        side = "ahead of" if clock.ahead_seconds > 0 else "behind"
+        yield f"the clock of {whose} is {format_duration(abs(clock.ahead_seconds))} {side} the others; correct it"
+    if result.matched_tokens == 0 and not result.similar:
+        yield f"no node has seen a token of {result.subject} since it started; check the name with: pico token list"
+    if result.issued_before > time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 1)):
+        yield f"a token for {result.subject} that you issue on this machine before {result.issued_before} is refused"
 
 
 def _ask_all_nodes(url: AdminURL) -> tuple[Mapping[str, _Listing], list[_Problem]]:
@@ -138,16 +206,6 @@ def _ask_all_nodes(url: AdminURL) -> tuple[Mapping[str, _Listing], list[_Problem
             except PicoError as error:
                 missing.append(_Problem(node.id, str(error)))
     return listings, missing
-
-
-def _is_unknown(url: AdminURL, tenant: str, subject: str) -> bool:
-    """Whether the nodes that can be asked have seen no token of a subject, which suggests a typing error."""
-    try:
-        listings = _ask_all_nodes(url)[0].values()
-    except PicoError:
-        return False
-    seen = {(token.tenant, token.subject) for listing in listings for token in listing.tokens}
-    return bool(listings) and (tenant, subject) not in seen
 
 
 def _request(url: AdminURL, path: str, content: type[_T], method: str = "GET") -> _T:
@@ -177,7 +235,8 @@ def _merge(listings: Mapping[str, _Listing]) -> list[_Token]:
         for token in listing.tokens:
             key = (token.tenant, token.subject, token.issued or "", token.id, token.expires or "", *token.endpoints)
             known = merged.setdefault(key, token)
-            known.nodes.append(node)
+            if node not in known.nodes:
+                known.nodes.append(node)
             if known is not token:
                 known.tunnels += token.tunnels
                 known.connections += token.connections

@@ -58,6 +58,12 @@ class RouteTableTests(SynchronousTestCase):
             self.assertIn(expected, warnings)
             self.assertEqual(bool(warnings), bool(expected), warnings)
 
+    def test_many_routes_to_one_service_cause_one_warning_for_each_protected_route(self) -> None:
+        routes = tuple(RouteConfig(path=f"/r{number}/*", addr="1", strip_prefix=True) for number in range(60))
+        config = ListenerConfig(endpoint_id="e", addr="1", routes=routes, access=(deny("/r7/admin/*"), EVERYONE))
+        [warning] = route_warnings(config)
+        self.assertIn("/r7/admin can also be reached as /admin", warning)
+
     def test_hidden_route_is_reported(self) -> None:
         config = ListenerConfig(endpoint_id="e", addr="1", routes=(parse_route("/a=2"), parse_route("/a/b=3")))
         self.assertIn("/a/b/* never applies", "".join(route_warnings(config)))

@@ -9,7 +9,7 @@ from unittest import SkipTest
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.base.state_files import FORMAT, FORMAT_FILE, locked, read_json, record_format, write_private
+from pico.base.state_files import FORMAT, FORMAT_FILE, json_file, locked, record_format, write_private
 from tests.log_events import keep_log_events
 
 
@@ -21,6 +21,12 @@ class LockTests(SynchronousTestCase):
             self.addCleanup(os.close, other)
             self.assertRaises(BlockingIOError, flock, other, LOCK_EX | LOCK_NB)
         flock(other, LOCK_EX | LOCK_NB)
+
+    def test_process_that_keeps_the_lock_does_not_block_others_for_good(self) -> None:
+        path = Path(self.mktemp()) / "f.json"
+        with locked(path.parent):
+            error = self.assertRaises(OSError, json_file(path, int).update, lambda _: 1)
+        self.assertEqual(error.strerror, "another process has locked its directory")
 
 
 class FormatTests(SynchronousTestCase):
@@ -40,8 +46,8 @@ class FormatTests(SynchronousTestCase):
             write_private(self.directory / name, content)
         write_private(self.directory / FORMAT_FILE, b"%d" % (FORMAT + 1))
         record_format(self.directory)
-        self.assertEqual(read_json(self.directory / "good.json", list[int]), [1])
-        self.assertEqual(read_json(self.directory / "below" / "bad.json", list[int]), None)
+        self.assertEqual(json_file(self.directory / "good.json", list[int]).read(), [1])
+        self.assertEqual(json_file(self.directory / "below" / "bad.json", list[int]).read(), None)
         for name in ("good.json", "below/bad.json", "below/new.json"):
             error = self.assertRaises(OSError, write_private, self.directory / name, b"")
             self.assertIn("a newer version of Pico has written the files there (format 2)", str(error))
@@ -61,14 +67,14 @@ class StateFileTests(SynchronousTestCase):
     def test_file_that_cannot_be_used_is_kept_and_named(self) -> None:
         events = keep_log_events(self)
         path = Path(self.mktemp()) / "f.json"
-        self.assertEqual(read_json(path, list[list[object]]), None)
+        file = json_file(path, list[list[object]])
+        self.assertEqual(file.read(), None)
         broken = [b"{", b'["a"]', b"[" * 10_000, b"\xff"]
         for content in broken:
             write_private(path, content)
-            self.assertEqual(read_json(path, list[list[object]]), None)
-            self.assertEqual(path.read_bytes(), content)
-        write_private(path, b"[[1]]")
-        self.assertEqual(read_json(path, list[list[object]]), [[1]])
+            self.assertEqual((file.read(), bool(file.damage), path.read_bytes()), (None, True, content))
+            file.update(lambda _: [[1]])
+        self.assertEqual(json_file(path, list[list[object]]).read(), [[1]])
         kept = [path.with_name(f"f.json.unusable-{number}") for number in (1, 2, 3, 4)]
         self.assertEqual([each.read_bytes() for each in kept], broken)
         messages = events.messages("server")

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from pico.config.show import reference
-from tests.generate import commands, metrics, providers
+from tests.generate import commands, metrics, providers, routes
 from tests.generate.grafana.dashboards import DASHBOARDS
 from tests.generate.grafana.model import as_json
 from tests.generate.states import pages as machines
@@ -20,12 +20,13 @@ def generated_files() -> Mapping[Path, str]:
 
     :return: texts by path, relative to the project's root.
     """
-    metrics_page = Path("docs/metrics.md")
+    metrics_page, admin_page = Path("docs/metrics.md"), Path("docs/admin.md")
     return {
         Path("docs/configuration.md"): reference(),
         Path("docs/commands.md"): commands.page(),
         Path("docs/identity-providers.md"): providers.page(),
         metrics_page: metrics.page((ROOT / metrics_page).read_text(encoding="utf-8")),
+        admin_page: routes.page((ROOT / admin_page).read_text(encoding="utf-8")),
         Path("tests/generate/states/machines.md"): machines.page(),
         **{Path("etc/grafana/dashboards", f"{each.name}.json"): as_json(each) for each in DASHBOARDS},
     }

@@ -26,6 +26,7 @@ from pico.config.fields import Leaf, flag_of, variable_of
 from pico.config.keys import PROGRAMS, keys_of
 from pico.config.kinds import Kind
 from pico.config.server import Admin, ServerConfig
+from pico.node.admin.routes import ROUTES as ADMIN_ROUTES
 from tests.cli.invoking import commands
 from tests.generate.metrics import agent_metrics, node_metrics
 from tests.node.server.support import ADMIN, PROXY, Network, Service, request_bytes
@@ -47,27 +48,16 @@ MODULES = (
 
 _FORMER_NAMES = {"pico.client": CLIENT, "pico.testing": TESTING}
 
-#: Of the admin port, with arguments.
+#: Every documented route of the admin port, except the profile, which takes seconds. Some also have arguments.
 ROUTES = (
-    "GET /health",
-    "GET /ready",
-    "GET /metrics",
-    "GET /status/cluster/nodes",
-    "GET /status/cluster/nodes/local",
-    "GET /status/gossip/nodes",
-    "GET /status/gossip/nodes/local",
-    "GET /status/upstream/endpoints",
-    "GET /status/upstream/tunnels",
     "GET /status/upstream/tunnels?endpoint=e&limit=1&after=0",
-    "GET /status/proxy/endpoints",
-    "GET /status/proxy/certificates",
-    "GET /status/proxy/ports",
+    *(
+        f"{route.method} {route.path.replace('*', 'local')}"
+        for route in ADMIN_ROUTES
+        if route.summary and route.path != "/debug/profile"
+    ),
     "GET /status/cluster/nodes?forward=local",
     "GET /status/cluster/nodes/unknown",
-    "POST /debug/objects",
-    "POST /debug/stacks",
-    "POST /drain",
-    "POST /undrain",
 )
 
 #: Labels whose values are words of Pico's own.

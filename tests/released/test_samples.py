@@ -16,6 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.access.store import store_in
 from pico.agent.assembly import Runtime, make_agent
 from pico.base.names import DEFAULT_TENANT, EndpointKey
+from pico.base.state_files import Saver
 from pico.config.agent import AgentConfig
 from pico.config.exposure import with_addresses
 from pico.config.load import Profiles, load
@@ -134,14 +135,14 @@ class SampleTests(SynchronousTestCase):
     def test_neighbours_are_remembered(self) -> None:
         for each in self.installations("cluster"):
             config = with_addresses(each.config)
-            self.assertEqual(len(Neighbours(config.state_dir, config.cluster).addresses), 1, each.name)
+            self.assertEqual(len(Neighbours(config.state_dir, config.cluster, Saver(Clock())).addresses), 1, each.name)
 
     def test_files_of_a_node_with_a_domain_are_read_and_kept(self) -> None:
         events = keep_log_events(self)
         for sample in self.samples("public"):
             state = shutil.copytree(sample, Path(self.mktemp()))
             _, needs_new_tokens = with_own_keys(ServerConfig(domain=DOMAIN, state_dir=str(state)))
-            store = CertificateStore(state / "certificates")
+            store = CertificateStore(state / "certificates", Saver(Clock()))
             self.assertEqual({each.name for each in store.load()}, {DOMAIN, f"my-http.{DOMAIN}"})
             self.assertEqual(list(store.load_orders().full_at), [DOMAIN])
             self.assertEqual(AccountFiles(state, b"").load(AUTHORITY).issuers, (ISSUER,))

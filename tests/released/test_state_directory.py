@@ -9,6 +9,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.base.names import DEFAULT_TENANT, EndpointKey
+from pico.base.state_files import Saver
 from pico.config.server import ServerConfig
 from pico.node.acme.account import AccountFiles
 from pico.node.acme.service import CertificateStore
@@ -30,7 +31,7 @@ class StateDirectoryTests(SynchronousTestCase):
         shutil.copytree(SAVED, directory)
         config, is_new = with_own_keys(ServerConfig(domain="example.test", state_dir=str(directory)))
         self.assertEqual(config.upstream.auth.own_keys, ((SAVED / "token.key").read_text(encoding="ascii").strip(),))
-        store = CertificateStore(directory / "certificates")
+        store = CertificateStore(directory / "certificates", Saver(Clock()))
         self.assertEqual([each.name for each in store.load()], ["my-app.example.test"])
         self.assertEqual(list(store.load_orders().full_at), ["example.test"])
         account = AccountFiles(directory, b"").load("https://127.0.0.1:14000/dir")

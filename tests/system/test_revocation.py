@@ -115,7 +115,7 @@ class NodeTests(RevocationCase):
         ):
             result = self.command(node, "revoke", "bob", "--tenant=acme", f"--server.token={self.issue('op', *flags)}")
             self.assertEqual(result.returncode, status, result.stderr)
-        self.assertIn("omit --tenant", result.stderr)
+        self.assertIn("to revoke those, run: pico token revoke bob\n", result.stderr)
         self.assertEqual([self.is_refused(node, token) for token in tokens], [False, True])
 
     def test_websocket_behind_a_token_rule_closes_before_the_next_regular_check(self) -> None:

@@ -18,7 +18,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.web.http_headers import Headers
 
 from pico import __version__
-from pico.base.state_files import write_private
+from pico.base.state_files import json_file
 from pico.config.server import ACME
 from pico.errors import PicoError
 from pico.net.web_client import Document, WebClient
@@ -130,13 +130,13 @@ class AccountFiles:
         :raises PicoError: if the account's file cannot be read or parsed.
         """
         path = self._path(authority)
-        try:
-            if path is not None and path.exists():
-                return msgspec.json.decode(path.read_bytes(), type=SavedAccount)
-        except OSError as error:
-            raise PicoError(f"cannot read {path}: {error.strerror}; check state_dir") from None
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-            raise PicoError(f"cannot read the account in {path}: {error}; delete the file to make a new one") from None
+        if path is not None:
+            file = json_file(path, SavedAccount)
+            saved = file.load()
+            if file.damage:
+                raise PicoError(f"cannot read the account in {path}: {file.damage}; delete the file to make a new one")
+            if saved is not None:
+                return saved
         key = derive_account_key(self.secret, authority) if self.secret else make_key()
         return SavedAccount(dump_key(key).decode())
 
@@ -148,7 +148,7 @@ class AccountFiles:
         path = self._path(authority)
         if path is not None:
             try:
-                write_private(path, msgspec.json.encode(account))
+                json_file(path, SavedAccount).update(lambda _: account)
             except OSError as error:
                 raise PicoError(f"cannot write {path}: {error.strerror}; check state_dir") from None
 
@@ -211,8 +211,8 @@ class Account:
         issuers = directory.meta.issuer_domain_names or directory.meta.caa_identities
         account = SavedAccount(self._saved.key, url, issuers, directory.meta.account_hash_prefix)
         if account != self._saved:
-            self._saved = account
             self._files.save(self.authority, account)
+            self._saved = account
         return account
 
     async def get(self, url: str) -> Document:

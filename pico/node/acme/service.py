@@ -7,15 +7,17 @@ takes over. Each certificate is therefore ordered once, and is sent only to node
 
 from __future__ import annotations
 
+import os
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from copy import deepcopy
 from datetime import datetime
+from functools import partial
 from math import inf
 from pathlib import Path
 
 import attrs
-import msgspec
 from cryptography.x509 import load_pem_x509_certificates
 from twisted.internet.defer import Deferred, DeferredList, succeed
 from twisted.internet.interfaces import IDelayedCall, IListeningPort, IReactorTime
@@ -24,8 +26,8 @@ from twisted.python.failure import Failure
 
 from pico.base.bounded import BoundedDict
 from pico.base.names import NodeId
-from pico.base.state_files import keep_unusable, read_json, write_private
-from pico.errors import ListenError, PicoError, describe_error
+from pico.base.state_files import Saver, StateFile, json_file, unavailable
+from pico.errors import ListenError, PicoError
 from pico.net.tls_on_demand import KeyPair
 from pico.net.waiters import Waiters, background
 from pico.node.acme.dns import FindChallenges as FindProofs
@@ -76,52 +78,55 @@ def read_issued(name: str, files: CertificateFiles) -> Issued:
     return Issued(name, files.chain, files.key, certificate.not_valid_before_utc, certificate.not_valid_after_utc)
 
 
+def _decode_issued(name: str, data: bytes) -> Issued:
+    key, begin, chain = data.partition(_CERTIFICATE)
+    return read_issued(name, CertificateFiles(begin + chain, key))
+
+
+def _encode_issued(issued: Issued) -> bytes:
+    return issued.key.rstrip() + b"\n" + issued.chain
+
+
 class CertificateStore:
     """Keeps each certificate with its key in one file, so that they always belong together."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, saver: Saver) -> None:
         self._directory = directory
+        self._saver = saver
+        self._orders = json_file(directory / _ORDERS, Orders)
 
     def load(self) -> Iterator[Issued]:
-        """Load all stored certificates. Invalid files are logged and skipped, and are renamed before they are
-        replaced.
+        """Load all stored certificates. Damaged files are logged and skipped.
+
+        :raises pico.errors.StateUnavailable: a file cannot be read right now.
         """
-        for path in sorted(self._directory.glob("*.pem")):
-            try:
-                key, begin, chain = path.read_bytes().partition(_CERTIFICATE)
-                yield read_issued(path.stem.replace(_WILDCARD, "*"), CertificateFiles(begin + chain, key))
-            except (OSError, PicoError) as error:
-                keep_unusable(path, describe_error(error))
+        try:
+            names = os.listdir(self._directory)
+        except (FileNotFoundError, NotADirectoryError):
+            return
+        except OSError as error:
+            raise unavailable(self._directory, error) from None
+        stored = (name.removesuffix(".pem").replace(_WILDCARD, "*") for name in sorted(names) if name.endswith(".pem"))
+        yield from filter(None, (self._file(name).load() for name in stored))
 
     def save(self, issued: Issued) -> None:
-        """Save a certificate. A failure is only logged, because the certificate stays in memory until the next
-        restart.
-        """
-        self._write(self._path(issued.name), issued.key.rstrip() + b"\n" + issued.chain)
+        self._saver.save(self._file(issued.name), issued, "a restart makes this node order the certificate again")
 
     def remove(self, name: str) -> None:
         with suppress(OSError):
-            self._path(name).unlink()
+            self._file(name).path.unlink()
 
     def load_orders(self) -> Orders:
         """Load the order history, so that the rate limits also hold for a node that restarts often."""
-        return read_json(self._directory / _ORDERS, Orders) or Orders()
+        return deepcopy(self._orders.load()) or Orders()
 
     def save_orders(self, orders: Orders) -> None:
-        self._write(self._directory / _ORDERS, msgspec.json.encode(orders))
+        # The caller goes on changing its object.
+        self._saver.save(self._orders, deepcopy(orders), "a restart makes this node forget its recent orders")
 
-    def _write(self, path: Path, content: bytes) -> None:
-        try:
-            write_private(path, content)
-        except OSError as error:
-            _log.error(
-                "cannot write {path}: {reason}; after a restart, certificates are ordered again",
-                path=str(path),
-                reason=describe_error(error),
-            )
-
-    def _path(self, name: str) -> Path:
-        return self._directory / f"{name.replace('*', _WILDCARD)}.pem"
+    def _file(self, name: str) -> StateFile[Issued]:
+        path = self._directory / f"{name.replace('*', _WILDCARD)}.pem"
+        return StateFile(path, partial(_decode_issued, name), _encode_issued)
 
 
 #: The maximum number of certificates that are obtained concurrently, and of failures that are remembered.

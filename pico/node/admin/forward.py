@@ -13,9 +13,14 @@ node. This prevents loops and detects addresses that lead to the wrong node.
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from typing import TypeVar
+from urllib.parse import urlencode
 
-from twisted.internet.defer import Deferred
+import attrs
+import msgspec
+from twisted.internet import defer
+from twisted.internet.defer import Deferred, gatherResults
 from twisted.internet.interfaces import IReactorTCP, IReactorTime, IStreamClientEndpoint
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -51,6 +56,8 @@ MAX_FORWARDED = 8
 MAX_SHOWN = 100
 
 _log = Logger(namespace="server")
+
+_T = TypeVar("_T")
 
 
 class Forwarder:
@@ -118,6 +125,35 @@ class Forwarder:
         forwarding = Deferred.fromCoroutine(self._forward(node, request))
         return forwarding.addTimeout(_TIMEOUT, self._clock, timed_out).addBoth(ended)
 
+    async def ask(
+        self,
+        nodes: Sequence[NodeId],
+        request: PageRequest,
+        path: str,
+        arguments: Mapping[str, str],
+        *,
+        content: type[_T],
+        timeout: float,
+    ) -> dict[NodeId, _T | None]:
+        """Read a route of several nodes or processes at once, with the token of ``request``.
+
+        :return: the decoded response of each node; ``None`` if it has given no such response in time.
+        """
+
+        async def ask_one(node: NodeId) -> _T | None:
+            target, status = f"{path}?{urlencode({**arguments, ARGUMENT: node})}", self._view.node(node)
+            if status is None:
+                return None
+            response = await self._forward(status, attrs.evolve(request, method="GET", target=target.encode("ascii")))
+            try:
+                return msgspec.json.decode(response.body, type=content) if response.status == http.OK else None
+            except msgspec.DecodeError:
+                return None
+
+        asked = [Deferred.fromCoroutine(ask_one(node)) for node in nodes]
+        timed = [each.addTimeout(timeout, self._clock).addErrback(_timed_out) for each in asked]
+        return dict(zip(nodes, await gatherResults(timed, consumeErrors=True), strict=True))
+
     async def _forward(self, node: NodeStatus, request: PageRequest) -> Response:
         endpoint = self._endpoint_of(node.id) if self._endpoint_of is not None else None
         if endpoint is None and not self.plain:
@@ -167,6 +203,10 @@ class Forwarder:
         except PicoError as error:
             return _unreachable(node, str(error), "" if endpoint is not None else f" at {address}")
         return make_page(response.body, response.content_type, response.status)
+
+
+def _timed_out(failure: Failure) -> None:
+    failure.trap(defer.TimeoutError)
 
 
 def unknown_node(name: str, route: str = "/status/cluster/nodes") -> Response:

@@ -1,29 +1,6 @@
-"""The routes of the admin port.
+"""Authorizes and serves the routes of the admin port, which :mod:`pico.node.admin.routes` lists.
 
-================================= ====================================================================
-``/health``                       200 while the process responds
-``/ready``                        200 while the node accepts traffic, else 503
-``/metrics``                      Prometheus text, or OpenMetrics if Accept asks for it
-``/status/cluster/nodes``         all known nodes: ``id, status, proxy_addr, admin_addr, endpoints, upstreams``
-``/status/cluster/nodes/<id>``    one node (``local`` is this one), with the number of tunnels of each endpoint
-``/status/cluster/problems``      what needs attention, with the next step
-``/status/gossip/nodes``          gossip's view of each node: ``id, addr, version, left, unreachable, expiry``
-``/status/gossip/nodes/<id>``     the same for one node, with the keys that it publishes
-``/status/upstream/endpoints``    the number of tunnels of each endpoint on this node
-``/status/upstream/tunnels``      the tunnels of this node
-``/status/proxy/endpoints``       the agents' addresses for each endpoint
-``/status/proxy/certificates``    the automatic certificates, and why one cannot be had
-``/status/proxy/ports``           the ports of TCP and UDP endpoints
-``/status/tokens``                the tokens that this node has seen, and the revoked subjects
-``/status/overview``              what the dashboard shows of this node, see :class:`pico.node.admin.overview.Report`
-``/dashboard``                    see :mod:`pico.node.admin.dashboard`
-``POST /drain``, ``/undrain``     see :func:`drain_actions`
-``POST /tokens/revoke``           revokes the tokens of ``?subject=`` and ``?tenant=`` on all nodes
-``POST /debug/…``                 see :mod:`pico.node.admin.debug`
-================================= ====================================================================
-
-With ``?forward=<id>``, another node responds; see :mod:`pico.node.admin.forward`. Names and formats are those of Piko
-where Piko has them.
+With ``?forward=<id>``, another node responds; see :mod:`pico.node.admin.forward`.
 
 Requests that change something or cost much are sent with POST. They need a token with the right to operate, if the port
 requires tokens. They are also accepted only from the addresses in :data:`SETTING`, by default this machine's own, even
@@ -63,6 +40,7 @@ from pico.net.pages.routes import (
 )
 from pico.net.pages.site import PageRequest, Site
 from pico.node.admin.forward import ARGUMENT, MAX_SHOWN, unknown_node
+from pico.node.admin.routes import ROUTES, Needs
 from pico.node.interfaces import (
     GossipKey,
     GossipStatus,
@@ -78,21 +56,8 @@ from pico.node.tokens.audit import log_command, log_refusal
 
 SETTING = "admin.allow_control_from"
 
-#: The paths that need no token, because load balancers and probes use them.
-_PUBLIC = frozenset({b"/health", b"/ready"})
-
-#: The paths that a tenant's token may read. They show only what belongs to the tenant.
-OF_TENANTS = frozenset(
-    {
-        b"/metrics",
-        b"/status/upstream/endpoints",
-        b"/status/upstream/tunnels",
-        b"/status/proxy/endpoints",
-        b"/status/overview",
-        b"/dashboard",
-        b"/dashboard/events",
-    }
-)
+#: What each path that can be read needs. An unknown path needs the right to read the status.
+_NEEDS = {route.path.encode(): route.needs for route in ROUTES if route.method == "GET"}
 
 Network = IPv4Network | IPv6Network
 
@@ -137,7 +102,7 @@ class AdminAccess:
         """Replace the token verifiers, for example after the configuration was reloaded."""
         self._status = status
         self._operate = operate
-        self._public = _PUBLIC | {b"/metrics"} if public_metrics else _PUBLIC
+        self._needs = {**_NEEDS, b"/metrics": Needs.NOTHING} if public_metrics else _NEEDS
 
     def check(self, request: PageRequest) -> Response | PageRequest:
         """Return an error response if a request is refused; otherwise return the request, with its token's tenant
@@ -145,16 +110,17 @@ class AdminAccess:
         """
         reads = request.method in ("GET", "HEAD")
         route = request.target.partition(b"?")[0]
+        needs = self._needs.get(route, Needs.STATUS) if reads else Needs.OPERATE
         # Forwarding costs this node a connection to another one.
-        if reads and route in self._public and not request.arguments.get(ARGUMENT):
+        if needs is Needs.NOTHING and not request.arguments.get(ARGUMENT):
             return request
         identity: Identity | None = None
         try:
-            identity = (self._status if reads else self._operate).verify(
+            identity = (self._operate if needs is Needs.OPERATE else self._status).verify(
                 lambda name: request.header(name.decode()).encode("latin-1", "replace")
             )
             # Another node would not know that this one has verified a tenant's token.
-            of_tenant = reads and route in OF_TENANTS and not request.arguments.get(ARGUMENT)
+            of_tenant = needs is Needs.TENANT and not request.arguments.get(ARGUMENT)
             if identity.tenant != DEFAULT_TENANT and not of_tenant:
                 raise RemoteProtocolError(
                     401,
@@ -274,8 +240,9 @@ def make_admin_site(
 
         return _paged(request, DEFAULT_TUNNELS, MAX_TUNNELS, listed)
 
-    return make_site(
-        {
+    handlers: dict[str, Mapping[str, Handler]] = {
+        "POST": actions or {},
+        "GET": {
             "/health": health_page,
             "/ready": lambda request: ready_page(bool(view.ready)),
             "/metrics": lambda request: make_page(
@@ -290,7 +257,15 @@ def make_admin_site(
             "/status/proxy/endpoints": lambda request: json_page(_visible(view.proxy_endpoints(), request)),
             **(pages or {}),
         },
-        actions,
+    }
+    served: dict[str, dict[str, Handler]] = {method: {} for method in handlers}
+    for route in ROUTES:
+        if route.path in handlers[route.method]:
+            served[route.method][route.path] = handlers[route.method][route.path]
+    assert served == handlers, "a route is missing from ROUTES"
+    return make_site(
+        served["GET"],
+        served["POST"],
         clock=clock,
         max_connections=max_connections,
         forward=forward,

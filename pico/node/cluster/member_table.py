@@ -10,23 +10,21 @@ from typing import Protocol
 import attrs
 
 from pico.base.names import TLS, EndpointKey, NodeId
-from pico.node.cluster.facts import FactKey, Period
 from pico.node.cluster.published import (
     LEAVING,
     DownEndpoint,
     Fact,
-    Revoked,
     Served,
     UnknownKey,
+    is_stored,
     read_fact,
     read_key,
     read_period,
-    read_revoked,
     read_served,
 )
+from pico.node.facts import FactKey, Period
 from pico.node.gossip.state import BecameReachable, BecameUnreachable, Changed, Event, Joined, Left, Peer, Removed
 from pico.node.gossip.versioned_map import Change
-from pico.node.tokens.revocations import Subject
 from pico.wire.link_handshake import NodeInstance
 
 #: The address on which the processes of one node listen for each other.
@@ -99,8 +97,7 @@ class EndpointChanges:
     :ivar rules: the endpoints in ``served`` whose agents have access rules.
     :ivar addresses: the endpoints in ``served`` whose agents have no access rules, but need the addresses of clients.
     :ivar nodes: nodes that have joined, or whose status has changed.
-    :ivar facts: the facts that nodes have published; see :mod:`pico.node.cluster.facts`.
-    :ivar revocations: the revoked subjects that nodes have published, each with its latest cutoff time.
+    :ivar facts: the facts that nodes have published; see :mod:`pico.node.facts`.
     """
 
     served: list[EndpointKey] = attrs.field(factory=list)
@@ -110,7 +107,6 @@ class EndpointChanges:
     addresses: list[EndpointKey] = attrs.field(factory=list)
     nodes: list[NodeId] = attrs.field(factory=list)
     facts: dict[FactKey, Period] = attrs.field(factory=dict)
-    revocations: dict[Subject, int] = attrs.field(factory=dict)
 
 
 @attrs.define(eq=False)
@@ -119,8 +115,8 @@ class Entry:
 
     :ivar host: the node's address for gossip and links, with ``port``.
     :ivar served: its endpoints.
-    :ivar remembered: the facts that the node publishes; see :mod:`pico.node.cluster.facts`.
-    :ivar revoked: the revocations that the node has confirmed.
+    :ivar remembered: the facts that the node publishes; see :mod:`pico.node.facts`.
+    :ivar stored: the facts in ``remembered`` that the node has confirmed to be in its state directory.
     :ivar down: endpoints with an agent that says that its service is down.
     :ivar tunnels: tunnels of all its endpoints.
     :ivar reach: the node's status according to gossip: active, unreachable or left.
@@ -133,7 +129,7 @@ class Entry:
     facts: dict[Fact, str] = attrs.field(factory=dict)
     served: dict[EndpointKey, Served] = attrs.field(factory=dict)
     remembered: dict[FactKey, Period] = attrs.field(factory=dict)
-    revoked: dict[Subject, Revoked] = attrs.field(factory=dict)
+    stored: set[FactKey] = attrs.field(factory=set)
     down: set[EndpointKey] = attrs.field(factory=set)
     tunnels: int = 0
     reach: Status = Status.ACTIVE
@@ -287,12 +283,9 @@ class MemberTable:
                     changes.nodes.append(entry.peer.id)
                 elif isinstance(key, DownEndpoint):
                     (entry.down.add if value is not None else entry.down.discard)(key.key)
-                elif isinstance(key, Subject):
-                    if value is not None:
-                        revoked = entry.revoked[key] = read_revoked(value)
-                        changes.revocations[key] = max(revoked.cutoff, changes.revocations.get(key, 0))
                 elif isinstance(key, FactKey):
                     period = read_period(key, value) if value is not None else None
+                    (entry.stored.add if value is not None and is_stored(value) else entry.stored.discard)(key)
                     if period is None:
                         entry.remembered.pop(key, None)
                     else:

@@ -34,7 +34,6 @@ from pico.net.addresses import format_host_port, is_wildcard, outbound_host, por
 from pico.net.ports import listen_udp
 from pico.net.turn import Turn
 from pico.net.waiters import Waiters, background
-from pico.node.cluster.facts import FactKey, Period
 from pico.node.cluster.handshake import LinkError, NodeDialer
 from pico.node.cluster.member_table import LOCAL_HOST, EndpointChanges, MemberTable
 from pico.node.cluster.published import (
@@ -46,10 +45,10 @@ from pico.node.cluster.published import (
     MAX_PUBLISHED,
     Fact,
     LocalState,
-    Revoked,
     Served,
 )
 from pico.node.cluster.push_pulls import PushPulls
+from pico.node.facts import FactKey, Period
 from pico.node.gossip.config import GossipLimits, Timing
 from pico.node.gossip.member import Member
 from pico.node.gossip.push_pull import PushPullFailed
@@ -69,7 +68,6 @@ from pico.node.gossip.state import (
     Unresponsive,
 )
 from pico.node.gossip.udp import MAX_DATAGRAM, Gossip
-from pico.node.tokens.revocations import Subject
 from pico.wire.link_handshake import NodeInstance
 
 _log = Logger(namespace="cluster")
@@ -301,14 +299,9 @@ class Membership:
         self.local_state.set_down(key, down)
         self._flush_later()
 
-    def publish_fact(self, key: FactKey, period: Period | None) -> None:
+    def publish_fact(self, key: FactKey, period: Period | None, stored: bool = False) -> None:
         """Publish a record that all nodes must remember, such as a logout, or withdraw it if ``period`` is ``None``."""
-        self.local_state.set_remembered(key, period)
-        self._flush_later()
-
-    def publish_revocation(self, subject: Subject, revoked: Revoked) -> None:
-        """Publish that the tokens of a subject are revoked."""
-        self.local_state.set_revoked(subject, revoked)
+        self.local_state.set_remembered(key, period, stored)
         self._flush_later()
 
     def publish_leaving(self, leaving: bool) -> None:

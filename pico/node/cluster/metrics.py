@@ -11,12 +11,12 @@ from pico.base.exposition import Samples
 from pico.base.metrics import Metrics
 from pico.base.names import NodeId
 from pico.net.addresses import format_host_port
-from pico.node.cluster.facts import FactKey
 from pico.node.cluster.link_server import LinkServer
 from pico.node.cluster.member_table import MemberTable
 from pico.node.cluster.membership import Membership
 from pico.node.cluster.published import DownEndpoint, Fact, LocalState, UnknownKey, read_key
 from pico.node.cluster.remote import RemoteUpstreams
+from pico.node.facts import FactKey
 from pico.node.gossip.config import Counters
 from pico.node.gossip.messages import Record
 from pico.node.gossip.state import Peer, Status

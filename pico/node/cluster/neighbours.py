@@ -7,13 +7,12 @@ then open an endpoint that became protected while it was down.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
-from pico.base.state_files import read_json, write_private
+from pico.base.state_files import Saver, json_file
 from pico.config.server import Cluster
 from pico.node.cluster.member_table import MemberTable
 from pico.node.gossip.messages import Address
@@ -42,10 +41,12 @@ class Neighbours:
     :ivar addresses: the addresses in the file.
     """
 
-    def __init__(self, state_dir: str, config: Cluster) -> None:
-        self._path = Path(state_dir) / FILE if state_dir else None
+    def __init__(self, state_dir: str, config: Cluster, saver: Saver) -> None:
+        """:raises pico.errors.StateUnavailable: the file cannot be read right now."""
+        self._file = json_file(Path(state_dir) / FILE, _Stored) if state_dir else None
         self._settings = [config.name, config.gossip.bind_addr, *config.join]
-        stored = read_json(self._path, _Stored) if self._path is not None and self._path.is_file() else None
+        stored = self._file.load() if self._file is not None else None
+        self._saver = saver
         self.addresses: Sequence[Address] = []
         if stored is not None and stored.settings == self._settings:
             self.addresses = stored.addresses[:MAX_NEIGHBOURS]
@@ -59,11 +60,8 @@ class Neighbours:
             self.store(found[:MAX_NEIGHBOURS])
 
     def store(self, addresses: list[Address]) -> None:
-        """Write these gossip addresses of other nodes to the state file, if they differ from the stored ones. Write
-        errors are ignored.
-        """
-        if addresses != self.addresses and self._path is not None:
+        """Write these gossip addresses of other nodes to the state file, if they differ from the stored ones."""
+        if addresses != self.addresses and self._file is not None:
             self.addresses = addresses
-            # The files of facts report a state directory that cannot be written, as soon as that matters.
-            with suppress(OSError):
-                write_private(self._path, msgspec.json.encode(_Stored(self._settings, addresses)))
+            consequence = "after a restart, this node may serve before it has asked the other nodes"
+            self._saver.save(self._file, _Stored(self._settings, addresses), consequence)

@@ -30,12 +30,11 @@ from __future__ import annotations
 import enum
 import re
 from collections.abc import Callable, Iterable
-from typing import NamedTuple
 
 import attrs
 
 from pico.base.names import CLIENTS, MAX_MACHINE, MAX_NAME, OWNER_DIGITS, PROTOCOLS, EndpointKey, TenantId
-from pico.node.cluster.facts import FactKey, FactKind, Period
+from pico.node.facts import NEVER, FactKey, FactKind, Period
 from pico.node.fair_table import FairTable
 from pico.node.gossip.versioned_map import Change
 from pico.node.tokens.revocations import MAX_REVOCATIONS, Subject
@@ -46,7 +45,8 @@ MAX_FACT = 255
 #: The maximum number of endpoints that a node publishes.
 MAX_ENDPOINTS = 99_000
 
-#: The maximum number of facts (see :mod:`pico.node.cluster.facts`) that a node publishes. Each takes up to two keys.
+#: The maximum number of facts (see :mod:`pico.node.facts`) that a node publishes, not counting revocations.
+#: Each takes up to two keys.
 MAX_PUBLISHED_FACTS = 25_000
 
 #: The maximum number of keys of a node. Earlier versions publish up to 100,000, and accept twice as many. Nodes
@@ -77,11 +77,8 @@ _PROTOCOLS = {protocol.encode(): protocol for protocol in (*PROTOCOLS, CLIENTS)}
 #: The key prefix for endpoints whose service is down.
 _DOWN = b"!"
 
-#: The key prefix for subjects whose tokens are revoked.
-_REVOKED = b"~"
-
 #: How the keys of remembered facts begin. One byte leaves room for the longest names.
-_PREFIXES = {FactKind.ENDED_SESSION: b"=", FactKind.PROTECTED_ENDPOINT: b"#"}
+_PREFIXES = {FactKind.ENDED_SESSION: b"=", FactKind.PROTECTED_ENDPOINT: b"#", FactKind.REVOKED_SUBJECT: b"~"}
 _KINDS = {prefix: kind for kind, prefix in _PREFIXES.items()}
 
 #: Values of :attr:`Fact.STATUS`.
@@ -135,17 +132,6 @@ class DownEndpoint:
     key: EndpointKey
 
 
-class Revoked(NamedTuple):
-    """The information that a node publishes about a revoked subject.
-
-    :ivar cutoff: tokens issued before this time are revoked, in seconds since the epoch.
-    :ivar stored: whether the node has written the revocation to its state directory.
-    """
-
-    cutoff: int
-    stored: bool
-
-
 class UnknownKey(ValueError):
     """Another node has published a gossip key or value that this version of Pico cannot parse."""
 
@@ -163,9 +149,9 @@ def write_key(key: EndpointKey) -> bytes:
     return b"/%b\0%b" % (key.tenant.encode(), key.endpoint.encode())
 
 
-def read_key(data: bytes) -> Fact | EndpointKey | FactKey | DownEndpoint | Subject:
+def read_key(data: bytes) -> Fact | EndpointKey | FactKey | DownEndpoint:
     """Parse a gossip key into what it refers to: a property of the node, a served endpoint, a cluster-wide record such
-    as a logout, an endpoint whose service is down, or a subject whose tokens are revoked.
+    as a logout, or an endpoint whose service is down.
 
     :raises UnknownKey: this version does not know the format.
     """
@@ -176,7 +162,7 @@ def read_key(data: bytes) -> Fact | EndpointKey | FactKey | DownEndpoint | Subje
         return FactKey(FactKind.ENDED_SESSION, None, session[1].decode("ascii"))
     tenant, separator, endpoint = data[1:].partition(b"\0")
     kind = data[:1]
-    is_known = (kind in _KINDS and separator) or (kind in (b"/", _DOWN, _REVOKED) and endpoint)
+    is_known = (kind in _KINDS and separator) or (kind in (b"/", _DOWN) and endpoint)
     if not is_known or b"\0" in endpoint or max(len(tenant), len(endpoint)) > MAX_NAME:
         raise UnknownKey
     try:
@@ -184,12 +170,9 @@ def read_key(data: bytes) -> Fact | EndpointKey | FactKey | DownEndpoint | Subje
     except UnicodeDecodeError:
         raise UnknownKey from None
     if kind in _KINDS:
-        return FactKey(_KINDS[kind], key.tenant, key.endpoint)
-    if kind == _REVOKED:
-        subject = Subject(key.tenant, key.endpoint)
-        if subject.problem:
+        if _KINDS[kind] is FactKind.REVOKED_SUBJECT and Subject(key.tenant, key.endpoint).problem:
             raise UnknownKey
-        return subject
+        return FactKey(_KINDS[kind], key.tenant, key.endpoint)
     return key if kind == b"/" else DownEndpoint(key)
 
 
@@ -241,21 +224,18 @@ def read_period(key: FactKey, value: bytes) -> Period | None:
     :return: ``None`` for a copy that is only meant for earlier versions.
     :raises UnknownKey: the value does not consist of times.
     """
-    times = [b"0", value] if key.tenant is None else value.split(b" ")[:2]
-    if len(times) < 2 or not all(each.isdigit() and len(each) <= _MAX_DIGITS for each in times):
+    is_revocation = key.kind is FactKind.REVOKED_SUBJECT
+    times = [b"0", value] if key.tenant is None else value.split(b" ")[: 1 if is_revocation else 2]
+    if (len(times) < 2 and not is_revocation) or not all(each.isdigit() and len(each) <= _MAX_DIGITS for each in times):
         raise UnknownKey
+    if is_revocation:
+        return Period(int(times[0]), NEVER)
     return None if key.tenant is None and value.startswith(b"0") else Period(*map(int, times))
 
 
-def read_revoked(value: bytes) -> Revoked:
-    """Decode the value of a revoked subject's key.
-
-    :raises UnknownKey: the value does not begin with a time.
-    """
-    cutoff, *words = value.split(b" ")
-    if not cutoff.isdigit() or len(cutoff) > _MAX_DIGITS:
-        raise UnknownKey
-    return Revoked(int(cutoff), words[:1] == [b"stored"])
+def is_stored(value: bytes) -> bool:
+    """Return whether the value of a fact says that the node has written the fact to its state directory."""
+    return b"stored" in value.split(b" ")
 
 
 def round_load(load: int, told: int) -> int:
@@ -313,20 +293,19 @@ class LocalState:
         if may_be_published(key):
             self._changes[_DOWN + write_key(key)[1:]] = b"down" if down else None
 
-    def set_remembered(self, key: FactKey, period: Period | None) -> None:
-        """Publish a record that all nodes must remember, such as a logout, or withdraw it if ``period`` is ``None``."""
+    def set_remembered(self, key: FactKey, period: Period | None, stored: bool = False) -> None:
+        """Publish a record that all nodes must remember, such as a logout, or withdraw it if ``period`` is ``None``.
+
+        :param stored: whether to confirm that this node has written the record to its state directory.
+        """
         if key.tenant is not None and may_be_published(EndpointKey(TenantId(key.tenant), key.name or "*")):
             name = b"%b%b\0%b" % (_PREFIXES[key.kind], key.tenant.encode(), key.name.encode())
-            self._changes[name] = b"%d %d" % period if period is not None else None
+            times = [b"%d" % each for each in period or ()][: 1 if key.kind is FactKind.REVOKED_SUBJECT else 2]
+            self._changes[name] = b" ".join(times) + (b" stored" if stored else b"") if times else None
         former = b"-" + key.name.encode("ascii", "replace")
         if key.kind is FactKind.ENDED_SESSION and _SESSION.fullmatch(former):
             mark = b"" if key.tenant is None else b"0"
             self._changes[former] = b"%b%d" % (mark, period.expires) if period is not None else None
-
-    def set_revoked(self, subject: Subject, revoked: Revoked) -> None:
-        """Publish that the tokens of a subject are revoked."""
-        key = b"%b%b\0%b" % (_REVOKED, subject.tenant.encode(), subject.name.encode())
-        self._changes[key] = b"%d%b" % (revoked.cutoff, b" stored" if revoked.stored else b"")
 
     def sample_loads(self, load_of: Callable[[EndpointKey], int]) -> None:
         """Publish changed loads for the next batch of endpoints, and retry the batch's unpublished endpoints. Call this

@@ -14,7 +14,7 @@ from pico.access.sealed import Scope
 from pico.base.bounded import BoundedDict
 from pico.net.deadlines import Deadlines
 from pico.net.http.exchange import Exchange
-from pico.node.cluster.facts import FactKind, Facts
+from pico.node.facts import FactKind, Facts
 from pico.node.login.flow import SESSION_COOKIE, Flow, RandomBytes, Session
 
 _log: Final = Logger(namespace="login")

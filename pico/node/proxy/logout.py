@@ -20,7 +20,7 @@ from pico.base.names import AGENT_COOKIE, ENDED_HEADER, LOGOUT_PATH, NODE_COOKIE
 from pico.net.http.exchange import Exchange
 from pico.net.http.headers import header_value
 from pico.net.http.responses import Response, page_response
-from pico.node.cluster.facts import FactKind, Facts
+from pico.node.facts import FactKind, Facts
 from pico.node.proxy.domains import HostRoute, name_of_host
 from pico.node.proxy.middleware import Middleware
 from pico.wire.http1.events import RequestHead, ResponseHead

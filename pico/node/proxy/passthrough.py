@@ -16,15 +16,13 @@ from pathlib import Path
 from typing import Final, cast
 
 import attrs
-import msgspec
 from twisted.internet.interfaces import IAddress, IProtocol, IProtocolFactory, IReactorTime
 from twisted.logger import Logger
 from zope.interface import implementer
 
 from pico.base.names import TLS, EndpointKey, TenantId
-from pico.base.state_files import read_json, write_private
+from pico.base.state_files import Saver, StateFile, json_file
 from pico.config.server import Proxy
-from pico.errors import describe_error
 from pico.net.addresses import format_address
 from pico.net.first_message import FirstMessage
 from pico.net.http.headers import RequestIds
@@ -211,18 +209,21 @@ class KnownEndpoints:
         clock: IReactorTime,
         owner_of: Callable[[EndpointKey], str] = lambda key: key.tenant,
         limit_of: Callable[[str], int] = lambda owner: 0,
+        saver: Saver | None = None,
     ) -> None:
         """:param path: the file; ``None`` to keep the endpoints only in memory.
         :param owner_of: returns the owner of an endpoint, usually its tenant.
         :param limit_of: see :class:`~pico.node.fair_table.FairTable`.
+        :raises pico.errors.StateUnavailable: the file cannot be read right now.
         """
         self._clock = clock
         self._keys: FairTable[EndpointKey, None] = FairTable(limit_of)
         self._owner_of = owner_of
-        self._path = path
+        self._file = json_file(path, list[tuple[str, str]]) if path is not None else None
+        self._saver = saver or Saver(clock)
         self._will_write = False
-        if path is not None:
-            for tenant, endpoint in read_json(path, list[tuple[str, str]]) or ():
+        if self._file is not None:
+            for tenant, endpoint in self._file.load() or ():
                 key = EndpointKey(TenantId(tenant), endpoint)
                 self._keys.put(owner_of(key), key, None)
 
@@ -246,13 +247,11 @@ class KnownEndpoints:
             self._write_soon()
 
     def _write_soon(self) -> None:
-        if self._path is not None and not self._will_write:
+        if self._file is not None and not self._will_write:
             self._will_write = True
-            self._clock.callLater(_DELAY, self._write, self._path)
+            self._clock.callLater(_DELAY, self._write, self._file)
 
-    def _write(self, path: Path) -> None:
+    def _write(self, file: StateFile[list[tuple[str, str]]]) -> None:
         self._will_write = False
-        try:
-            write_private(path, msgspec.json.encode([(key.tenant, key.endpoint) for key in self._keys]))
-        except OSError as error:
-            _log.warn("cannot write {path}: {reason}; check state_dir", path=str(path), reason=describe_error(error))
+        rows = [(str(key.tenant), key.endpoint) for key in self._keys]
+        self._saver.save(file, rows, "a restart makes this node forget which endpoints speak TLS themselves")

@@ -141,6 +141,8 @@ class ProxyPort(Gateway):
         self.logout_answered: Callable[[Exchange, ResponseHead], Response | None] = lambda exchange, head: None
         self.passing_tags = OF_REQUESTS
         self.errors = ErrorResponses(proxy_metrics)
+        #: The upgrade requests whose token an access rule has accepted, by connection. The rule's gate closes them.
+        self._by_rule: dict[HTTPServerProtocol, tuple[Exchange, Identity]] = {}
         self.authorized: AuthorizedConnections[HTTPServerProtocol] = AuthorizedConnections(
             verifier, _token_expired, _token_revoked, deadlines=deadlines
         )
@@ -236,6 +238,18 @@ class ProxyPort(Gateway):
         """The limits of new connections."""
         return self._settings.server
 
+    def admitted_by_rule(self, exchange: Exchange, identity: Identity) -> None:
+        """Remember the token of an upgrade request that an access rule has accepted, for :meth:`identities`."""
+        self._by_rule[exchange.server] = exchange, identity
+
+    def identities(self) -> list[Identity]:
+        """Return the identity of each upgraded connection that was opened with a token."""
+        found = self.authorized.identities()
+        for server, (exchange, identity) in self._by_rule.items():
+            if exchange.in_transit and self.authorized.identity_of(server) is None:
+                found.append(identity)
+        return found
+
     # Application
 
     def connection_made(self, server: HTTPServerProtocol) -> None:
@@ -243,6 +257,7 @@ class ProxyPort(Gateway):
 
     def connection_lost(self, server: HTTPServerProtocol) -> None:
         self.authorized.remove(server)
+        self._by_rule.pop(server, None)
         self.clients.connection_closed(server)
 
     def request_received(self, server: HTTPServerProtocol, head: RequestHead) -> RequestHandler | None:

@@ -99,6 +99,7 @@ class Gates:
         self._node = node
         self._tokens = TokenHolders()
         self._tokens.check = check_token
+        self._tokens.on_upgrade = port.admitted_by_rule
         self._secrets = VisitorSecrets(node.config.state_dir)
         threads = make_threads(node.reactor, node.clock, os.urandom)
         sealer = Sealer(*self._secrets.find(node.config))

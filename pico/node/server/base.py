@@ -14,14 +14,15 @@ from zope.interface import implementer
 from pico.base.exposition import Samples
 from pico.base.metrics import Metrics
 from pico.base.names import DEFAULT_TENANT, EndpointKey, NodeId, TenantId
+from pico.base.state_files import Saver
 from pico.config.server import ServerConfig, make_node_id
 from pico.net.deadlines import Deadlines
 from pico.net.http.headers import REQUEST_ID_LINE
 from pico.net.process import watch_process
 from pico.net.proxied import LoadBalancers
-from pico.node.cluster.facts import Facts
 from pico.node.cluster.member_table import EndpointChanges, Entry, Members, MemberTable, Status
 from pico.node.cluster.published import Fact
+from pico.node.facts import Facts
 from pico.node.interfaces import INodeView, NodeStatus
 from pico.node.proxy.domains import Domains
 from pico.node.proxy.headers import TrustedProxies, header_rule
@@ -151,10 +152,10 @@ class Node:
     :ivar inherited: the listening sockets inherited from a supervisor, by port name.
     :ivar balancers: the trusted load balancers, which send a PROXY protocol header.
     :ivar cache: the cache of parsed headers. Requests and responses share it, because their headers are treated alike.
+    :ivar saver: writes the files in ``state_dir`` that mirror what the node has in memory.
     :ivar facts: the records that all nodes must remember, such as logouts. :class:`pico.node.server.facts.SharedFacts`
         stores and replicates them.
-    :ivar revocations: the revoked subjects. :class:`pico.node.server.revocations.SharedRevocations` stores and
-        replicates them.
+    :ivar revocations: the revoked subjects, which are among the facts.
     :ivar seen_tokens: the tokens that this node has accepted.
     :ivar registry: the tunnels of this node.
     :ivar table: the other nodes, as learned through gossip.
@@ -189,8 +190,9 @@ class Node:
         self.cache = HeaderCache(header_rule, skip_first=REQUEST_ID_LINE)
         self.endpoint_changed = Signal[[EndpointKey]]()
         self.others_changed = Signal[[EndpointChanges]]()
+        self.saver = Saver(clock)
         self.facts = Facts(time_of_day)
-        self.revocations = Revocations()
+        self.revocations = Revocations(self.facts)
         self.seen_tokens = SeenTokens()
         self.registry = Registry(clock, self.endpoint_changed)
         self.table = MemberTable()

@@ -162,7 +162,7 @@ class Certificates(Part):
         issued = AutomaticCertificates(
             authorities or make_authorities(node.reactor, node.clock, config.acme, accounts),
             # Browsers do not trust staging certificates, so these must not be used once staging is turned off.
-            CertificateStore(state / ("test-certificates" if config.acme.staging else "certificates")),
+            CertificateStore(state / ("test-certificates" if config.acme.staging else "certificates"), node.saver),
             Challenges(node.id, others, peers, is_expected),
             OrderLimits(config.acme.max_orders, permissions.owner),
             permitted=permissions,

@@ -18,8 +18,8 @@ from pico.net.http.access_log import AccessLogger
 from pico.net.http.exchange import Exchange
 from pico.net.http.headers import RequestIds
 from pico.net.http.server import ServerSettings
-from pico.node.cluster.facts import FactKey, FactKind
 from pico.node.cluster.member_table import EndpointChanges
+from pico.node.facts import FactKey, FactKind
 from pico.node.interfaces import Identity
 from pico.node.proxy.access import Access, Tables, make_tables
 from pico.node.proxy.domains import access_lines, key_of

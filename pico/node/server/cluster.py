@@ -22,7 +22,6 @@ from pico.errors import ConfigError, ListenError
 from pico.net.tls_endpoint import Trust, make_trust
 from pico.net.tls_server import ServerCertificates, TLSPortFactory
 from pico.net.waiters import background
-from pico.node.cluster.facts import FactKey, Period
 from pico.node.cluster.handshake import Credentials, NodeDialer, NodeEndpoint
 from pico.node.cluster.link_client import LinkSettings
 from pico.node.cluster.link_server import LinkServer
@@ -31,15 +30,15 @@ from pico.node.cluster.membership import ALONE_AFTER, GOSSIP_BIND_SETTING, JoinF
 from pico.node.cluster.metrics import watch_gossip, watch_links
 from pico.node.cluster.neighbours import Neighbours
 from pico.node.cluster.processes import NodeUpstreams, Processes
-from pico.node.cluster.published import Fact, Revoked, Served
+from pico.node.cluster.published import Fact, Served
 from pico.node.cluster.remote import RemoteUpstreams
+from pico.node.facts import FactKey, Period
 from pico.node.parent.messages import Briefing
 from pico.node.parent.plan import START_TIMEOUT
 from pico.node.server.base import Node, Part, stream_pool_settings
 from pico.node.server.listener import PortListener
 from pico.node.server.tokens import cluster_keys
 from pico.node.tokens.audit import log_refusal
-from pico.node.tokens.revocations import Subject
 from pico.node.upstream.registry import Selector
 from pico.wire.link_handshake import NodeInstance, Purpose, Refusal
 
@@ -106,7 +105,7 @@ class Cluster(Part):
             node.registry, self.remotes, clock=node.clock, local_preference=config.local_preference
         )
         self.membership = self._make_membership() if static is None else None
-        self._neighbours = Neighbours(node.config.state_dir, config)
+        self._neighbours = Neighbours(node.config.state_dir, config, node.saver)
         self.joined = self.membership is None or not (self.membership.seeks or self._neighbours.addresses)
         node.others_changed.observers.append(self._remember_neighbours)
         self.processes: Processes | None = None
@@ -183,15 +182,10 @@ class Cluster(Part):
         if self.membership is not None:
             self.membership.publish_down(key, down)
 
-    def publish_fact(self, key: FactKey, period: Period | None) -> None:
+    def publish_fact(self, key: FactKey, period: Period | None, stored: bool = False) -> None:
         """Publish a record that all nodes must remember, such as a logout, or withdraw it if ``period`` is ``None``."""
         if self.membership is not None:
-            self.membership.publish_fact(key, period)
-
-    def publish_revocation(self, subject: Subject, revoked: Revoked) -> None:
-        """Publish that the tokens of a subject are revoked."""
-        if self.membership is not None:
-            self.membership.publish_revocation(subject, revoked)
+            self.membership.publish_fact(key, period, stored)
 
     def use_secrets(self, config: ServerConfig) -> None:
         """Apply new cluster secrets to gossip and to new connections between nodes. Open connections are kept."""

@@ -1,22 +1,25 @@
-"""Stores a node's facts (logouts and protected endpoints) in its state directory, and shares them with other nodes.
+"""Stores a node's facts (logouts, protected endpoints and revocations) in its state directory, and shares them with
+other nodes.
 
 The process that adds a fact publishes it by gossip. If no active node publishes a fact any more, the active node with
-the lowest ID takes over, so that nodes that join later still learn the fact.
+the lowest ID takes over, so that nodes that join later still learn the fact. A fact that an operator has ordered is
+published by every node, together with whether the node has stored it, which serves as that node's confirmation.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from math import ceil, inf
 from pathlib import Path
 from typing import Final
 
+from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from pico.node.cluster.fact_files import make_fact_files
-from pico.node.cluster.facts import CATCH_ALL, FactKey, FactKind, Period
-from pico.node.cluster.member_table import EndpointChanges, Status
+from pico.node.cluster.member_table import EndpointChanges, Entry, Status
 from pico.node.cluster.published import MAX_PUBLISHED_FACTS
+from pico.node.facts import CATCH_ALL, FactKey, FactKind, Period
 from pico.node.fair_table import FairTable
 from pico.node.server.base import Node, Part
 from pico.node.server.cluster import Cluster
@@ -26,8 +29,15 @@ _log: Final = Logger(namespace="cluster")
 #: Seconds between two checks for expired facts, changed files, and facts that no node publishes.
 TIDY_INTERVAL: Final = 10.0
 
-#: The minimum number of seconds between two writes of the files.
+#: The minimum number of seconds between two writes of the files, unless an operator has ordered a fact.
 WRITE_INTERVAL: Final = 1.0
+
+#: Seconds to wait for the confirmations of other nodes, and seconds between two checks for them.
+CONFIRM_TIMEOUT: Final = 3.0
+_POLL_INTERVAL: Final = 0.05
+
+_ORDERED: Final = [kind for kind in FactKind if kind.is_ordered]
+_UNORDERED: Final = [kind for kind in FactKind if not kind.is_ordered]
 
 #: The warning to log when the table of facts is full, for each kind of fact.
 _FULL: Final = {
@@ -38,17 +48,18 @@ _FULL: Final = {
 
 
 class SharedFacts(Part):
-    """Synchronizes the records that all nodes must remember (logouts and protected endpoints) with the node's state
-    files and with gossip. The constructor reads the files.
-    """
+    """Synchronizes the records that all nodes must remember with the node's state files and with gossip."""
 
     def __init__(self, node: Node, cluster: Cluster) -> None:
+        """:raises pico.errors.PicoError: a file cannot be read, or the file of revocations is damaged."""
         self._node = node
         self._cluster = cluster
         self._facts = facts = node.facts
         state_dir = node.config.state_dir
         self._files = make_fact_files(Path(state_dir), facts, node.time_of_day) if state_dir else []
         self._published: FairTable[FactKey, Period] = FairTable()
+        #: What this node has published about each ordered fact: its period, and whether it is stored.
+        self._confirmed: dict[FactKey, tuple[Period, bool]] = {}
         self._cleanup_timer = node.deadlines.watch(self._clean_up)
         self._writing = node.deadlines.watch(self._write)
         self._written_at = -inf
@@ -59,17 +70,41 @@ class SharedFacts(Part):
         self._reported: set[FactKey] = set()
         self._reported_unpublished = False
         for file in self._files:
-            file.read()
+            file.load()
         facts.on_added = self._publish
         facts.observers.append(self._changed)
         # Facts come first, so that they apply before the endpoints that arrive with them are used.
         node.others_changed.observers.insert(0, self._others_changed)
 
+    async def order(self, key: FactKey, period: Period) -> Mapping[str, str]:
+        """Add a fact that an operator has ordered, and wait until the other nodes have confirmed it.
+
+        :return: for the ID of each node, why the node has not stored the fact; empty if it has.
+        """
+        node = self._node
+        self._facts.learn({key: period})
+        self._write()
+        deadline = node.clock.seconds() + CONFIRM_TIMEOUT
+
+        def knows(entry: Entry) -> bool:
+            return key in entry.remembered and period.merge(entry.remembered[key]) == entry.remembered[key]
+
+        while node.clock.seconds() < deadline and any(each.serves and not knows(each) for each in node.table.entries):
+            await deferLater(node.clock, _POLL_INTERVAL)
+        problems = {str(node.id): _problem(True, self._confirmed[key][1], Status.ACTIVE)}
+        for entry in node.table.entries:
+            problem = _problem(knows(entry), key in entry.stored, entry.reach)
+            # A previous process of this node matters only if it still holds connections and has not confirmed.
+            if not entry.udp_port or (entry.serves and problem):
+                problems[entry.peer.id] = problem
+        return dict(sorted(problems.items()))
+
     def _others_changed(self, changes: EndpointChanges) -> None:
         if changes.facts:
             now = ceil(self._node.time_of_day())
-            # Earlier versions do not say when they recorded a fact.
-            self._facts.learn({key: Period(each.recorded or now, each.expires) for key, each in changes.facts.items()})
+            # Earlier versions do not say when they recorded a fact, nor for which tenant.
+            undated = {key: each._replace(recorded=now) for key, each in changes.facts.items() if key.tenant is None}
+            self._facts.learn(changes.facts | undated)
         if changes.nodes and self._is_running:
             self._publish_for_others()
 
@@ -78,19 +113,30 @@ class SharedFacts(Part):
             if key.name == CATCH_ALL and key.tenant is not None and key not in self._reported:
                 self._reported.add(key)
                 _log.warn(_FULL[key.kind], scope=f"tenant {key.tenant}" if key.tenant else "this cluster")
-        if self._files and self._is_running and not self._is_write_due:
+        if not self._is_running or self._is_write_due:
+            return
+        wait = self._written_at + WRITE_INTERVAL - self._node.clock.seconds()
+        if wait > 0 and not any(key.kind.is_ordered for key in keys):
+            self._writing.set(wait)
+        else:
             self._is_write_due = True
-            wait = self._written_at + WRITE_INTERVAL - self._node.clock.seconds()
-            if wait > 0:
-                self._writing.set(wait)
-            else:
-                self._node.deadlines.turn.at_end(self._write)
+            self._node.deadlines.turn.at_end(self._write)
 
     def _write(self) -> None:
+        self._writing.clear()
         self._is_write_due = True  # What is read meanwhile needs no further write.
         for file in self._files:
-            file.write()
+            file.save()
         self._is_write_due, self._written_at = False, self._node.clock.seconds()
+        self._confirm()
+
+    def _confirm(self) -> None:
+        """Publish each ordered fact that is new, or whose file has gained or lost it."""
+        for key, period in self._facts.items(_ORDERED):
+            state = period, any(file.holds(key, period) for file in self._files)
+            if self._confirmed.get(key) != state:
+                self._confirmed[key] = state
+                self._cluster.publish_fact(key, *state)
 
     def _clean_up(self) -> None:
         self._cleanup_timer.set(TIDY_INTERVAL)
@@ -109,7 +155,7 @@ class SharedFacts(Part):
         """Publish the records, such as logouts, that other nodes do not publish, or publish with an earlier expiry."""
         self._publish(
             key
-            for key, period in self._facts.items()
+            for key, period in self._facts.items(_UNORDERED)
             if not any(key in each and each[key].expires >= period.expires for each in published)
         )
 
@@ -146,6 +192,7 @@ class SharedFacts(Part):
     def open(self) -> None:
         # Nodes that join through this one must learn at once what only its files have kept.
         self._publish_missing([])
+        self._confirm()
 
     async def start(self) -> None:
         self._is_running = True
@@ -157,3 +204,12 @@ class SharedFacts(Part):
             self._cleanup_timer.cancel()
             self._writing.cancel()
             self._write()
+
+
+def _problem(is_known: bool, is_stored: bool, status: Status) -> str:
+    """Return why a node does not count as having confirmed a revocation; empty if it has confirmed."""
+    if is_known:
+        return "" if is_stored else "it refuses the tokens, but cannot store the revocation; check its state_dir"
+    if status is Status.ACTIVE:
+        return "it may run an earlier version of Pico; upgrade it, or list the subject in its revoked_tokens"
+    return "it is stopped or unreachable; it learns the revocation when it joins the cluster again"

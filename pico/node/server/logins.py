@@ -15,7 +15,7 @@ from pico.config.exposure import with_domain
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError
 from pico.net.web_client import MAX_REDIRECTS, WebClient
-from pico.node.cluster.facts import FactKey, FactKind
+from pico.node.facts import FactKey, FactKind
 from pico.node.proxy.domains import name_of_host
 from pico.node.server.base import Node, Part
 from pico.node.server.clients import Clients

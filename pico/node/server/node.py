@@ -2,7 +2,6 @@
 
 - :class:`~.cluster.Cluster`: gossip and links, which tell what other nodes serve and how to reach them.
 - :class:`~.facts.SharedFacts`: the records that all nodes must remember, in files and in gossip.
-- :class:`~.revocations.SharedRevocations`: the subjects whose tokens are revoked, in a file and in gossip.
 - :class:`~.certificates.Certificates`: automatic certificates for the ports below.
 - :class:`~.agents.Agents`: the upstream port, and the agents' tunnels.
 - :class:`~.clients.Clients`: the routing of requests to endpoints, and the middleware that requests must pass.
@@ -54,7 +53,6 @@ from pico.node.server.operators import Operators
 from pico.node.server.parts import Parts
 from pico.node.server.raw_clients import RawClients
 from pico.node.server.reload import Reloader
-from pico.node.server.revocations import SharedRevocations
 from pico.node.server.service import DrainManager, NodeService
 from pico.node.server.tokens import SSH_HOST_KEY, check_tokens, make_port_verifiers, with_own_keys, write_agent_command
 
@@ -166,7 +164,6 @@ def _assemble(
     verifiers = make_verifiers(config)
     cluster = Cluster(node, static_cluster, briefing)
     facts = SharedFacts(node, cluster)
-    revocations = SharedRevocations(node, cluster)
     certificates = Certificates(node, cluster, authorities)
     agents = Agents(node, verifiers, cluster, certificates.issued)
     clients = Clients(node, verifiers, cluster, agents)
@@ -184,13 +181,12 @@ def _assemble(
     )
     drain_manager = DrainManager(node, [cluster, agents, clients, ssh or Part()], cluster.announce_drain)
     actions = drain_actions(node.view, drain_manager.drain, drain_manager.undrain)
-    operators = Operators(node, verifiers, cluster, certificates, agents, clients, raw_clients, revocations, actions)
+    operators = Operators(node, verifiers, cluster, certificates, agents, clients, raw_clients, facts, actions)
     check_ports(config, node.inherited)
     parts = Parts(
         operators,
         cluster,
         facts,
-        revocations,
         agents,
         certificates,
         logins,
@@ -201,6 +197,6 @@ def _assemble(
     )
     watch_tls(node.metrics, {name: listener.tls for name, listener in parts.listeners.items()})
     reloader = Reloader(node, parts, make_verifiers, verifiers)
-    revocations.on_change = reloader.check_connections
+    node.revocations.on_change = reloader.check_connections
     agent_command = write_agent_command(config, node.time_of_day()) if new_key else ""
     return NodeService(node, parts, drain_manager, reloader, agent_command)

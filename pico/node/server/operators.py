@@ -31,9 +31,9 @@ from pico.node.server.base import Node, Part
 from pico.node.server.certificates import Certificates
 from pico.node.server.clients import Clients
 from pico.node.server.cluster import Cluster
+from pico.node.server.facts import SharedFacts
 from pico.node.server.listener import make_listener
 from pico.node.server.raw_clients import RawClients
-from pico.node.server.revocations import SharedRevocations
 from pico.node.server.token_routes import TokenRoutes
 from pico.node.server.tokens import PortVerifiers
 from pico.node.server.tunnels import NodeTunnels
@@ -60,7 +60,7 @@ class Operators(Part):
         agents: Agents,
         clients: Clients,
         raw_clients: RawClients,
-        revocations: SharedRevocations,
+        facts: SharedFacts,
         actions: Mapping[str, Handler],
     ) -> None:
         """:param actions: the handlers of POST requests, by absolute path."""
@@ -68,9 +68,6 @@ class Operators(Part):
         trusted = bool(config.cluster.secret_keys)
         self._cluster = cluster
         self._reports = Reports(node, cluster, certificates, agents, clients)
-        self._tokens = TokenRoutes(
-            node, verifiers, revocations, agents.port.identities, clients.port.authorized.identities
-        )
         self._view = view
         self._access = AdminAccess(
             node.id,
@@ -83,8 +80,16 @@ class Operators(Part):
             view,
             node.reactor,
             node.clock,
-            endpoint_of=partial(cluster.endpoint_of, Purpose.ADMIN) if trusted else None,
+            endpoint_of=partial(cluster.endpoint_of, Purpose.ADMIN) if cluster.has_secret else None,
             plain=_forwards_plainly(config.admin),
+        )
+        self._tokens = TokenRoutes(
+            node,
+            verifiers,
+            facts,
+            self._forwarder,
+            tunnels=agents.port.identities,
+            clients=clients.port.identities,
         )
         gossip = GossipView(membership, clock=node.clock, forget=config.cluster.node_expiry) if membership else None
         sessions = DashboardSessions(
@@ -115,6 +120,7 @@ class Operators(Part):
                 "/status/proxy/certificates": certificates.page,
                 "/status/proxy/ports": raw_clients.page,
                 "/status/tokens": self._tokens.list_tokens,
+                "/tokens/match": self._tokens.match,
                 **dashboard.pages,
             },
             actions={
@@ -125,7 +131,7 @@ class Operators(Part):
             },
             check=sessions.check,
         )
-        if trusted:
+        if cluster.has_secret:
             # Twisted's method has no types.
             cluster.accept[Purpose.ADMIN] = lambda _: self._site.buildProtocol(None)
         self.listener = make_listener(node, "admin", config.admin, self._site, certificates.issued)

@@ -20,7 +20,6 @@ from pico.node.server.listener import PortListener
 from pico.node.server.logins import Logins
 from pico.node.server.operators import Operators
 from pico.node.server.raw_clients import RawClients
-from pico.node.server.revocations import SharedRevocations
 
 
 @attrs.frozen
@@ -34,7 +33,6 @@ class Parts:
     operators: Operators
     cluster: Cluster
     facts: SharedFacts
-    revocations: SharedRevocations
     agents: Agents
     certificates: Certificates
     logins: Logins

@@ -104,6 +104,7 @@ class RawClients(Part):
             self._node.clock,
             lambda key: selector.owner(key) or "",
             agents.max_endpoints,
+            self._node.saver,
         )
 
     def open_ports(self) -> None:

@@ -163,6 +163,7 @@ class Shutdown:
         await self._leave_cluster(end)
         for part in reversed([*self._parts]):
             await part.close()
+        self._node.saver.stop()
         _log.info("drained")
 
     def skip_waiting(self) -> None:

@@ -29,7 +29,7 @@ from twisted.internet.interfaces import IAddress, IProtocolFactory, IReactorSock
 from twisted.internet.protocol import Factory, Protocol
 from twisted.logger import Logger
 
-from pico.base.state_files import write_private
+from pico.base.state_files import StateFile
 from pico.config.addresses import parse_address
 from pico.config.exposure import ssh_access
 from pico.config.server import ServerConfig
@@ -56,7 +56,7 @@ _MAX_PROBLEMS = 10
 def load_host_key(config: ServerConfig) -> tuple[SSHPrivateKeyTypes, bool]:
     """Return the host key, and whether it has to be written to its file.
 
-    :raises ConfigError: the file cannot be used.
+    :raises PicoError: the file cannot be read right now, or is damaged.
     """
     if config.cluster.secret_keys:
         secret = cluster_keys(config.cluster.secret_keys, config.cluster.name)[0]
@@ -64,15 +64,19 @@ def load_host_key(config: ServerConfig) -> tuple[SSHPrivateKeyTypes, bool]:
         return Ed25519PrivateKey.from_private_bytes(derived), False
     if not config.state_dir:
         return Ed25519PrivateKey.generate(), False
-    path = Path(config.state_dir) / SSH_HOST_KEY
+    file = _host_key_file(config)
+    text = file.load()
     try:
-        text = path.read_bytes() if path.exists() else b""
         return (load_ssh_private_key(text, None), False) if text else (Ed25519PrivateKey.generate(), True)
-    except (OSError, TypeError, ValueError, UnsupportedAlgorithm) as error:
+    except (TypeError, ValueError, UnsupportedAlgorithm) as error:
         raise ConfigError(
-            f"state_dir: cannot use the host key in {path}: {describe_error(error)}; restore it, or delete it to make "
-            "another one, which all clients have to accept"
+            f"state_dir: cannot use the host key in {file.path}: {describe_error(error)}; restore it, or delete it to "
+            "make another one, which all clients have to accept"
         ) from None
+
+
+def _host_key_file(config: ServerConfig) -> StateFile[bytes]:
+    return StateFile(Path(config.state_dir) / SSH_HOST_KEY, bytes, bytes)
 
 
 def load_keys(config: ServerConfig) -> tuple[Sequence[AuthorizedKey], bool]:
@@ -164,16 +168,10 @@ class SSH(Part):
             self._listener.open()
 
     def _write_host_key(self) -> None:
-        path = Path(self._node.config.state_dir) / SSH_HOST_KEY
-        try:
-            write_private(path, self._host_key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()))
-            self._is_new = False
-        except OSError as error:
-            _log.warn(
-                "state_dir: cannot write {path}: {reason}; after a restart, clients will refuse another host key",
-                path=str(path),
-                reason=error.strerror,
-            )
+        self._is_new = False
+        text = self._host_key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
+        consequence = "a restart gives this node another host key, which clients will refuse"
+        self._node.saver.save(_host_key_file(self._node.config), text, consequence)
 
     async def start(self) -> None:
         public = self._host_key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
@@ -199,6 +197,8 @@ class SSH(Part):
 
     def use_verifiers(self, verifiers: PortVerifiers) -> None:
         self._login.verifier = verifiers.agents
+        # A client that forwards no port has no tunnel that the port for agents could close.
+        self._port.end("your token is no longer accepted; get a new token", self._login.is_revoked)
 
     def drain(self) -> None:
         self._port.drain()

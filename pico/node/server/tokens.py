@@ -23,7 +23,7 @@ from twisted.logger import Logger
 from zope.interface import implementer
 
 from pico.base.names import DEFAULT_TENANT, EndpointKey, TenantId
-from pico.base.state_files import write_private
+from pico.base.state_files import StateFile, write_private
 from pico.config.addresses import parse_public_url
 from pico.config.exposure import with_domain
 from pico.config.server import Auth, KeySet, ServerConfig
@@ -64,21 +64,21 @@ def with_own_keys(config: ServerConfig, in_use: Sequence[str] = (), *, keep: boo
     if not config.state_dir:
         raise ConfigError("state_dir: missing; domain needs a directory for the key of agents' tokens")
     directory = Path(config.state_dir)
-    path = directory / TOKEN_KEY
+    file = StateFile(directory / TOKEN_KEY, _decode_key, lambda key: f"{key}\n".encode())
     keys = _derived_keys(config)
     stored: str | None = None
     try:
-        stored = _read(path)
+        stored = file.read() if keys or in_use else file.load()
         known = keys or tuple(filter(None, (stored, *in_use)))
         if not known and stored is not None:
             # With another key, agents would be refused for good.
             raise ConfigError(
-                f"state_dir: {path} is empty, but it should have the key of agents' tokens; restore it from a backup, "
-                "or delete it and give all agents new tokens"
+                f"state_dir: {file.path} is empty, but it should have the key of agents' tokens; restore it from a "
+                "backup, or delete it and give all agents new tokens"
             )
         key = known[0] if known else secrets.token_hex(32)
         if keep and key != stored:
-            write_private(path, f"{key}\n".encode())
+            file.update(lambda _: key)
     except OSError as error:
         keys = keys or tuple(in_use)
         if not keys:
@@ -134,15 +134,10 @@ def _derived_keys(config: ServerConfig) -> tuple[str, ...]:
     return tuple(hmac.digest(key, b"pico agent tokens 1", "sha256").hex() for key in shared)
 
 
-def _read(path: Path) -> str | None:
-    """Read the key that signs agents' tokens from a file. Return an empty string if the file is blank, and ``None`` if
-    it is missing.
-    """
-    try:
-        text = decode_secret(path.read_bytes()).strip()
-        return text if bare(text) else ""
-    except FileNotFoundError:
-        return None
+def _decode_key(data: bytes) -> str:
+    """Return the key that signs agents' tokens from the content of its file; an empty string if the file is blank."""
+    text = decode_secret(data).strip()
+    return text if bare(text) else ""
 
 
 def cluster_keys(secret_keys: Sequence[str], cluster_name: str) -> tuple[bytes, ...]:

@@ -32,6 +32,7 @@ from pico.errors import ConfigError, RemoteProtocolError, TokenExpired
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.ssh.authorized_keys import AuthorizedKey, parse_keys
 from pico.node.ssh.interfaces import LoginRefused, SSHLogin, SSHUser
+from pico.node.tokens.authorized_connections import is_withdrawal
 
 
 def fingerprint(key: bytes) -> str:
@@ -215,13 +216,26 @@ class CredentialChecker(SSHLogin):
         self._keys = keys
 
     def is_outdated(self, user: SSHUser) -> bool:
-        """Whether a client without a key has logged in by a method that the current rules do not accept.
-
-        The port for agents decides whether a token itself is still valid.
-        """
+        """Whether a client without a key has logged in by a method that the current rules do not accept."""
         if user.token.startswith(_PREFIX) or self._needs_no_login(user.address):
             return False
         return not user.token or self.rules.access is not SSHAccess.TOKEN
+
+    def is_revoked(self, user: SSHUser) -> bool:
+        """Whether the token with which a client has logged in has been revoked or is no longer accepted."""
+        try:
+            if user.token and not user.token.startswith(_PREFIX):
+                self._identify(user.token, user.tenant if user.tenant in self.rules.tenants else "")
+        except RemoteProtocolError as error:
+            return is_withdrawal(error)
+        return False
+
+    def _identify(self, token: str, tenant: str) -> Identity:
+        headers = {
+            b"authorization": b"Bearer " + token.encode("utf-8", "replace"),
+            b"x-pico-tenant-id": tenant.encode(),
+        }
+        return self.verifier.verify(lambda name: headers.get(name, b""))
 
     def _needs_no_login(self, peer: str) -> bool:
         if self._keys.has_commands:
@@ -249,12 +263,8 @@ class CredentialChecker(SSHLogin):
         if wait:
             raise LoginRefused(f"too many attempts; try again in {wait} s")
         tenant = user if user in self.rules.tenants else ""
-        headers = {
-            b"authorization": b"Bearer " + token.strip().encode("utf-8", "replace"),
-            b"x-pico-tenant-id": tenant.encode(),
-        }
         try:
-            identity = self.verifier.verify(lambda name: headers.get(name, b""))
+            identity = self._identify(token.strip(), tenant)
         except RemoteProtocolError as error:
             advice = "; with SSH, that is the user name" if self.rules.tenants and not tenant else ""
             raise LoginRefused(f"{error.reason}: {error.detail}{advice}", error.sender) from None

@@ -22,19 +22,23 @@ Identify = Callable[[TenantId, RequestHead], Identity]
 class TokenHolders(Authenticator[TokenAuth]):
     """Allows clients whose token permits the requested endpoint.
 
-    :ivar identify: authenticates a request. Both ``identify`` and ``check`` must be assigned before the first request.
+    :ivar identify: authenticates a request. All three attributes must be assigned before the first request.
     :ivar check: returns the name of the requested endpoint, which may be a name that a wildcard endpoint covers. It
         raises :class:`pico.errors.RemoteProtocolError` if the token does not permit that endpoint, or the other
         endpoint that the ``Host`` header names.
+    :ivar on_upgrade: is called for each upgrade request that a token has admitted.
     """
 
     identify: Identify
     check: Callable[[Exchange, Identity], str]
+    on_upgrade: Callable[[Exchange, Identity], None]
 
     def recognize(self, visit: Visit, auth_method: TokenAuth) -> Admission | None:
         name = self._permitted(visit)
         if not name:
             return None
+        if visit.exchange.head.upgrade is not None:
+            self.on_upgrade(visit.exchange, self._identify(visit))
         value = visit.exchange.head.fields.value
         # Only one of the headers has the token of Pico. The other one may be for the service.
         removed = () if any(map(value, TOKEN_HEADERS)) else (b"authorization",)

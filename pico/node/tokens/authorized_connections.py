@@ -112,7 +112,9 @@ class AuthorizedConnections(Generic[_Connection]):
 
     def remove(self, connection: _Connection) -> None:
         """Forget a connection that has ended."""
-        self._connections.pop(connection, None)
+        ended = self._connections.pop(connection, None)
+        if ended is not None and ended[2].token is not None:
+            ended[2].token.last_used = self._time_of_day()
         self._unchecked.pop(connection, None)
         self._postponed.pop(connection, None)
         if connection in self._ends:

@@ -1,19 +1,17 @@
 """The subjects whose tokens an operator has revoked with ``pico token revoke``. The module performs no I/O.
 
-Invariants:
-
-- A revocation is never removed, because it may cover tokens that never expire. When the table is full, new revocations
-  are refused.
-- Two revocations of one subject merge into the later one, so the order in which nodes and files report them does not
-  matter.
+A revocation is a fact (:mod:`pico.node.facts`) that never expires, because it may cover tokens that never expire. When
+there are too many revocations, new ones are refused.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
+from statistics import median_low
 from typing import Final, NamedTuple
 
 from pico.base.names import MAX_NAME
+from pico.node.facts import FactKey, FactKind, Facts
 
 #: The maximum number of revoked subjects of one tenant, and of all tenants together.
 MAX_PER_TENANT: Final = 2000
@@ -29,6 +27,11 @@ class Subject(NamedTuple):
     name: str
 
     @property
+    def key(self) -> FactKey:
+        """The key of this subject's revocation in the table of facts."""
+        return FactKey(FactKind.REVOKED_SUBJECT, self.tenant, self.name)
+
+    @property
     def problem(self) -> str:
         """The reason why this subject cannot be revoked; empty if it can."""
         if not (self.name.strip() and _is_valid_name(self.name)):
@@ -42,42 +45,78 @@ def _is_valid_name(text: str) -> bool:
     return text.isprintable() and len(text.encode()) <= MAX_NAME
 
 
-class Revocations:
-    """The revocations that this process knows.
+class AgreedTime(NamedTuple):
+    """The time on which most clocks agree.
 
-    :ivar cutoffs: for each revoked subject, the time before which its tokens were issued, in seconds since the epoch.
-    :ivar version: increases with each change, so that verifiers know when to clear their caches.
+    :ivar time: the latest of the agreeing clocks, in seconds since the epoch.
+    :ivar wrong: by how many seconds each other clock is ahead; negative if it is behind.
+    :ivar is_certain: whether more nodes agree on the time than there are clocks ahead of it.
     """
 
-    def __init__(self) -> None:
-        self.cutoffs: dict[Subject, int] = {}
+    time: float
+    wrong: Mapping[str, int]
+    is_certain: bool
+
+
+def agree_on_time(nodes: Mapping[str, float], client: float | None, tolerance: float) -> AgreedTime:
+    """Choose the time up to which tokens are revoked, although some clocks may be wrong.
+
+    A time that is too early leaves tokens valid, and a time that is too late refuses new tokens. Only the first mistake
+    can be corrected by revoking again, so the earlier clock wins a tie.
+
+    :param nodes: the clock of each node by its ID.
+    :param client: the clock of the machine that sent the command. It only breaks ties, and is named by an empty string.
+    :param tolerance: the seconds by which two clocks may differ and still agree.
+    """
+    clocks = {**nodes, **({"": client} if client is not None else {})}
+    middle = median_low((nodes if len(nodes) % 2 else clocks).values())
+    agreeing = {name: clock for name, clock in clocks.items() if abs(clock - middle) <= tolerance}
+    wrong = {name: round(clock - middle) for name, clock in sorted(clocks.items()) if name not in agreeing}
+    is_certain = len(agreeing.keys() - {""}) > sum(ahead > 0 for ahead in wrong.values())
+    return AgreedTime(max(agreeing.values()), wrong, is_certain)
+
+
+class Revocations:
+    """Answers questions about the revocations in a table of facts.
+
+    :ivar version: increases with each change, so that verifiers know when to clear their caches.
+    :ivar on_change: is called after new revocations apply, to close the connections that they cover.
+    """
+
+    def __init__(self, facts: Facts | None = None) -> None:
+        """:param facts: the table; without it, nothing is revoked."""
         self.version = 0
+        self.on_change: Callable[[], object] = lambda: None
+        self._facts = facts or Facts(float)
+        if facts is not None:
+            facts.observers.append(self._facts_changed)
+
+    @property
+    def cutoffs(self) -> dict[Subject, int]:
+        """For each revoked subject, the time before which its tokens were issued, in seconds since the epoch."""
+        found = self._facts.items([FactKind.REVOKED_SUBJECT])
+        return {Subject(key.tenant or "", key.name): period.recorded for key, period in found}
 
     def covers(self, subject: Subject, issued: float | None) -> bool:
         """Return whether a token is revoked.
 
         :param issued: the token's ``iat`` claim. Without it, a token cannot prove that it is newer than a revocation.
         """
-        cutoff = self.cutoffs.get(subject)
-        return cutoff is not None and (issued is None or issued < cutoff)
+        period = self._facts.get(subject.key)
+        return period is not None and (issued is None or issued < period.recorded)
 
     def exceeded_limit(self, subject: Subject) -> str:
         """Describe the limit that revoking a subject would exceed; return an empty string if there is room."""
-        if subject in self.cutoffs:
+        revoked = self.cutoffs
+        if subject in revoked:
             return ""
-        if sum(each.tenant == subject.tenant for each in self.cutoffs) >= MAX_PER_TENANT:
+        if sum(each.tenant == subject.tenant for each in revoked) >= MAX_PER_TENANT:
             return f"a tenant can have at most {MAX_PER_TENANT} revoked subjects"
-        if len(self.cutoffs) >= MAX_REVOCATIONS:
+        if len(revoked) >= MAX_REVOCATIONS:
             return f"a cluster can have at most {MAX_REVOCATIONS} revoked subjects"
         return ""
 
-    def merge(self, cutoffs: Mapping[Subject, int]) -> bool:
-        """Add revocations, and return whether anything has changed.
-
-        The limits do not apply here, because a revocation that any node has accepted must hold on all nodes.
-        """
-        newer = {subject: cutoff for subject, cutoff in cutoffs.items() if cutoff > self.cutoffs.get(subject, -1)}
-        if newer:
-            self.cutoffs.update(newer)
+    def _facts_changed(self, keys: Sequence[FactKey]) -> None:
+        if any(key.kind is FactKind.REVOKED_SUBJECT for key in keys):
             self.version += 1
-        return bool(newer)
+            self.on_change()

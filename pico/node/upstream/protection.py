@@ -4,7 +4,7 @@ An endpoint is protected while an agent with access rules is connected to any no
 the last one has left. Without that hold, another agent would let everyone in while the protected agent restarts.
 
 A running process sees agents leave, and measures the hold on its own clock. For processes that start later, the
-protection is also a fact (:mod:`pico.node.cluster.facts`). That fact is renewed while agents with rules are connected,
+protection is also a fact (:mod:`pico.node.facts`). That fact is renewed while agents with rules are connected,
 because a node that crashes cannot record that they have left.
 """
 
@@ -17,8 +17,8 @@ from typing import Final, NamedTuple
 from pico.base.names import EndpointKey, TenantId
 from pico.errors import RemoteProtocolError
 from pico.net.deadlines import Deadline, Deadlines
-from pico.node.cluster.facts import CATCH_ALL, MAX_FACTS, FactKey, FactKind, Facts
 from pico.node.cluster.member_table import EndpointChanges, Members
+from pico.node.facts import CATCH_ALL, MAX_FACTS, FactKey, FactKind, Facts
 from pico.node.fair_table import FairTable
 from pico.node.upstream.registry import Registry
 

@@ -5,8 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import trustme
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from pico.base.state_files import Saver
 from pico.errors import PicoError
 from pico.node.acme.limits import Orders
 from pico.node.acme.messages import CertificateFiles
@@ -23,7 +25,7 @@ def issue(name: str) -> Issued:
 class StoreTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.folder = Path(self.mktemp())
-        self.store = CertificateStore(self.folder)
+        self.store = CertificateStore(self.folder, Saver(Clock()))
 
     def test_saved_certificates_are_loaded_again(self) -> None:
         self.assertEqual(list(self.store.load()), [])
@@ -43,10 +45,11 @@ class StoreTests(SynchronousTestCase):
         self.assertEqual(list(self.store.load()), [])
         (self.folder / "b.org.pem").mkdir()
         self.store.save(issue("b.org"))
-        (unusable,) = events.messages("server")
+        unusable, unwritten = events.messages("server")
         self.assertIn("a.org.pem: no certificate for a.org was received; the file is kept", unusable)
-        (unwritten,) = events.messages("acme")
-        self.assertRegex(unwritten, r"cannot write .*b\.org\.pem: .*; after a restart, certificates are ordered again")
+        self.assertRegex(
+            unwritten, r"cannot write .*b\.org\.pem: .*; until that works, a restart makes this node order"
+        )
 
     def test_former_orders_count_after_a_restart_unless_their_file_is_broken(self) -> None:
         events = keep_log_events(self)

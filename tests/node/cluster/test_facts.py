@@ -8,8 +8,8 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.node.cluster.fact_files import FORMER_FILE, make_fact_files
-from pico.node.cluster.facts import CATCH_ALL, FactKey, FactKind, Facts, Period
 from pico.node.cluster.published import LocalState, read_key, read_period
+from pico.node.facts import CATCH_ALL, FactKey, FactKind, Facts, Period
 from tests.log_events import keep_log_events
 
 NOW = 1_800_000_000
@@ -64,8 +64,8 @@ class FileTests(SynchronousTestCase):
         facts = Facts(lambda: NOW)
         files = make_fact_files(self.directory, facts, lambda: NOW)
         for file in files:
-            file.read()
-        return facts, lambda: [file.write() for file in files]
+            file.load()
+        return facts, lambda: [file.save() for file in files]
 
     def test_nothing_is_written_without_facts(self) -> None:
         self.start()[1]()
@@ -102,7 +102,7 @@ class FileTests(SynchronousTestCase):
         facts.add(PROTECTED, "t", "e", NOW + 5)
         write()
         write()
-        (warning,) = self.log.messages("cluster")
+        (warning,) = self.log.messages("server")
         self.assertIn("cannot write", warning)
         (self.directory / "facts").unlink()
         write()

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.base.names import EndpointKey, NodeId
-from pico.node.cluster.facts import FactKey, FactKind
 from pico.node.cluster.member_table import EndpointLocation, MemberTable, Status
 from pico.node.cluster.published import Fact
+from pico.node.facts import FactKey, FactKind
 from pico.node.gossip.state import (
     BecameReachable,
     BecameUnreachable,

@@ -5,7 +5,6 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.base.names import EndpointKey
-from pico.node.cluster.facts import FactKey, FactKind
 from pico.node.cluster.published import (
     LEAST_LOAD,
     MAX_ENDPOINTS,
@@ -23,6 +22,7 @@ from pico.node.cluster.published import (
     write_key,
     write_served,
 )
+from pico.node.facts import FactKey, FactKind
 from pico.node.gossip.config import DEFAULT_LIMITS
 from tests.node.cluster.members import E, key_of
 

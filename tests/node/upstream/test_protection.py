@@ -8,8 +8,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.base.names import EndpointKey, TenantId
 from pico.errors import RemoteProtocolError
 from pico.net.deadlines import Deadlines
-from pico.node.cluster.facts import MAX_FACTS, Facts
 from pico.node.cluster.member_table import EndpointChanges
+from pico.node.facts import MAX_FACTS, Facts
 from pico.node.upstream.protection import HOLD, Protection
 from pico.node.upstream.registry import Registry
 from pico.testing import StaticMembers

@@ -1,4 +1,4 @@
-"""Facts that all nodes must remember, such as a login session that has ended or an endpoint that is protected.
+"""Facts that all nodes must remember: logouts, protected endpoints and revoked tokens.
 
 A fact only ever restricts access, so forgetting a fact would grant access. The module performs no I/O. Invariants:
 
@@ -6,6 +6,8 @@ A fact only ever restricts access, so forgetting a fact would grant access. The 
   order in which nodes and files report them does not matter.
 - Each tenant has its own table for each kind. When a table is full, its oldest fact is folded into the tenant's
   *catch-all*, which applies to every name. A full table therefore denies too much, and only to its own tenant.
+- Facts that an operator has ordered are never folded. The command that adds them enforces a limit instead, because a
+  fact that any node has accepted must hold on all nodes.
 """
 
 from __future__ import annotations
@@ -25,6 +27,9 @@ MAX_WITHOUT_TENANT: Final = 100_000
 #: The name of a catch-all.
 CATCH_ALL: Final = ""
 
+#: The expiry of a fact that never expires, in seconds since the epoch.
+NEVER: Final = 10**12
+
 
 class FactKind(enum.Enum):
     """The kind of a fact (a cluster-wide record), such as "this session has ended" or "this endpoint is protected". The
@@ -35,6 +40,15 @@ class FactKind(enum.Enum):
     ENDED_SESSION = "ended-sessions"
     #: The name is an endpoint that agents without access rules must not serve.
     PROTECTED_ENDPOINT = "protected-endpoints"
+    #: The name is a subject whose tokens are revoked if they were issued before the time of recording.
+    REVOKED_SUBJECT = "revocations"
+
+    @property
+    def is_ordered(self) -> bool:
+        """Whether facts of this kind come from an operator's command. Every node publishes each such fact and says
+        whether it has stored the fact, so that the command can report which nodes have confirmed it.
+        """
+        return self is FactKind.REVOKED_SUBJECT
 
 
 class FactKey(NamedTuple):
@@ -162,7 +176,8 @@ class Facts:
             self._catch_alls[scope] = merged
             return (key,)
         table = self._tables.setdefault(scope, OrderedDict())
-        is_full = known is None and len(table) >= (MAX_WITHOUT_TENANT if key.tenant is None else self._max_facts)
+        limit = MAX_WITHOUT_TENANT if key.tenant is None else self._max_facts
+        is_full = known is None and len(table) >= limit and not key.kind.is_ordered
         catch_all = self._catch_alls.get(scope)
         if is_full and merged.merge(catch_all) == catch_all:
             return ()  # It was folded before, and another node still publishes it.
