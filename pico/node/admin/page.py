@@ -249,9 +249,16 @@ def _strokes(requests: Sequence[int], errors: Sequence[int], *, width: int, step
 def _spark(requests: Sequence[int], errors: Sequence[int], step: int) -> str:
     width = 60 * step
     return (
-        f'<svg class="spark" viewBox="0 0 {width} 20" width="{width}" height="20" preserveAspectRatio="xMaxYMax slice" '
+        f'<svg class="spark" viewBox="0 0 {width} 20" width="{width}" height="20" preserveAspectRatio="none" '
         f'aria-hidden="true">{_strokes(requests, errors, width=width, step=step, bottom=20, height=14)}</svg>'
     )
+
+
+#: Explains an error rate without listed errors. Clients can invent any name, so such requests are not recorded.
+_ONLY_UNKNOWN_NAMES = (
+    "None for known endpoints. The error rate also counts requests for names that no agent has served, which the "
+    "access log lists."
+)
 
 
 def _side(overview: Overview) -> str:
@@ -261,6 +268,7 @@ def _side(overview: Overview) -> str:
         "Last errors",
         ("Time, UTC", "Request", "Status"),
         map(_error, _groups(overview.last_errors)[:_MAX_ERRORS]),
+        empty=_ONLY_UNKNOWN_NAMES if any(overview.errors) else "None.",
     )
     certificates = _table(
         "certificates",
@@ -273,12 +281,12 @@ def _side(overview: Overview) -> str:
     )
 
 
-def _table(name: str, title: str, columns: Sequence[str], rows: Iterable[str]) -> str:
+def _table(name: str, title: str, columns: Sequence[str], rows: Iterable[str], empty: str = "None.") -> str:
     body = "".join(rows)
     heads = "".join(
         f'<th scope="col"{" class=n" if each.startswith("#") else ""}>{each.removeprefix("#")}</th>' for each in columns
     )
-    table = '<p class="none dim">None.</p>'
+    table = f'<p class="none dim">{empty}</p>'
     if body:
         table = f'<table class="{name}"><thead><tr>{heads}</tr></thead><tbody>{body}</tbody></table>'
     return f'<section aria-labelledby="{name}"><header><h2 id="{name}">{title}</h2></header>{table}</section>'

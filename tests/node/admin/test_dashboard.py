@@ -9,7 +9,8 @@ from pico.base.names import DEFAULT_TENANT, NodeId, TenantId
 from pico.errors import RemoteProtocolError
 from pico.node.admin.dashboard import INTERVAL, MAX_OF_CLIENT, Dashboard
 from pico.node.admin.forward import Forwarder
-from pico.node.admin.overview import Report
+from pico.node.admin.overview import Overview, Report
+from pico.node.admin.page import Frame, Selection, parts
 from pico.node.admin.port import AdminAccess, make_admin_site
 from pico.node.admin.sessions import DashboardSessions
 from pico.node.interfaces import Identity, NodeStatus
@@ -69,6 +70,12 @@ class DashboardTests(SynchronousTestCase):
 
     def follow(self, *headers: str) -> Request:
         return Request(self.network, "/dashboard/events", "GET", "Authorization: Bearer all", *headers, host="n1")
+
+    def test_errors_that_are_counted_but_not_listed_are_explained(self) -> None:
+        for errors, explained in ((0, False), (1, True)):
+            overview = Overview("n1", 0, [], [], [], [], last_errors=[], requests=[9], errors=[errors])
+            side = parts(overview, Frame("n1", str), Selection())["side"]
+            self.assertEqual("names that no agent has served" in side, explained)
 
     def test_page_has_the_reports_of_all_nodes(self) -> None:
         page = self.fetch("/dashboard", "Authorization: Bearer all").body
