@@ -250,6 +250,8 @@ class RemoteUpstreams:
     :ivar requests: the number of requests sent to each node, by node ID. Nodes beyond :data:`MAX_NODES` are counted
         under :data:`pico.base.metrics.OTHER`.
     :ivar answers: how often other nodes gave each verdict.
+    :ivar on_opened: called with each new upstream.
+    :ivar on_closed: called with each upstream that gets no more requests.
     """
 
     def __init__(
@@ -287,6 +289,8 @@ class RemoteUpstreams:
         self._turn = deadlines.turn
         self.requests: dict[str, Number] = {}
         self.answers: dict[Verdict, int] = dict.fromkeys(Verdict, 0)
+        self.on_opened: Callable[[RemoteUpstream], object] = lambda upstream: None
+        self.on_closed: Callable[[RemoteUpstream], object] = lambda upstream: None
 
     def of(self, key: EndpointKey) -> Sequence[RemoteUpstream]:
         """Return an endpoint's upstreams at other nodes."""
@@ -335,7 +339,7 @@ class RemoteUpstreams:
         known, self._known = self._known, {}
         for _, upstreams in known.values():
             for upstream in upstreams:
-                upstream.close()
+                self._close(upstream)
         links, self._links = self._links, {}
         for link in links.values():
             link.stop()
@@ -361,6 +365,7 @@ class RemoteUpstreams:
                     on_answer=self._answered,
                     requests=self._requests_to(location.peer.id),
                 )
+                self.on_opened(upstream)
             else:
                 upstream.renew(location)
             upstreams.append(upstream)
@@ -371,8 +376,12 @@ class RemoteUpstreams:
             del self._known[key]
         # Close these last, because the requests that then fail over look up this endpoint again.
         for upstream in old.values():
-            upstream.close()
+            self._close(upstream)
         return upstreams
+
+    def _close(self, upstream: RemoteUpstream) -> None:
+        upstream.close()
+        self.on_closed(upstream)
 
     def _requests_to(self, node: NodeId) -> Number:
         name = str(node)
@@ -418,7 +427,7 @@ class RemoteUpstreams:
             if not any(upstream.in_flight or upstream.idle for upstream in upstreams):
                 self._known.pop(key, None)
                 for upstream in upstreams:
-                    upstream.close()
+                    self._close(upstream)
         for peer, link in list(self._links.items()):
             if link.unused:
                 del self._links[peer]

@@ -2,7 +2,10 @@
 
 Each tunnel keeps its own counters, and the sums are computed when metrics are scraped, so requests incur no extra cost.
 An endpoint has its own series from its first tunnel until some time after its last tunnel has closed. Requests for
-endpoints without a tunnel create no series.
+endpoints without a tunnel at any node create no series.
+
+A request is counted by the node that received it from the client. If that node forwards the request, the node with the
+tunnel relays bytes and cannot tell requests apart.
 """
 
 from __future__ import annotations
@@ -19,6 +22,7 @@ from pico.base.metrics import OTHER, Metrics
 from pico.base.names import DEFAULT_TENANT, EndpointKey
 from pico.config.server import AdminMetrics
 from pico.errors import RemoteProtocolError
+from pico.node.cluster.remote import RemoteUpstream
 from pico.node.fair_table import FairTable
 from pico.node.upstream.tunnel import TunnelUpstream
 from pico.tunnel.errors import TunnelTimedOut
@@ -52,12 +56,16 @@ class Account:
 
     :ivar labels: the values of the labels ``tenant`` and ``endpoint``.
     :ivar tunnels: the number of connected tunnels.
-    :ivar ended: the totals of the tunnels that have closed.
-    :ivar unused_since: when the last tunnel closed, on the reactor's clock.
+    :ivar had_tunnels: whether the endpoint has had a tunnel to this node. If not, only its requests are reported.
+    :ivar remotes: the upstreams through which requests are forwarded to other nodes.
+    :ivar ended: the totals of the tunnels and remote upstreams that have closed.
+    :ivar unused_since: when the last of those closed, on the reactor's clock.
     """
 
     labels: tuple[str, str]
     tunnels: int = 0
+    had_tunnels: bool = False
+    remotes: set[RemoteUpstream] = attrs.field(factory=set)
     ended: Sums = attrs.field(factory=Sums)
     unused_since: float = 0.0
 
@@ -82,6 +90,7 @@ class Traffic:
         self._accounts: FairTable[EndpointKey, Account] = FairTable(limit_of)
         self._other = Account((DEFAULT_TENANT, OTHER))
         self._of: dict[TunnelUpstream, Account] = {}
+        self._of_remote: dict[RemoteUpstream, Account] = {}
         self._ended = Sums()
         #: The earliest time for the next scan for expired endpoints. Scans are slow, so they are rate-limited.
         self._next_scan = 0.0
@@ -111,7 +120,8 @@ class Traffic:
                 Description(
                     "pico_upstreams_endpoint_requests_total",
                     Kind.COUNTER,
-                    "Requests sent to a tunnel, counting each attempt.",
+                    "Requests that this node received from clients and sent to a tunnel at any node, counting each "
+                    "attempt.",
                     by_endpoint,
                 ),
                 Description(
@@ -134,6 +144,7 @@ class Traffic:
         self._accepted.value += 1
         account = self._of[upstream] = self._account(upstream.key, upstream.owner)
         account.tunnels += 1
+        account.had_tunnels = True
 
     def closed(self, upstream: TunnelUpstream, reason: Failure) -> None:
         """Add a closed tunnel's counters to the totals. Call this while the counters are still readable."""
@@ -144,31 +155,45 @@ class Traffic:
         account.tunnels -= 1
         account.unused_since = self._clock.seconds()
 
-    def _account(self, key: EndpointKey, owner: str) -> Account:
+    def remote_opened(self, remote: RemoteUpstream) -> None:
+        """Begin to count the requests that are forwarded to another node. They never take another endpoint's series."""
+        account = self._account(remote.key, remote.key.tenant or remote.location.owner, evict=False)
+        account.remotes.add(remote)
+        self._of_remote[remote] = account
+
+    def remote_closed(self, remote: RemoteUpstream) -> None:
+        account = self._of_remote.pop(remote)
+        account.remotes.remove(remote)
+        account.ended.requests += remote.requests
+        account.unused_since = self._clock.seconds()
+
+    def _account(self, key: EndpointKey, owner: str, *, evict: bool = True) -> Account:
         account = self._accounts.get(key)
         if account is not None:
             return account
         labels = (key.tenant, key.endpoint)
-        if labels == self._other.labels or not self._reserve_series(owner):
+        if labels == self._other.labels or not (self._has_room() or (evict and self._evict_for(owner))):
             return self._other
         account = Account(labels)
         self._accounts.put(owner, key, account)
         return account
 
-    def _reserve_series(self, owner: str) -> bool:
-        """Return whether an owner's new endpoint can have its own series, evicting another endpoint if needed."""
+    def _has_room(self) -> bool:
+        """Return whether another endpoint can have its own series without an eviction."""
         if len(self._accounts) < self.settings.max_endpoints:
             return True
         now = self._clock.seconds()
         if now >= self._next_scan:
             self._next_scan = now + _FORGET_INTERVAL
             self._forget()
-            if len(self._accounts) < self.settings.max_endpoints:
-                return True
+        return len(self._accounts) < self.settings.max_endpoints
+
+    def _evict_for(self, owner: str) -> bool:
+        """Evict an endpoint for an owner's new endpoint; return whether that was possible."""
         displaced = self._accounts.displaced_by(owner)
         unused = next((key for key in self._accounts.of(displaced) if not self._accounts[key].tunnels), None)
         if unused is not None:
-            self._accounts.pop(unused)
+            self._merge(unused)
         elif displaced != owner:
             self._merge(self._accounts.oldest(displaced))
         else:
@@ -176,8 +201,16 @@ class Traffic:
         return True
 
     def _merge(self, key: EndpointKey) -> None:
-        """Remove an endpoint's own series, and count its tunnels under the catch-all label from now on."""
-        account = self._accounts.pop(key)
+        """Remove an endpoint's own series, and count its traffic under the catch-all label from now on."""
+        account = self._accounts[key]
+        self._accounts.pop(key)
+        for remote in account.remotes:
+            self._of_remote[remote] = self._other
+            self._other.remotes.add(remote)
+            self._other.ended.requests -= remote.requests
+        if not account.tunnels:
+            return
+        self._other.had_tunnels = True
         for upstream in [upstream for upstream, each in self._of.items() if each is account]:
             self._of[upstream] = self._other
             self._other.tunnels += 1
@@ -186,7 +219,7 @@ class Traffic:
     def _forget(self) -> None:
         limit = self._clock.seconds() - self.settings.retention
         for key, account in list(self._accounts.items()):
-            if not account.tunnels and account.unused_since <= limit:
+            if not account.tunnels and not account.remotes and account.unused_since <= limit:
                 self._accounts.pop(key)
 
     def _count_tunnels(self, accounts: Collection[Account]) -> Mapping[tuple[str, str], int]:
@@ -206,13 +239,16 @@ class Traffic:
         streams = idle = 0
         whole = attrs.evolve(self._ended)
         shown = {account: attrs.evolve(account.ended) for account in self._accounts.values()}
-        if self._other.tunnels or self._other.unused_since:
+        if self._other.tunnels or self._other.remotes or self._other.unused_since:
             shown[self._other] = attrs.evolve(self._other.ended)
         for upstream in self._upstreams:
             streams += upstream.streams
             idle += upstream.idle
             whole.add(upstream)
             shown[self._of[upstream]].add(upstream)
+        for remote, account in self._of_remote.items():
+            shown[account].requests += remote.requests
+        local = {account: sums for account, sums in shown.items() if account.had_tunnels}
         for number in (
             streams,
             idle,
@@ -222,10 +258,10 @@ class Traffic:
             whole.bytes_sent,
         ):
             yield [((), number)]
-        yield list(self._count_tunnels(shown).items())
+        yield list(self._count_tunnels(local).items())
         yield [(account.labels, sums.requests) for account, sums in shown.items()]
-        yield [(account.labels, sums.bytes_received) for account, sums in shown.items()]
-        yield [(account.labels, sums.bytes_sent) for account, sums in shown.items()]
+        yield [(account.labels, sums.bytes_received) for account, sums in local.items()]
+        yield [(account.labels, sums.bytes_sent) for account, sums in local.items()]
 
 
 def end_of(reason: Failure) -> str:

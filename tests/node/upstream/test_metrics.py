@@ -17,6 +17,7 @@ from pico.config.server import AdminMetrics
 from pico.errors import RemoteProtocolError
 from pico.net.deadlines import Deadlines
 from pico.net.http.server import ServerSettings
+from pico.node.cluster.remote import RemoteUpstream
 from pico.node.server.tokens import AllowAll
 from pico.node.upstream.metrics import Traffic, end_of
 from pico.node.upstream.port import UpstreamPort, UpstreamPortSettings
@@ -94,6 +95,34 @@ class TrafficTests(SynchronousTestCase):
             for sample in family.samples
             if sample.name == name
         }
+
+    def forward(self, endpoint: str, requests: int) -> RemoteUpstream:
+        """Send requests to an endpoint of the tenant "t" at another node."""
+        remote = cast(RemoteUpstream, FakeTunnel(EndpointKey(TenantId("t"), endpoint)))
+        self.traffic.remote_opened(remote)
+        remote.requests = requests
+        return remote
+
+    def test_requests_to_other_nodes_are_counted_until_their_series_expires(self) -> None:
+        self.open("e", "t").requests = 1
+        self.forward("e", 2)
+        remote = self.forward("f", 4)
+        self.clock.advance(1000)
+        self.assertEqual(self.read("pico_upstreams_endpoint_requests_total"), {"t/e": 3, "t/f": 4})
+        self.assertEqual(self.read("pico_upstreams_endpoint_tunnels"), {"t/e": 1})
+        self.traffic.remote_closed(remote)
+        self.assertEqual(self.read("pico_upstreams_endpoint_requests_total"), {"t/e": 3, "t/f": 4})
+        self.clock.advance(61)
+        self.assertEqual(self.read("pico_upstreams_endpoint_requests_total"), {"t/e": 3})
+
+    def test_endpoints_at_other_nodes_give_their_series_to_endpoints_with_tunnels(self) -> None:
+        first, *_ = [self.forward(endpoint, 1) for endpoint in "abcd"]
+        self.open("e", "t")
+        first.requests += 10
+        expected = {"t/b": 1, "t/c": 1, "t/e": 0, "other": 11}
+        self.assertEqual(self.read("pico_upstreams_endpoint_requests_total"), expected)
+        self.traffic.remote_closed(first)
+        self.assertEqual(self.read("pico_upstreams_endpoint_requests_total"), expected)
 
     def test_totals_include_closed_tunnels(self) -> None:
         first, second = self.open("e"), self.open("f")
