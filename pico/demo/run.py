@@ -27,6 +27,8 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
+from pico.agent.connect.settings import state_directory
+from pico.agent.inspector.local import find_agents
 from pico.errors import ListenError, PicoError
 
 assert sys.platform != "win32"  # see pico.cli.main
@@ -97,6 +99,7 @@ def make_commands(nodes: Sequence[Node], ports: Mapping[str, int], *, sample: bo
         commands["the agent"] = [
             *(*_PICO, "agent", "--endpoints", endpoints),
             *("--connect.url", f"http://localhost:{ports['upstream']}", "--connections", "2"),
+            "--inspect.always",
         ]
     return commands
 
@@ -265,7 +268,9 @@ class Demo:
         self._say(f"Starting {nodes} behind a load balancer{', a sample service and an agent' * self.sample} ...")
         self._running = {name: self.start(command) for name, command in commands.items()}
         self._wait_until_ready()
-        self._say(introduction(self.ports, sample=self.sample))
+        agent = self._running.get("the agent")
+        inspector = find_inspector(agent.process.pid) if agent is not None else ""
+        self._say(introduction(self.ports, sample=self.sample, inspector=inspector))
         with Live(console=self.console, auto_refresh=False, transient=True) as live:
             self.console.show_cursor()  # or it would stay hidden if this process were killed
             while True:
@@ -319,8 +324,11 @@ class Demo:
         self.console.print(text, soft_wrap=True)
 
 
-def introduction(ports: Mapping[str, int], *, sample: bool) -> str:
-    """Return the text that lists the demo's addresses and the commands to try."""
+def introduction(ports: Mapping[str, int], *, sample: bool, inspector: str = "") -> str:
+    """Return the text that lists the demo's addresses and the commands to try.
+
+    :param inspector: the link to the agent's inspector, if it has one.
+    """
     proxy = f"http://localhost:{ports['proxy']}"
     header = f'-H "x-pico-endpoint: {ENDPOINT}"'
     if sample:
@@ -346,6 +354,7 @@ def introduction(ports: Mapping[str, int], *, sample: bool) -> str:
             f"  tcp       tcp://127.0.0.1:{ports['tcp']}   clients of {TCP_ENDPOINT} connect here",
             f"  upstream  http://127.0.0.1:{ports['upstream']}  agents connect here",
             f"  admin     http://127.0.0.1:{ports['admin']}  dashboard and status",
+            *([f"  inspector {inspector}  recent requests"] if inspector else []),
             "",
             hint,
             "",
@@ -364,6 +373,11 @@ def make_screen(states: Sequence[NodeState]) -> Group:
         cells = [str(state[key]) for key in _COLUMNS]
         table.add_row(*(Text(cell, style=_STYLES.get(cell, "")) for cell in cells))
     return Group("", table, "", "Press a node's number to kill or restart it, Ctrl-C to stop the demo.")
+
+
+def find_inspector(pid: int) -> str:
+    """Return the link to the inspector of the agent with a process ID; empty if the agent does not answer."""
+    return next((str(agent.state["link"] or "") for agent in find_agents(state_directory(), pid)), "")
 
 
 def fetch_states(address: str) -> Sequence[NodeState]:

@@ -31,6 +31,8 @@ class DemoTests(SystemTestCase):
         by_header, by_host, events, by_tcp = re.findall(r"^  (curl .*)$", demo.log, re.MULTILINE)
         for command in (by_header, by_host, by_tcp):
             self.assertIn("<title>Pico sample service</title>", run(["bash", "-c", command]).stdout)
+        ((port, path),) = re.findall(r"^  inspector http://[\w.]+:(\d+)(/\S+)", demo.log, re.MULTILINE)
+        self.assertEqual(fetch(int(port), path, host=f"127.0.0.1:{port}", endpoint=None).status, 200)
         stream = self.testbed.start("stream", ["bash", "-c", f"exec {events}"])
         stream.wait_for_log(r"data: .*\n\ndata: ")
         demo.signal(signal.SIGINT)

@@ -88,9 +88,13 @@ class LocalAgent:
         return data
 
 
-def find_agents(state_dir: str) -> Iterator[LocalAgent]:
-    """Yield the running agents that respond, the most recently started first."""
-    paths = [(path.lstat().st_mtime, path) for path in (Path(state_dir) / AGENTS).glob("*.sock")]
+def find_agents(state_dir: str, pid: int | None = None) -> Iterator[LocalAgent]:
+    """Yield the running agents that respond, the most recently started first.
+
+    :param pid: yield only the agents of this process.
+    """
+    pattern = "*.sock" if pid is None else f"{pid}-*.sock"
+    paths = [(path.lstat().st_mtime, path) for path in (Path(state_dir) / AGENTS).glob(pattern)]
     for _, path in sorted(paths, reverse=True):
         try:
             yield LocalAgent(path)
