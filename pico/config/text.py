@@ -58,7 +58,9 @@ def parse_duration(text: str) -> float:
         return 0.0
     position = 0
     total: int = 0
-    while (match := _DURATION_PART.match(text, position)) and match[3] in _NANOSECONDS:
+    # A capital M alone means months in other programs.
+    lower = re.sub("[A-Za-z]+", lambda unit: unit[0] if unit[0] == "M" else unit[0].lower(), text)
+    while (match := _DURATION_PART.match(lower, position)) and match[3] in _NANOSECONDS:
         total += _billionths(match) * _NANOSECONDS[match[3]]
         position = match.end()
     if not text or position < len(text):
@@ -183,6 +185,36 @@ def bare(text: str) -> str:
     if text[:1] + text[1:][-1:] in _QUOTES:
         text = text[1:-1].strip(_AROUND)
     return text
+
+
+def token_in(text: str) -> str:
+    """Return the token in the text of a file, without comment lines, and with wrapped lines joined."""
+    lines = [line.strip(_AROUND) for line in bare(text).split("\n")]
+    if len(lines) == 1 and not lines[0].startswith("# "):
+        return lines[0]
+    kept = [line for line in lines if line and not line.startswith("#")]
+    joined = bare("".join(kept))
+    # Anything but one JSON Web Token keeps its line breaks, and is refused.
+    return joined if re.fullmatch(r"[\w-]+\.[\w-]+\.[\w-]+", joined) else bare("\n".join(kept))
+
+
+def decode_config(data: bytes) -> str:
+    """Decode a configuration file. It may be UTF-16, which PowerShell writes, and its comments may be Windows-1252.
+
+    :raises UnicodeDecodeError: anything else is not UTF-8.
+    """
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return data.decode("utf-16")
+    return b"\n".join(map(_with_comment_in_utf_8, data.split(b"\n"))).decode("utf-8")
+
+
+def _with_comment_in_utf_8(line: bytes) -> bytes:
+    if is_text(line.decode("utf-8", "surrogateescape")):
+        return line
+    before, mark, comment = line.partition(b"#")
+    if before[-1:].strip() or before.count(b'"') % 2 or before.count(b"'") % 2:
+        return line  # The number sign may be part of a value.
+    return before + mark + comment.decode("cp1252", "replace").encode()
 
 
 def strip_around(text: str) -> str:

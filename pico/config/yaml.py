@@ -121,6 +121,7 @@ _ADVICE = {
     "'`'": "remove ``` lines, and put other values with ` in quotes",
     "'@'": "put the value in quotes",
     "'%'": "put the value in quotes",
+    "undefined alias": "if it is a value that begins with *, put quotes around it",
     "expected <block end>": "correct the indentation, or the quotes around a value",
     _MAPPING_VALUES: "correct the indentation, or put a value with a colon in quotes",
     _NO_COLON: "write key: value, or - item",
@@ -189,7 +190,7 @@ def read(text: str, source: str, faults: list[Fault], variables: Variables | Non
     text = _BEFORE_VALUE.sub(lambda found: re.sub(_BLANK, " ", found[0]), text)
     try:
         fault = _unwanted(text, source)
-        root = None if fault else yaml.compose(text, Loader=Loader)
+        root = None if fault else next(yaml.compose_all(text, Loader=Loader), None)
     except yaml.MarkedYAMLError as error:
         line, reason = _explain(error, text)
         fault = Fault(source, line, "", f"invalid YAML: {reason}")
@@ -218,6 +219,8 @@ def _explain(error: yaml.MarkedYAMLError, text: str) -> tuple[int, str]:
     if error.context == _QUOTED:
         # It is noticed at the end of the file.
         return begin, "missing closing quote"
+    if error.context == "while scanning an alias":
+        return line, "a value that begins with * is read as an alias; put quotes around it, as in '*.example.com'"
     if error.context == "while scanning a simple key" or "<stream end>" in reason:
         line = begin
     if reason in (_MAPPING_VALUES, _NO_COLON):
@@ -233,22 +236,29 @@ def _explain(error: yaml.MarkedYAMLError, text: str) -> tuple[int, str]:
 
 def _unwanted(text: str, source: str) -> Fault | None:
     """Return an error for the first unsupported YAML feature: a tag, a second document, or deep nesting."""
-    depth = documents = 0
+    depth = 0
+    documents: list[yaml.Event] = []
     for event in yaml.parse(text, Loader=Loader):
         problem = ""
         if getattr(event, "tag", None) not in (None, _BINARY):
             problem = "tags such as !!str are not supported"
         elif isinstance(event, yaml.DocumentStartEvent):
-            documents += 1
-            problem = "only one document per file is supported" if documents > 1 else ""
+            documents.append(event)
+        elif len(documents) > 1 and isinstance(event, yaml.NodeEvent) and getattr(event, "value", None) != "":
+            # A final --- begins an empty document, which does no harm.
+            return Fault(source, _line_of(documents[-1]), "", "only one document per file is supported")
         elif isinstance(event, yaml.CollectionStartEvent):
             depth += 1
             problem = "nested too deeply" if depth > MAX_DEPTH else ""
         elif isinstance(event, yaml.CollectionEndEvent):
             depth -= 1
         if problem:
-            return Fault(source, event.start_mark.line + 1 if event.start_mark else 0, "", problem)
+            return Fault(source, _line_of(event), "", problem)
     return None
+
+
+def _line_of(event: yaml.Event) -> int:
+    return event.start_mark.line + 1 if event.start_mark else 0
 
 
 class _Converter:

@@ -104,7 +104,10 @@ class ReadTests(SynchronousTestCase):
                 "invalid YAML: expected ',' or ']', but got ':'; check that the bracket in line 2 is closed (f:3)",
             ),
             ("a: 1\nb: \x07", "invalid YAML: character U+0007 is not allowed (f:2)"),
-            ("a: 1\nb: *x\n", "invalid YAML: found undefined alias 'x' (f:2)"),
+            (
+                "a: 1\nb: *x\n",
+                "invalid YAML: found undefined alias 'x'; if it is a value that begins with *, put quotes around it (f:2)",
+            ),
             (
                 'a: "C:\\certs"\n',
                 "invalid YAML: found unknown escape character 'c'; write paths with \\ without quotes (f:1)",
@@ -113,6 +116,15 @@ class ReadTests(SynchronousTestCase):
             ("a: 1\n<<: b\n", "<<: must be a section, such as *name (f:2)"),
             ("a: 1\nb: !!python/name:os.system 1\n", "tags such as !!str are not supported (f:2)"),
             ("a: 1\n---\nb: 1\n", "only one document per file is supported (f:2)"),
+            ("a: 1\n---\n---\nb\n", "only one document per file is supported (f:3)"),
+            *(
+                (
+                    f"a: 1\nb: {value}\n",
+                    "invalid YAML: a value that begins with * is read as an alias; put quotes around it, as in "
+                    "'*.example.com' (f:2)",
+                )
+                for value in ("[*.example.com]", "*")
+            ),
             ("a: 1\nb: " + "[" * 5000, "nested too deeply (f:2)"),
             ("a: 1\nb: " + "{x: " * 5000, "nested too deeply (f:2)"),
             ("- a\n", "must contain keys and values, such as grace_period: 1m (f:1)"),
@@ -122,6 +134,9 @@ class ReadTests(SynchronousTestCase):
             ("? [a, b]\n: 1\n", "keys must be plain text (f:1)"),
         ]:
             self.assertEqual(read_all(text)[1], [expected], text[:40])
+
+    def test_a_final_document_marker_is_ignored(self) -> None:
+        self.assertEqual(read_all("---\na: 1\n---\n# the end\n"), read_all("---\na: 1\n"))
 
 
 class VariableTests(SynchronousTestCase):
