@@ -19,7 +19,7 @@ from pico.config.addresses import PROXY_PORT, parse_node_url
 from pico.config.agent import AgentConfig, Connect
 from pico.config.keys import PROFILE
 from pico.config.load import DEFAULT, SECTIONS, Profiles, load
-from pico.config.text import bare, decode_secret
+from pico.config.text import decode_secret, token_in
 from pico.errors import PicoError
 
 #: The timeout for each step of connecting to the node, in seconds.
@@ -40,7 +40,14 @@ _TOKENS = ("token", "token_file", "token_command")
     show_default=True,
     help="Profile in which to save the address and token.",
 )
-def login(url: str | None, profile: str) -> None:
+@click.option(
+    "--connect.tls.root-cas",
+    "root_cas",
+    metavar="FILE",
+    type=click.Path(exists=True, dir_okay=False),
+    help="PEM file of the certificates to trust, if the node uses a private CA. Its path is saved in the profile.",
+)
+def login(url: str | None, profile: str, root_cas: str | None) -> None:
     """Save the address and token of a node, so that other commands need neither.
 
     The command prompts for the token or reads it from standard input. If the node rejects the token, nothing is saved.
@@ -57,7 +64,9 @@ def login(url: str | None, profile: str) -> None:
         raise PicoError("there is no home directory for the profile; set HOME")
     node = parse_node_url(url)
     token = _ask_for_token()
-    values = {"url": url, **({"token": token} if token else {})}
+    values: dict[str, object] = {"url": url, **({"token": token} if token else {})}
+    if root_cas:
+        values["tls"] = {"root_cas": os.path.abspath(root_cas)}
     # Without a port, it is also the address for clients.
     sections = ["connect", *(["forward"] if parse_node_url(url, PROXY_PORT) != node or node.port == 443 else [])]
     try:
@@ -76,8 +85,8 @@ def _ask_for_token() -> str:
         text = click.prompt(
             "Token (none if the node needs none)", default="", show_default=False, hide_input=True, err=True
         )
-        return bare(str(text))
-    return bare(decode_secret(sys.stdin.buffer.read(MAX_SECRET)))
+        return token_in(str(text))
+    return token_in(decode_secret(sys.stdin.buffer.read(MAX_SECRET)))
 
 
 def _check(connect: Connect) -> None:
@@ -128,7 +137,7 @@ def _write(path: Path, text: str) -> None:
         raise PicoError(f"cannot write {path}: {(error.strerror or str(error)).lower()}") from None
 
 
-def save(text: str, profile: str, sections: Mapping[str, Mapping[str, str]]) -> str:
+def save(text: str, profile: str, sections: Mapping[str, Mapping[str, object]]) -> str:
     """Return the text of the profiles file with the given sections replaced in one profile. Comments elsewhere are
     kept.
 
@@ -146,6 +155,10 @@ def save(text: str, profile: str, sections: Mapping[str, Mapping[str, str]]) -> 
             section = former.get(name) or {}
             kept = section if section.get("url") == values.get("url") else {}
             new[name] = {**{key: kept[key] for key in kept if key not in _TOKENS}, **values}
+            if isinstance(tls := values.get("tls"), dict):
+                # A CA replaces pinned keys, but not a client certificate.
+                others = {key: value for key, value in (kept.get("tls") or {}).items() if key != "pinned_keys"}
+                new[name]["tls"] = {**others, **tls}
     except (yaml.YAMLError, AttributeError):
         raise ValueError("it has no profiles; correct or remove it") from None
     for key, value in new.items() if alone else [(profile, {**former, **new})]:

@@ -52,6 +52,11 @@ class SaveTests(SynchronousTestCase):
         ):
             self.assertEqual(yaml.safe_load(save(text, "default", {"connect": NEW})), wanted, text)
 
+    def test_a_private_ca_replaces_pinned_keys_and_keeps_the_client_certificate(self) -> None:
+        text = "connect: {url: example.com, tls: {cert: c.pem, pinned_keys: [x]}}"
+        saved = save(text, "default", {"connect": {**NEW, "tls": {"root_cas": "/ca.pem"}}})
+        self.assertEqual(yaml.safe_load(saved), {"connect": {**NEW, "tls": {"cert": "c.pem", "root_cas": "/ca.pem"}}})
+
     def test_files_without_profiles_are_refused(self) -> None:
         for text in ("a: [", "- a", "text", "default: text", "default: {connect: text}"):
             self.assertRaises(ValueError, save, text, "default", {"connect": NEW})
