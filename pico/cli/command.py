@@ -131,6 +131,11 @@ _help_all = Option(
     ["--help-all"], is_flag=True, is_eager=True, expose_value=False, callback=_show_all, help="Show all options."
 )
 
+#: The other commands accept the flag too, but do not list it, because it shows the same as ``--help``.
+_unlisted_help_all = Option(
+    ["--help-all"], is_flag=True, is_eager=True, expose_value=False, callback=_show_all, hidden=True
+)
+
 
 class BaseCommand(click.Command):
     """The common base class of Pico's commands and command groups, which formats their help and usage errors."""
@@ -139,7 +144,7 @@ class BaseCommand(click.Command):
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
         params = super().get_params(ctx)
-        return params if all(getattr(param, "common", True) for param in params) else [*params, _help_all]
+        return [*params, _unlisted_help_all if all(getattr(param, "common", True) for param in params) else _help_all]
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         with brief_errors(ctx):

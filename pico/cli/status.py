@@ -268,7 +268,9 @@ def upstream_endpoints() -> Request:
 @_limit_flag(10_000, 1000, "tunnels")
 @_request
 def tunnels(endpoint: str | None, limit: int) -> Request:
-    """List the tunnels with their agent, age, streams, requests and bytes.
+    """List one node's tunnels with their agent, age, streams, requests and bytes.
+
+    In a cluster, use --forward to list the tunnels of another node. "pico status" counts the tunnels of all nodes.
 
     The columns IN and OUT are from the node's point of view. With --watch, the table shows rates per second as well.
 
@@ -378,6 +380,8 @@ def _show(form: Form, url: AdminURL, path: str, output: str | None) -> None:
     note = form.note(document)
     if note:
         click.echo(f"pico: {note}", err=True)
+    if form.of_one_node and is_terminal(sys.stdout):
+        click.echo("pico: this shows the tunnels of one node; in a cluster, add --forward NODE for another", err=True)
 
 
 def _draw(table: Table) -> str:

@@ -60,6 +60,7 @@ class Form:
     :ivar counters: extracts the counters from a document.
     :ivar note: returns a hint about a document, or an empty string.
     :ivar blank_line: whether the YAML ends with an empty line, as in Piko.
+    :ivar of_one_node: whether the response lists only the tunnels of one node, which a reader may not expect.
     """
 
     document: Callable[[object], object]
@@ -67,6 +68,7 @@ class Form:
     counters: Callable[[object], Mapping[tuple[RowKey, str], float]] = lambda document: {}
     note: Callable[[object], str] = lambda document: ""
     blank_line: bool = False
+    of_one_node: bool = False
 
 
 class Timestamp(str):
@@ -309,14 +311,14 @@ def _ports_table(reply: Reply, rates: Rates | None) -> Table:
 
 NODES = Form(_nodes_document, _nodes_table)
 NODE = Form(_node_document, _node_table)
-UPSTREAM_ENDPOINTS = Form(_endpoints_document, _endpoints_table)
-PROXY_ENDPOINTS = Form(_proxy_document, _proxy_table)
+UPSTREAM_ENDPOINTS = Form(_endpoints_document, _endpoints_table, of_one_node=True)
+PROXY_ENDPOINTS = Form(_proxy_document, _proxy_table, of_one_node=True)
 CERTIFICATES = Form(lambda value: records(value), _certificates_table)
 ERRORS = Form(_errors_document, _errors_table)
 PORTS = Form(lambda value: records(value), _ports_table)
 GOSSIP_NODES = Form(_members_document, _members_table, blank_line=True)
 GOSSIP_NODE = Form(_member_document, _member_table, note=_MORE_ENTRIES, blank_line=True)
-TUNNELS = Form(_tunnels_document, _tunnels_table, _tunnels_counters, _MORE_TUNNELS)
+TUNNELS = Form(_tunnels_document, _tunnels_table, _tunnels_counters, _MORE_TUNNELS, of_one_node=True)
 
 
 def size(value: object) -> str:

@@ -26,6 +26,11 @@ class HelpTests(SynchronousTestCase):
                     if len(line) > width and not line.startswith("    pico "):
                         self.assertLess(len(line.split()), 4, (path, line))
 
+    def test_help_all_is_accepted_where_no_flag_is_hidden(self) -> None:
+        for path in ((), ("version",)):
+            outcome = invoke(*path, "--help-all")
+            self.assertEqual((outcome.status, outcome.stdout), (0, invoke(*path, "--help").stdout))
+
     def test_every_flag_has_a_description_and_its_default(self) -> None:
         for path, command in commands():
             for option in command.params:
