@@ -7,9 +7,12 @@ from typing import Final
 
 import attrs
 
+from pico.errors import RemoteProtocolError
 from pico.net.http.client import FailureKind
 from pico.net.http.exchange import Exchange
+from pico.net.http.headers import header_value
 from pico.net.http.responses import Response, error_response
+from pico.wire.jwt import read_token
 
 
 @attrs.frozen
@@ -139,15 +142,30 @@ def failure_response(exchange: Exchange, kind: FailureKind, pages: ErrorPages) -
     if kind is FailureKind.DECLINED and exchange.declined == 504:
         kind = FailureKind.CONNECT_TIMEOUT
     failure = FAILURES[kind]
+    detail = f"{failure.detail}: {exchange.violation}" if exchange.violation else failure.detail
+    if kind is FailureKind.NO_BACKEND and not exchange.endpoint.tenant and _has_token_of_tenant(exchange):
+        detail += "; the token names a tenant, which selects that tenant's endpoints only if the node has proxy.auth"
     return respond_with_error(
         exchange,
         failure.status,
         failure.error,
-        f"{failure.detail}: {exchange.violation}" if exchange.violation else failure.detail,
+        detail,
         heading=f"{exchange.endpoint.endpoint} {failure.heading}",
         template=pages.template_for(kind),
         lines=failure.lines,
     )
+
+
+def _has_token_of_tenant(exchange: Exchange) -> bool:
+    """Return whether a request's unverified token names a tenant. This reveals nothing about the tenant's agents."""
+    headers = exchange.head.headers
+    value = header_value(headers, b"x-pico-authorization") or header_value(headers, b"authorization")
+    try:
+        claims = read_token(value.rpartition(b" ")[2])["claims"]
+    except RemoteProtocolError:
+        return False
+    grant = claims.get("pico") if isinstance(claims, dict) else None
+    return isinstance(grant, dict) and bool(grant.get("tenant"))
 
 
 def failure_to_log(exchange: Exchange) -> str:
