@@ -18,6 +18,7 @@ class AccessRecord(msgspec.Struct, omit_defaults=True, gc=False, kw_only=True):
 
     :ivar client: the client's address, if known.
     :ivar path: the request's path with its query string; at an agent, as the node forwarded it.
+    :ivar tenant: at a node, the tenant that owns the endpoint.
     :ivar tunnel: the address that the agent connected from.
     :ivar service: the address that an agent forwarded the request to.
     :ivar route: the path of the agent's route that the request matched; empty for the main service.
@@ -35,6 +36,7 @@ class AccessRecord(msgspec.Struct, omit_defaults=True, gc=False, kw_only=True):
     path: str
     status: int
     endpoint: str = ""
+    tenant: str = ""
     tunnel: str = ""
     service: str = ""
     route: str = ""

@@ -146,6 +146,7 @@ class AccessLogger:
             path=self.path_of(exchange),
             status=exchange.status,
             endpoint=route.endpoint,
+            tenant=exchange.endpoint.tenant,
             tunnel=route.tunnel,
             service=route.service,
             route=route.route,

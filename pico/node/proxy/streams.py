@@ -305,6 +305,7 @@ class ClientStream:
                 path=self._via,
                 status=status,
                 endpoint=self.endpoint.name,
+                tenant=self.endpoint.tenant,
                 tunnel=self._upstream.address if self._upstream is not None else "",
                 node=streams.node_id,
                 request_bytes=received,
