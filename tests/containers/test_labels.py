@@ -125,7 +125,12 @@ class DockerTests(EngineTestCase):
     def test_agent_in_a_container_can_tell_which_container_that_is(self):
         self.run_container("owner")
         mounts = self.engine.docker(
-            "run", "--network=container:owner", IMAGE, "/bin/sh", "-c", "cat /proc/self/mountinfo"
+            "run",
+            "--network=container:owner",
+            IMAGE,
+            "/bin/sh",
+            "-c",
+            'while read -r line; do echo "$line"; done </proc/self/mountinfo',
         )
         self.assertEqual(own_container(mounts), self.engine.docker("inspect", "--format={{.Id}}", "owner").strip())
 
