@@ -7,6 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.base.log.records import AccessRecord
 from pico.base.log.text import MASK
+from pico.base.names import EndpointKey, TenantId
 from pico.config.sections import AccessLog, HeaderLists, Log
 from pico.net.http.access_log import MAX_HEADERS, MAX_PATH, MAX_VALUE, AccessLogger, HeaderFilter, Route
 from tests.log_events import LogEvents
@@ -110,6 +111,11 @@ class AccessLoggerTests(SynchronousTestCase):
                 request_id="r1",
             ),
         )
+
+    def test_record_names_the_tenant(self) -> None:
+        self._request(b"GET / HTTP/1.1")
+        self.gateway.finished_exchanges[-1].endpoint = EndpointKey(TenantId("acme"), "e")
+        self.assertEqual(self._record().tenant, "acme")
 
     def test_record_says_how_a_request_ended(self) -> None:
         self._request(b"GET /local HTTP/1.1")
