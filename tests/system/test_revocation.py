@@ -124,9 +124,25 @@ class NodeTests(RevocationCase):
         node = self.testbed.node({**self.settings("a", ("upstream",)), "config.path": file})
         self.testbed.agent(node, "echo", self.testbed.run(WebSocketEcho()).port, {"connect.token": self.issue("ada")})
         connection = self.websocket(node, self.issue("bob"))
-        self.command(node, "revoke", "bob")
+        self.assertIn("matched 1 token, closed 1 connection;", self.command(node, "revoke", "bob").stdout)
         self.assertIn("its permission has ended", node.program.log)
         self.assertRaises(ConnectionClosed, connection.recv, DEADLINE)
+
+    def test_command_fails_and_names_the_probable_command_if_only_a_similar_subject_is_in_use(self) -> None:
+        node, bob = self.testbed.node(self.settings("a")), self.issue("bob", "--tenant=acme")
+        self.assertFalse(self.is_refused(node, bob))
+        result = self.command(node, "revoke", "bob", "-o", "json")
+        self.assertEqual((result.returncode, json.loads(result.stdout)["matched_tokens"]), (1, 0))
+        self.assertIn("pico token revoke bob --tenant acme", result.stderr)
+
+    def test_ssh_client_without_a_forward_is_disconnected(self) -> None:
+        node = self.testbed.node({**self.settings("a"), "ssh.enabled": "true"})
+        ssh = SSHFiles(self.folder / "ssh").openssh(node.proxy, "", token=self.issue("bob"))
+        client = self.testbed.start("ssh", [word for word in ssh.words if word not in ("-R", "")], environment=ssh.environment)
+        eventually(lambda: node.status("/status/tokens")["tokens"], "the login")
+        self.command(node, "revoke", "bob")
+        self.assertEqual(client.wait(), 255)
+        self.assertIn("your token is no longer accepted", client.log)
 
     def test_command_fails_until_a_node_can_store_the_revocation(self) -> None:
         (self.folder / "a").write_text("a file is in the way")

@@ -151,8 +151,9 @@ class Forwarder:
                 return None
 
         asked = [Deferred.fromCoroutine(ask_one(node)) for node in nodes]
-        timed = [each.addTimeout(timeout, self._clock).addErrback(_timed_out) for each in asked]
-        return dict(zip(nodes, await gatherResults(timed, consumeErrors=True), strict=True))
+        for each in asked:
+            each.addTimeout(timeout, self._clock).addErrback(_timed_out)
+        return dict(zip(nodes, await gatherResults(asked, consumeErrors=True), strict=True))
 
     async def _forward(self, node: NodeStatus, request: PageRequest) -> Response:
         endpoint = self._endpoint_of(node.id) if self._endpoint_of is not None else None

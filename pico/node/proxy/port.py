@@ -243,10 +243,11 @@ class ProxyPort(Gateway):
         self._by_rule[exchange.server] = exchange, identity
 
     def identities(self) -> list[Identity]:
-        """Return the identity of each upgraded connection that was opened with a token."""
+        """Return the identity of each upgraded connection, including the identities that only a rule has checked."""
         found = self.authorized.identities()
         for server, (exchange, identity) in self._by_rule.items():
-            if exchange.in_transit and self.authorized.identity_of(server) is None:
+            of_port = self.authorized.identity_of(server)
+            if exchange.in_transit and of_port is not None and of_port.token is None:
                 found.append(identity)
         return found
 

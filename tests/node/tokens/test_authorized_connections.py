@@ -12,7 +12,7 @@ from zope.interface import implementer
 from pico.base.names import EndpointKey, TenantId
 from pico.errors import RemoteProtocolError, TokenExpired
 from pico.net.deadlines import Deadlines
-from pico.node.interfaces import Identity, IVerifier
+from pico.node.interfaces import Identity, IVerifier, SeenToken
 from pico.node.tokens.authorized_connections import (
     CHECK_INTERVAL,
     CLOCK_INTERVAL,
@@ -71,6 +71,13 @@ class AuthorizedConnectionsTests(SynchronousTestCase):
         self.verifier.known[identity.authorization] = identity
         self.connections.add(name, EndpointKey(OURS, "e"), identity, expires=ends)
         return identity
+
+    def test_token_was_last_used_when_its_connection_ended(self) -> None:
+        token = SeenToken(OURS, "bob", "", (), None, None)
+        self.connections.add("a", EndpointKey(OURS, "e"), Identity(OURS, token=token))
+        self.clock.advance(100)
+        self.connections.remove("a")
+        self.assertEqual(token.last_used, self.ahead + 100)
 
     def test_connection_is_reported_when_its_token_expires(self) -> None:
         self.add("late", expires=20)
