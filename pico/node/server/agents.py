@@ -55,6 +55,8 @@ class Agents(Part):
             rebalancer=self._rebalancer,
         )
         self.port.traffic.of_other_processes = node.view.tunnels_of_other_processes
+        cluster.remotes.on_opened = self.port.traffic.remote_opened
+        cluster.remotes.on_closed = self.port.traffic.remote_closed
         node.registry.on_down = cluster.publish_down
         self.listener = make_listener(node, "upstream", config.upstream, self.port, issued)
 

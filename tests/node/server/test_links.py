@@ -54,6 +54,12 @@ class RequestTests(LinksTestCase):
         self.assertEqual(self.net.metric('pico_cluster_links{direction="out"}', node="a"), 1)
         self.assertEqual(self.net.metric('pico_upstreams_remote_requests_total{node_id="b"}', node="a"), 50)
 
+    def test_a_request_is_counted_once_by_the_node_that_received_it(self) -> None:
+        for node in "aaab":
+            self.assertEqual(self.net.get(node=node).body, b"hello")
+        name = 'pico_upstreams_endpoint_requests_total{tenant="",endpoint="e"}'
+        self.assertEqual([self.net.metric(name, node=node) for node in "ab"], [3, 1])
+
     def test_unknown_endpoint_is_not_searched_for(self) -> None:
         self.net.tell("a", None)
         for endpoint in ("e", "other"):
