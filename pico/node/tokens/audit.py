@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from twisted.logger import Logger
 
 from pico.base.log.text import without_mistyped_key, word
+from pico.base.names import EndpointKey
 from pico.errors import Sender
 from pico.node.interfaces import Identity
 
@@ -31,6 +32,25 @@ def log_connection(endpoint: str, tunnel: str, identity: Identity) -> None:
         endpoint=endpoint,
         # Without tokens, anyone can connect as often as they like.
         log_always=bool(identity.authorization),
+        **_sender(identity),
+    )
+
+
+def log_disconnection(key: EndpointKey, tunnel: str, identity: Identity | None, detail: str) -> None:
+    """Log that a tunnel has closed. The fields match the fields of :func:`log_connection`.
+
+    :param detail: why the tunnel has closed.
+    """
+    _log.info(
+        "tunnel closed: {log_name} from {tunnel}: {detail}",
+        event="disconnected",
+        port="upstream",
+        client=tunnel.rpartition(":")[0].strip("[]"),
+        tunnel=tunnel,
+        endpoint=key.endpoint,
+        detail=detail,
+        log_name=word(key.name),
+        log_always=identity is not None and bool(identity.authorization),
         **_sender(identity),
     )
 

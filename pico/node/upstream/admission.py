@@ -41,6 +41,7 @@ class Agent:
     :ivar may_get_port: whether the agent may be assigned a public TCP or UDP port for its endpoint.
     :ivar owner: the owner of the endpoint, see :attr:`pico.node.interfaces.Identity.owner`.
     :ivar id: an ID that all tunnels of one agent process share; empty if the agent sends no ID.
+    :ivar identity: the holder of the agent's token, for the audit log.
     """
 
     address: str
@@ -51,6 +52,7 @@ class Agent:
     may_get_port: bool = False
     owner: str = ""
     id: str = ""
+    identity: Identity | None = None
 
     @property
     def has_rules(self) -> bool:
@@ -102,6 +104,7 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
         may_get_port=identity.ports,
         owner=identity.owner,
         id=header_value(head.headers, b"x-pico-agent")[:MAX_AGENT_ID].decode("latin-1"),
+        identity=identity,
     )
 
 

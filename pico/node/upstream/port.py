@@ -46,7 +46,7 @@ from pico.net.waiters import wait_until
 from pico.net.websocket import WebSocketTransport
 from pico.node.fair_table import FairTable
 from pico.node.interfaces import Identity, ITunnels, IVerifier, TunnelStatus
-from pico.node.tokens.audit import log_connection, log_refusal
+from pico.node.tokens.audit import log_connection, log_disconnection, log_refusal
 from pico.node.tokens.authorized_connections import AuthorizedConnections
 from pico.node.upstream.admission import Agent, TenantTunnels, TunnelLimits, endpoint_of, read_agent
 from pico.node.upstream.metrics import Traffic
@@ -552,12 +552,8 @@ class UpstreamPort(Application):
         self._authorized.remove(upstream)
         upstream.stop()
         server.switched_lost()
-        _log.info(
-            "tunnel closed: {endpoint} from {peer}: {reason}",
-            endpoint=upstream.key.name,
-            peer=upstream.address,
-            reason=upstream.end or describe_disconnect(reason, "the agent closed it"),
-        )
+        detail = upstream.end or describe_disconnect(reason, "the agent closed it")
+        log_disconnection(upstream.key, upstream.address, upstream.agent.identity, detail)
 
     def _withdraw(self, upstream: TunnelUpstream) -> None:
         self._unregister(upstream)
