@@ -231,6 +231,8 @@ def parse_service_of(protocol: str, text: str) -> ServiceAddress:
     if is_folder(text) or is_socket(text):
         return _parse_file_service(protocol, text.strip())
     if protocol == "http":
+        if re.fullmatch(r"(?:[^/]*:)?[0-9]+/", text.strip()):
+            text = text.strip().removesuffix("/")  # as at the end of a URL
         if re.fullmatch(r"(?![0-9]+\Z)[\w.][\w./\\ -]*", text.strip()):
             raise ValueError(
                 f"{quoted(text.strip())} has no port; write host:port, such as localhost:4000, or ./{text.strip()} if "

@@ -32,6 +32,7 @@ from pico.config.text import (
     parse_duration,
     parse_size,
     quoted,
+    token_in,
 )
 
 #: All clients, in access rules.
@@ -64,14 +65,14 @@ def parse_word_list(text: str) -> tuple[str, ...]:
 
 
 def parse_bool(text: str) -> bool:
-    """Read ``true`` or ``false``.
+    """Read ``true`` or ``false``, or YAML's synonyms ``yes``, ``no``, ``on`` and ``off``.
 
     :raises ValueError: for any other text.
     """
     lower = text.strip().lower()
-    if lower not in ("true", "false"):
+    if lower not in ("true", "false", "yes", "no", "on", "off"):
         raise ValueError(f"{quoted(text)} is not a boolean; must be true or false")
-    return lower == "true"
+    return lower in ("true", "yes", "on")
 
 
 def parse_endpoint(name: str) -> str:
@@ -166,7 +167,9 @@ def _parse_header(text: str, name: str = "") -> str:
 
 
 def _parse_token(text: str) -> str:
-    text = bare(text)
+    text = token_in(text)
+    if "\n" in text:
+        raise ValueError("the value has several lines that do not form one token; keep only the token")
     if text.lower().startswith("bearer "):
         raise ValueError("the value must be the token alone, without Bearer")
     return _parse_header(text, "the value")
@@ -388,6 +391,11 @@ def _parse_domain(word: str) -> str:
 
 def _parse_own_domain(text: str) -> str:
     text = text.strip()
+    if is_ip(text) and ":" not in text:
+        raise ValueError(
+            f"{quoted(text)} is an IP address, but endpoints need host names; use your own domain, or a name from a "
+            f"wildcard DNS service, such as {text.replace('.', '-')}.sslip.io"
+        )
     try:
         return _parse_domain(f"*.{text}").removeprefix("*.")
     except ValueError:
@@ -447,14 +455,17 @@ def _parse_file(text: str) -> str:
     return text
 
 
-def _one_of(*choices: str) -> tuple[str, Callable[[str], str], Sequence[str]]:
+def _one_of(*choices: str, **synonyms: str) -> tuple[str, Callable[[str], str], Sequence[str]]:
     """For a setting that must be one of ``choices``, return a description such as ``a, b or c``, a case-insensitive
     parser, and the choices.
+
+    :param synonyms: other words that are accepted, each with the choice that it means.
     """
     description = f"{', '.join(choices[:-1])} or {choices[-1]}"
 
     def parse(text: str) -> str:
         choice = text.strip().lower()
+        choice = synonyms.get(choice, choice)
         if choice not in choices:
             raise ValueError(f"{quoted(text)} is not valid; must be {description}{did_you_mean(text, choices)}")
         return choice
@@ -499,7 +510,7 @@ class Kind(enum.Enum):
     )
     ENDPOINT = "endpoint name", parse_endpoint
     PROTOCOL = _one_of("http", *PROTOCOLS)
-    LEVEL = _one_of("debug", "info", "warn", "error")
+    LEVEL = _one_of("debug", "info", "warn", "error", warning="warn")
     FORMAT = _one_of("text", "json")
     CHALLENGE = _one_of("auto", "http-01", "tls-alpn-01", "dns-01", "dns-persist-01")
     WORDS = "list", parse_word_list

@@ -138,6 +138,8 @@ class SecretFiles:
             if not value and secret.setting.kind.protects:
                 faults.append(Fault(named.source, named.line, file.dotted if named.line else "", f"{path} is empty"))
                 return None, ""
+            if not value and secret.setting.kind is Kind.TOKEN:
+                self._warnings.append(f"{named.origin}: {path} contains no token; save the token in that file")
             if value:
                 if content.exposed and secret.setting.kind.secret:
                     self._warnings.append(f"{named.origin}: all users can read {path}; run: chmod 600 {path}")

@@ -69,8 +69,8 @@ class FileTests(SynchronousTestCase):
         ]:
             with self.assertRaisesRegex(InvalidConfig, "NODE"):  # it stays as it is, which is no name
                 gather(flags, {**environment, **more}).load(ServerConfig)
-        with self.assertRaisesRegex(ConfigError, "PICO_CONFIG__EXPAND_ENV: 'yes' is not a boolean"):
-            gather({}, {"PICO_CONFIG__EXPAND_ENV": "yes"})
+        with self.assertRaisesRegex(ConfigError, "PICO_CONFIG__EXPAND_ENV: 'maybe' is not a boolean"):
+            gather({}, {"PICO_CONFIG__EXPAND_ENV": "maybe"})
 
     def test_unreadable_file_is_reported_with_its_path(self) -> None:
         for path, reason in [

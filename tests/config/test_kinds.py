@@ -4,6 +4,7 @@ from math import inf
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from pico.config.addresses import parse_service_of
 from pico.config.agent import ForwardedPort, parse_forward, parse_listener
 from pico.config.fields import Leaf, Setting, format_default, format_value, parse_value
 from pico.config.kinds import Kind
@@ -25,6 +26,17 @@ def leaf_of(kind: Kind, least: float = 0, default: object = None, most: float = 
 
 
 class ParseTests(SynchronousTestCase):
+    def test_unambiguous_spellings_are_accepted(self) -> None:
+        for kind, text, value in [
+            (Kind.BOOL, "Yes", True),
+            (Kind.BOOL, "off", False),
+            (Kind.LEVEL, "WARNING", "warn"),
+            (Kind.TOKEN, "# shop\na.b\nb.c", "a.bb.c"),
+        ]:
+            self.assertEqual(kind.parse(text), value)
+        self.assertEqual(parse_service_of("http", "8080/"), parse_service_of("http", "8080"))
+        self.assertEqual(parse_service_of("http", "db:8080/"), parse_service_of("http", "db:8080"))
+
     def test_valid_values(self) -> None:
         for kind, text, value in [
             (Kind.BOOL, "true", True),
@@ -95,7 +107,7 @@ class ParseTests(SynchronousTestCase):
 
     def test_invalid_values(self) -> None:
         for kind, text, problem in [
-            (Kind.BOOL, "yes", "'yes' is not a boolean"),
+            (Kind.BOOL, "maybe", "'maybe' is not a boolean"),
             (Kind.COUNT, "1.5", "'1.5' is not a whole number"),
             (Kind.COUNT, "-1", "'-1' is too small; must be at least 0"),
             (Kind.COUNT, "", "'' is not a whole number"),
@@ -112,7 +124,9 @@ class ParseTests(SynchronousTestCase):
             (Kind.SEEDS, "a b", "'a b': separate hosts by commas, as in a,b"),
             (Kind.SEEDS, "::1:8003:x", "IPv6 address in brackets"),
             (Kind.SECRETS, "a " * 17, "17 secrets are too many; must be at most 16"),
-            (Kind.LEVEL, "warning", "did you mean warn?"),
+            (Kind.LEVEL, "warm", "did you mean warn?"),
+            (Kind.DOMAIN, "203.0.113.7", "such as 203-0-113-7.sslip.io"),
+            (Kind.TOKEN, "a.b.c\nd.e.f", "several lines that do not form one token"),
             (Kind.FORMAT, "xml", "'xml' is not valid; must be text or json"),
             (Kind.PROTOCOL, "ftp", "'ftp' is not valid; must be http, tcp, tls or udp; did you mean tcp?"),
             (Kind.PROTOCOL, "htp", "did you mean http?"),

@@ -174,7 +174,7 @@ class SecretTests(SynchronousTestCase):
                 None,
                 {FILE: "/two-lines"},
                 {},
-                f"{FILE}: /two-lines: the value must be visible ASCII characters without surrounding spaces",
+                f"{FILE}: /two-lines: the value has several lines that do not form one token; keep only the token",
             ),
         ]
         for yaml, environment, flags, expected in table:
@@ -191,7 +191,10 @@ class SecretTests(SynchronousTestCase):
             load_agent("connect:\n  token_file: /shared\n").warnings,
             ["f:2: all users can read /shared; run: chmod 600 /shared"],
         )
-        self.assertEqual(load_agent(environment={FILE: "/shared-empty"}).warnings, [])
+        self.assertEqual(
+            load_agent(environment={FILE: "/shared-empty"}).warnings,
+            [f"{FILE}: /shared-empty contains no token; save the token in that file"],
+        )
 
     def test_secret_is_not_in_the_repr(self) -> None:
         self.assertNotIn("hunter2", repr(FILES["/two-lines"]))

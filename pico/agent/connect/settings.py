@@ -5,7 +5,6 @@ The commands also use the functions in this module that read files.
 
 from __future__ import annotations
 
-import codecs
 import os
 import shlex
 import stat
@@ -21,7 +20,7 @@ from pico.config.addresses import PROXY_PORT, UPSTREAM_PORT, parse_node_url
 from pico.config.agent import AgentConfig, ForwardConfig
 from pico.config.load import Loaded, Profiles, load
 from pico.config.sources import SecretFile
-from pico.config.text import bare, decode_secret
+from pico.config.text import bare, decode_config, decode_secret, token_in
 from pico.errors import ConfigError, PicoError
 
 #: The maximum sizes of a configuration file and of a secret file, in bytes.
@@ -46,10 +45,8 @@ def read_text(path: str, limit: int) -> tuple[str, int]:
     :raises ValueError: the file cannot be read; the message gives the reason.
     """
     data, mode = _read(path, limit)
-    # PowerShell writes UTF-16 by default.
-    utf_16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        return data.decode("utf-16" if utf_16 else "utf-8"), mode
+        return decode_config(data), mode
     except UnicodeDecodeError:
         raise ValueError("the file is not UTF-8") from None
 
@@ -134,7 +131,7 @@ def read_token_file(path: str) -> str:
     :raises PicoError: the file cannot be read.
     """
     try:
-        return bare(read_secret(path).text)
+        return token_in(read_secret(path).text)
     except ValueError as error:
         raise PicoError(f"cannot read {path}: {error}") from None
 
