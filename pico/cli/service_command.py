@@ -72,7 +72,7 @@ def _parse(arguments: Sequence[str], root: click.Context) -> _Parsed:
         assert name is not None and command is not None
         before += [*own, name]
         contexts.append(command.make_context(name, list(after), contexts[-1]))
-        rest = [*contexts[-1]._protected_args, *contexts[-1].args]  # click has no public name for the subcommand
+        rest = command.make_parser(contexts[-1]).parse_args(list(after))[1] if isinstance(command, click.Group) else []
     return _Parsed(contexts[1:], before, after)
 
 

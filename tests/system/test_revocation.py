@@ -138,7 +138,9 @@ class NodeTests(RevocationCase):
     def test_ssh_client_without_a_forward_is_disconnected(self) -> None:
         node = self.testbed.node({**self.settings("a"), "ssh.enabled": "true"})
         ssh = SSHFiles(self.folder / "ssh").openssh(node.proxy, "", token=self.issue("bob"))
-        client = self.testbed.start("ssh", [word for word in ssh.words if word not in ("-R", "")], environment=ssh.environment)
+        client = self.testbed.start(
+            "ssh", [word for word in ssh.words if word not in ("-R", "")], environment=ssh.environment
+        )
         eventually(lambda: node.status("/status/tokens")["tokens"], "the login")
         self.command(node, "revoke", "bob")
         self.assertEqual(client.wait(), 255)

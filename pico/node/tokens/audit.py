@@ -42,7 +42,7 @@ def log_disconnection(key: EndpointKey, tunnel: str, identity: Identity | None, 
     :param detail: why the tunnel has closed.
     """
     _log.info(
-        "tunnel closed: {log_name} from {tunnel}: {detail}",
+        "agent disconnected: {log_name} from {tunnel}",
         event="disconnected",
         port="upstream",
         client=tunnel.rpartition(":")[0].strip("[]"),

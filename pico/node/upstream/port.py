@@ -553,6 +553,12 @@ class UpstreamPort(Application):
         upstream.stop()
         server.switched_lost()
         detail = upstream.end or describe_disconnect(reason, "the agent closed it")
+        _log.info(
+            "tunnel closed: {endpoint} from {peer}: {reason}",
+            endpoint=upstream.key.name,
+            peer=upstream.address,
+            reason=detail,
+        )
         log_disconnection(upstream.key, upstream.address, upstream.agent.identity, detail)
 
     def _withdraw(self, upstream: TunnelUpstream) -> None:

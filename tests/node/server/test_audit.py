@@ -85,7 +85,7 @@ class AuditTests(SynchronousTestCase):
         self.net.pump()
         lost = [event.reason for event in self.net.events if isinstance(event, AgentLost)]
         self.assertIn(reason, lost)
-        closed = [line for line in self.log.messages("audit") if "tunnel closed: api from " in line]
+        closed = [line for line in self.log.messages("upstream") if "tunnel closed: api from " in line]
         self.assertTrue(closed[-1].endswith(f": {reason}{detail}"), closed)
         start, end = (
             [each for each in self.log.events if each.get("event") == name][-1]
