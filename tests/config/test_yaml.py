@@ -106,7 +106,8 @@ class ReadTests(SynchronousTestCase):
             ("a: 1\nb: \x07", "invalid YAML: character U+0007 is not allowed (f:2)"),
             (
                 "a: 1\nb: *x\n",
-                "invalid YAML: found undefined alias 'x'; if it is a value that begins with *, put quotes around it (f:2)",
+                "invalid YAML: found undefined alias 'x'; if it is a value that begins with *, "
+                "put quotes around it (f:2)",
             ),
             (
                 'a: "C:\\certs"\n',
