@@ -6,6 +6,7 @@ It consists of the key for cookies and links, the revocations of links, the keys
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -113,8 +114,10 @@ class AccessStore:
         try:
             record = file.read()
         except OSError:
-            return known or EndpointRecord(tenant=tenant, endpoint=endpoint, links_ended=inf)
+            return file.content or known or EndpointRecord(tenant=tenant, endpoint=endpoint, links_ended=inf)
         if record is None:
+            if known is not None and known.links_ended:
+                self.note(tenant, endpoint)  # Restore the revocations for the next start.
             return self._current(tenant, endpoint, None) if known is not None else None
         self._known[tenant, endpoint] = record
         return record
@@ -248,13 +251,20 @@ def _stored_secret(path: Path, new: bytes) -> bytes:
     try:
         file.read()
     except OSError as error:
-        # A user without a home directory has never had a key there.
-        if not isinstance(error, PermissionError) or os.path.lexists(path):
+        if not isinstance(error, PermissionError) or not _is_in_foreign_directory(path):
             raise unavailable(path, error) from None
     if file.content is None and not file.damage:
         # Another agent may start at the same time: the first key stays.
         file.save(lambda stored: stored or new, "visitors must log in again after a restart")
     return file.content or new
+
+
+def _is_in_foreign_directory(path: Path) -> bool:
+    """Return whether a path is below another user's directory that this user cannot enter, such as a foreign home. This
+    user has never stored anything there.
+    """
+    visible = next((each for each in (path, *path.parents) if os.path.lexists(each)), path)
+    return sys.platform != "win32" and visible != path and os.stat(visible).st_uid != os.geteuid()
 
 
 def _decode_secret(data: bytes) -> bytes:

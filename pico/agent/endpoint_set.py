@@ -28,7 +28,7 @@ from pico.agent.endpoints import EndpointStatus
 from pico.agent.tcp import TCPListener
 from pico.agent.udp import UDPListener
 from pico.config.agent import ListenerConfig
-from pico.errors import ConfigError
+from pico.errors import PicoError
 from pico.net.deadlines import Deadline, Deadlines
 from pico.tunnel.stream import TunnelStream
 
@@ -208,14 +208,14 @@ class EndpointSet:
 
         :param hand_over: whether a replaced listener still accepts requests until its successor has connected. Turn
             this off if the address of the replaced listener may already belong to another service.
-        :raises pico.errors.ConfigError: a listener is invalid. Then nothing has changed.
+        :raises PicoError: a listener is invalid, or its state cannot be read. Then nothing has changed.
         """
         unused = list(self.current)
         kept = [_take_equal(unused, each) for each in listeners]
         made: list[Endpoint] = []
         try:
             made.extend(self._make(config) for config, found in zip(listeners, kept, strict=True) if found is None)
-        except ConfigError:
+        except PicoError:
             for endpoint in made:
                 endpoint.close()
             self.on_change(self.current)

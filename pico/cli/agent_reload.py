@@ -18,7 +18,7 @@ from pico.config.agent import AgentConfig, ListenerConfig
 from pico.config.keys import keys_of
 from pico.config.kinds import Kind
 from pico.config.load import Loaded
-from pico.errors import ConfigError
+from pico.errors import ConfigError, PicoError
 from pico.node.parent.reloads import Outcome
 
 _log = Logger(namespace="main")
@@ -73,7 +73,7 @@ class AgentReloader(Service):
             _check_still_protected(self._protected, listeners)
             _check_copies(loaded)
             changes = self._use(listeners)
-        except ConfigError as error:
+        except PicoError as error:
             text = f"configuration not reloaded, nothing has changed: {'; '.join(str(error).splitlines())}"
             _log.error("{text}", text=text)
             return Outcome(False, text)

@@ -21,7 +21,7 @@ from pico.cli.reload_socket import AGENT_NAME, listen_for_reloads
 from pico.cli.run import Reactor
 from pico.cli.sources import Sources, gather
 from pico.config.server import ServerConfig
-from pico.errors import ConfigError, NeedsRestart, PicoError
+from pico.errors import ConfigError, NeedsRestart, PicoError, StateUnavailable
 from pico.net.process import raise_open_files_limit
 from pico.node.parent.plan import RELOAD_TIMEOUT, START_TIMEOUT
 from pico.node.parent.reloads import NAME, Outcome, has_terminal, peer_of
@@ -114,7 +114,7 @@ def make_reload(
             if check is not None:
                 check(loaded.config)
             applied = reloader.apply(fit_to_file_limit(loaded.config, reloader.config))
-        except ConfigError as error:
+        except (ConfigError, StateUnavailable) as error:
             if check is not None and isinstance(error, NeedsRestart):
                 raise
             reloader.successful = False

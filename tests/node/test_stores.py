@@ -257,11 +257,18 @@ class FaultTests(SynchronousTestCase):
                 self.assertTrue(store(directory).has("a"), (store.__name__, error, step))
                 self.assertIn(b"damaged", [path.read_bytes() for path in directory.rglob("*.json*")])
 
+    def test_agent_restores_the_revocations_of_a_deleted_file(self):
+        process = RevokedLinks(next(self.directories))
+        process.add("a")
+        self.assertTrue(process.has("a"))
+        next(process.directory.glob("*.json")).unlink()
+        self.assertEqual([process.has("a"), RevokedLinks(process.directory).has("a")], [True, True])
+
     def test_key_that_cannot_be_read_is_never_replaced(self):
-        for key_in, error in product((cookie_key, token_key, account_key, host_key), ERRORS):
+        for key_in, error, calls in product((cookie_key, token_key, account_key, host_key), ERRORS, (1, 2, 3, inf)):
             directory = next(self.directories)
             key = key_in(directory)
             for step in self.every_step():
-                with self.disk.failing(error, step, 1), contextlib.suppress(PicoError, Killed):
+                with self.disk.failing(error, step, calls), contextlib.suppress(PicoError, Killed):
                     self.assertEqual(key_in(directory), key, (key_in.__name__, error, step))
                 self.assertEqual(key_in(directory), key, (key_in.__name__, error, step))
