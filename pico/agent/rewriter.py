@@ -166,9 +166,13 @@ class HostRewriter:
             return path  # It belongs to another service of the endpoint.
         return self._base_path + b"/" + path[len(self._prefix) :].lstrip(b"/")
 
-    def _public_path(self, path: bytes) -> bytes:
-        """Add the prefix of a route to a path, unless the service has been configured to add the prefix itself."""
-        return path if _is_below(path, self._prefix) else self._prefix + path
+    def _public_path(self, path: bytes, request: RequestHead) -> bytes:
+        """Add the prefix of a route to a path, unless the service has been configured to add the prefix itself.
+
+        A service that follows ``X-Forwarded-Prefix`` also adds the prefix of a proxy in front of the node.
+        """
+        whole = request.fields.value(b"x-forwarded-prefix").removesuffix(b"/").removesuffix(self._prefix) + self._prefix
+        return path if _is_below(path, self._prefix) or _is_below(path, whole) else self._prefix + path
 
     def to_client(self, url: bytes, request: RequestHead) -> bytes:
         """Rewrite a URL of the service, or a path below its base path, to the public host and path. Any other URL is
@@ -184,7 +188,7 @@ class HostRewriter:
         rest = url[start + len(self._base_path) :]
         if not url.startswith(self._base_path, start) or rest[:1] not in b"/?#'\"":
             return url
-        path = self._public_path(rest if rest.startswith(b"/") else b"/" + rest)
+        path = self._public_path(rest if rest.startswith(b"/") else b"/" + rest, request)
         if self.host:
             return _client_origin(request) + path
         # Browsers would read a path that begins with two slashes as a host. They ignore tabs.
@@ -201,7 +205,7 @@ class HostRewriter:
                 path = self._cookie_path(text.strip())
                 # A cookie for the whole service stays one for the whole host, so that the front end can read it.
                 is_narrow = path.startswith(b"/") and path != b"/"
-                parts.append(name + b"=" + (self._public_path(path) if is_narrow else path))
+                parts.append(name + b"=" + (self._public_path(path, request) if is_narrow else path))
             elif key != b"domain" or not self._is_inner_domain(text.strip().lower().removeprefix(b"."), request):
                 # Without a Domain, the cookie belongs to the public host alone, and never to other endpoints.
                 parts.append(attribute)

@@ -39,6 +39,8 @@ class StrippedPrefix(Filter):
         is_root = self._route.pattern.below and path.count(b"/") == self._route.stripped.count(b"/")
         if not (is_root and head.method in (b"GET", b"HEAD") and wants_page(head.headers)):
             return None
+        if head.fields.value(b"x-forwarded-prefix"):
+            path = b"./" + path.rpartition(b"/")[2]  # Only the browser is sure to know the path in front of this one.
         return Response(307, lines=(b"Location: " + path + b"/" + mark + query,))
 
     def request_lines(self, exchange: Exchange, lines: list[bytes]) -> list[bytes]:

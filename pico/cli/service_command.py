@@ -99,7 +99,11 @@ def examine(arguments: Sequence[str], root: click.Context, environment: Mapping[
     words = [*parsed.before, *_pinned_name(parsed), *parsed.after]
     return ServiceCommand(
         arguments=words,
-        private={*_token_commands(parsed, words), *range(len(words) - len(server) + 1, len(words))},
+        private={
+            *_token_commands(parsed, words),
+            *_query_strings(words),
+            *range(len(words) - len(server) + 1, len(words)),
+        },
         trusted_files=[
             *([file] if file else []),
             *([os.path.join(directory, "profiles.yaml")] if arguments[0] == "agent" else []),
@@ -122,6 +126,11 @@ def _token_commands(parsed: _Parsed, words: Sequence[str]) -> Iterator[int]:
         flag, equals, _ = word.partition("=")
         if flag in flags and (equals or number + 1 < len(words)):
             yield number if equals else number + 1
+
+
+def _query_strings(words: Sequence[str]) -> Iterator[int]:
+    """Yield the position of each argument with a query string, such as a health check, which may contain a token."""
+    return (number for number, word in enumerate(words) if re.search(r"\?.*=", word))
 
 
 def _paths(parsed: _Parsed) -> Iterator[str]:

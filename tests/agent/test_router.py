@@ -102,6 +102,12 @@ class RouterTests(SynchronousTestCase):
         for start in (b"GET /api/", b"GET /api/x", b"DELETE /api", b"GET /kept", b"GET /exact"):
             self.assertIn(b" 200 ", network.fetch(request(start, page)), start)
 
+    def test_redirects_keep_the_prefix_of_a_proxy_in_front(self) -> None:
+        answer = b"HTTP/1.1 302 Found\r\nLocation: /outer/api/login\r\nContent-Length: 0\r\n\r\n"
+        network, lines = self.start(STRIPPED, answer=answer), (b"X-Forwarded-Prefix: /outer", b"Accept: text/html")
+        self.assertIn(b"Location: /outer/api/login\r\n", network.fetch(request(b"GET /api/x", *lines)))
+        self.assertIn(b"Location: ./api/?a\r\n", network.fetch(request(b"GET /api?a", *lines)))
+
     def test_service_is_told_the_stripped_prefix(self) -> None:
         for given, trusted, expected in [
             ([], True, b"/api"),

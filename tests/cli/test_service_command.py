@@ -25,6 +25,9 @@ class ExamineTests(SynchronousTestCase):
     def unit(self, line):
         return render(ServicePlan(pico=["/p"], command=self.examine(line), directory="/d", private_file="/e"))
 
+    def test_argument_with_a_query_string_is_not_in_the_unit(self):
+        self.assertNotIn("otter", self.unit("agent http shop 3000 --health /ready?token=otter"))
+
     def test_file_is_found_in_every_spelling_and_only_its_listeners_are_reloaded(self):
         for line, reloads in [
             ("agent start", True),

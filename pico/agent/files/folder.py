@@ -52,6 +52,11 @@ class Found:
     def is_directory(self) -> bool:
         return stat.S_ISDIR(self.status.st_mode)
 
+    @property
+    def shown_names(self) -> Names:
+        """The segments of the file's own URL."""
+        return _without_versions(self.names)
+
 
 class Folder:
     """The part of a directory tree that clients may read, and the URLs at which it appears."""
@@ -139,7 +144,7 @@ class View:
             real = os.path.realpath(os.path.join(self.root, *names), strict=True)
             relative = os.path.relpath(real, self.root)
             parts = [] if relative == os.curdir else relative.split(os.sep)
-            shown = [each for each in parts if VOLUME_VERSION.fullmatch(each) is None]
+            shown = _without_versions(parts)
             # A path outside the root begins with "..", which is not visible either.
             if not all(map(_is_visible, shown)) or (shown != list(names) and self.folder.bypasses_rules(names, shown)):
                 return None
@@ -201,6 +206,10 @@ class View:
             or self.private.has_name(path, directory.status, found.is_directory)
         )
         return found if not is_private and (found.is_directory or stat.S_ISREG(found.status.st_mode)) else None
+
+
+def _without_versions(names: Names) -> Names:
+    return [each for each in names if VOLUME_VERSION.fullmatch(each) is None]
 
 
 def quote_name(name: str) -> str:

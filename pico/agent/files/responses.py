@@ -160,7 +160,7 @@ class _Lookup:
         has_slash = self.path.endswith(b"/")
         found = self.view.find(names)
         if found is not None and not found.is_directory:
-            return None if has_slash or self._evades_rule(names) else self._file(names, found)
+            return None if has_slash or self._evades_rule(names, found) else self._file(names, found)
         if self.site.static_site and names and not has_slash and (page := self._page(names)):
             return page
         if found is None:
@@ -176,19 +176,26 @@ class _Lookup:
         """Return the response for a path such as ``/about`` if there is a file ``about.html``."""
         own = _with_suffix(names, ".html")
         found = self.view.find_file(own)
-        if found is None:
+        if found is None or self._evades_rule(names, found):
             return None
         # At the file's own URL, the file's access rules apply.
         return self._redirect(307, b".html") if self.site.folder.bypasses_rules(names, own) else self._file(own, found)
 
-    def _evades_rule(self, names: Names) -> bool:
-        """Return whether a request for ``a.html`` or ``a.js.gz`` would evade an access rule for ``a`` or ``a.js``."""
-        stem, suffix = os.path.splitext(names[-1])
-        while self.site.static_site and suffix.lower() in (".html", *_CODINGS):
-            if self.site.folder.evades_rule(names, [*names[:-1], stem]):
-                return True
-            stem, suffix = os.path.splitext(stem)
-        return False
+    def _evades_rule(self, names: Names, found: Found) -> bool:
+        """Return whether serving a file at the URL of ``names`` would evade a rule for one of its shorter URLs."""
+        paths = {tuple(names), tuple(found.shown_names)}
+        return any(self.site.folder.evades_rule(names, alias) for path in paths for alias in self._shorter_names(path))
+
+    def _shorter_names(self, names: Names) -> Iterator[Names]:
+        """Yield the other paths that serve a file, such as ``a`` for ``a.html``, ``a.gz`` or ``a/index.html``."""
+        name = names[-1]
+        while True:
+            if name.lower() == INDEX:
+                yield names[:-1]
+            name, suffix = os.path.splitext(name)
+            if not self.site.static_site or suffix.lower() not in (".html", *_CODINGS):
+                return
+            yield [*names[:-1], name]
 
     def _fallback(self, names: Names | None) -> Response | FileResponse | None:
         """Return the page that the site has for a missing path.
@@ -238,15 +245,18 @@ class _Lookup:
     def _compressed(self, names: Names, original: Found) -> tuple[Found, bytes] | None:
         """Return a pre-compressed copy of a file that the client accepts, and its content coding.
 
-        Ranges always count the original bytes. A copy that is older than the original is left over from an old build.
+        Ranges always count the original bytes. A copy that is older than the original is left over from an old build,
+        and an empty copy from a failed build.
         """
         if not self.site.static_site or self.head.fields.value(b"range"):
             return None
         for suffix, coding in _CODINGS.items():
             own = _with_suffix(names, suffix)
             found = self.view.find_file(own) if accepts_coding(self.head.fields.value, coding) else None
-            is_current = found is not None and int(found.status.st_mtime) >= int(original.status.st_mtime)
-            if found is not None and is_current and not self.site.folder.bypasses_rules(names, own):
+            if found is None or not found.status.st_size or int(found.status.st_mtime) < int(original.status.st_mtime):
+                continue
+            is_linked = list(found.shown_names) != list(own)
+            if not self.site.folder.bypasses_rules(names, own) and not (is_linked and self._evades_rule(names, found)):
                 return found, coding
         return None
 

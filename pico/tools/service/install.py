@@ -81,7 +81,7 @@ def make_plan(command: ServiceCommand, caller: Caller, manager: Manager) -> Serv
         folders = [each for each in folders if not find_writable([each])]
     if folders:
         variables["PATH"] = ":".join(dict.fromkeys(folders))
-    private = {name: value for name, value in variables.items() if name.lower().endswith("_proxy") and "@" in value}
+    private = {name: value for name, value in variables.items() if _has_password(name, value)}
     return ServicePlan(
         # With -P, Python imports nothing from the working directory.
         pico=(sys.executable, "-P", "-m", "pico"),
@@ -211,3 +211,8 @@ def uninstall(unit: str, manager: Manager) -> None:
     (manager.directory / unit).unlink()
     manager.private_file(unit).unlink(missing_ok=True)
     manager.run("daemon-reload")
+
+
+def _has_password(name: str, value: str) -> bool:
+    """Return whether an inherited variable is an address with a user name or a password."""
+    return "@" in value and (name.lower().endswith("_proxy") or name == "DOCKER_HOST")

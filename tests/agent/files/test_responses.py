@@ -303,6 +303,20 @@ class StaticSiteTests(FolderTestCase):
             self.serve(AccessRule(password="otter", path=(protected,)), EVERYONE, static_site=True)
             self.assertEqual(self.get(target, "Accept-Encoding: gzip"), expected, (protected, target))
 
+    def test_rule_for_a_short_url_covers_the_index_file_and_links_to_a_compressed_copy(self) -> None:
+        (self.root / "latest.js.gz").symlink_to("a.js.gz")
+        (self.root / "latest.js").write_text("own")
+        os.utime(self.root / "latest.js", (1, 1))
+        self.serve(AccessRule(deny=("everyone",), path=("/docs", "/a.js")), EVERYONE, static_site=True)
+        for target in ("/docs/index.html", "/docs/index", "/latest.js.gz"):
+            self.assertEqual(self.get(target)[0], 404, target)
+        self.assertEqual(self.get("/latest.js", "Accept-Encoding: gzip"), (200, "own"))
+
+    def test_empty_compressed_copy_is_not_sent(self) -> None:
+        self.serve(static_site=True)
+        (self.root / "a.js.gz").write_bytes(b"")
+        self.assertEqual(self.get("/a.js", "Accept-Encoding: gzip"), (200, "a.js"))
+
     def test_file_that_a_rule_allows_is_served_although_its_other_address_is_denied(self) -> None:
         self.serve(AccessRule(allow=("everyone",), path=("/about.html",)), static_site=True)
         self.assertEqual(self.get("/about.html"), (200, "about.html"))
