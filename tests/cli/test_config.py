@@ -190,8 +190,8 @@ class CheckTests(SynchronousTestCase):
             (["--no-such-flag"], "--no-such-flag"),
             (["--conect.url=x"], "No such option '--conect.url'. Did you mean '--connect.url'?"),
             (
-                ["--proxy.access-log.disable=off"],
-                "pico config check: --proxy.access-log.disable: 'off' is not",
+                ["--proxy.access-log.disable=maybe"],
+                "pico config check: --proxy.access-log.disable: 'maybe' is not",
             ),
         ]:
             result = invoke("check", *arguments)

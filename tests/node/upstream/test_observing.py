@@ -19,11 +19,11 @@ class LogTests(PortTestCase):
         self.log = keep_log_events(self)
 
     def assert_logged(self, *expected: str) -> None:
-        """Check what is logged about the only tunnel."""
+        """Check what is logged about the only tunnel, which has closed."""
         self.network.advance(0.1)
         lines = self.log.messages("audit", "upstream")
-        found = [re.sub(r"^info: (tunnel .*): e from 10\.0\.0\.\d+:\d+", r"\1", line) for line in lines]
-        self.assertEqual(found, ["tunnel connected", *expected])
+        found = [re.sub(r"^info: ((?:tunnel|agent) .*): e from 10\.0\.0\.\d+:\d+", r"\1", line) for line in lines]
+        self.assertEqual(found, ["tunnel connected", *expected, "agent disconnected"])
 
     def test_agent_closes_its_tunnel(self) -> None:
         self.close(self.tunnel(b"Authorization: Bearer secret"))
