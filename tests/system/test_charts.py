@@ -27,7 +27,7 @@ _AGENTS = [each for each in RENDERINGS if each.chart == "pico-agent"]
 _VERSIONS = ("1.25", "1.31", "1.34")
 
 #: Matches the message about a resource that is not built into Kubernetes.
-_EXTENSIONS = re.compile(r"api version (monitoring\.coreos\.com|gateway\.networking\.k8s\.io)/v1")
+_EXTENSIONS = re.compile(r"api version (monitoring\.coreos\.com|gateway\.networking\.k8s\.io|networking\.gke\.io)/v1")
 
 #: URLs of nodes in the renderings of the agent's chart.
 _URLS = ("http://pico-upstream:8001", "https://one.example.com", "https://two.example.com")
