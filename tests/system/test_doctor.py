@@ -255,7 +255,7 @@ class DoctorTests(SystemTestCase):
         result = pico("doctor", "agent", "--connect.token=plan\nted", "--output=json")
         self.assertEqual((result.returncode, result.stderr), (1, ""))
         self.assertNotIn("plan", result.stdout)
-        self.assertIn("must be visible ASCII", json.loads(result.stdout)["findings"][0]["text"])
+        self.assertIn("several lines that do not form one token", json.loads(result.stdout)["findings"][0]["text"])
 
     def test_clock_difference_is_found(self) -> None:
         version = "Sec-WebSocket-Version: 13"
