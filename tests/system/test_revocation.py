@@ -144,7 +144,7 @@ class NodeTests(RevocationCase):
         eventually(lambda: node.status("/status/tokens")["tokens"], "the login")
         self.command(node, "revoke", "bob")
         self.assertEqual(client.wait(), 255)
-        self.assertIn("your token is no longer accepted", client.log)
+        self.assertIn("an operator has revoked it", client.log)
 
     def test_command_fails_until_a_node_can_store_the_revocation(self) -> None:
         (self.folder / "a").write_text("a file is in the way")

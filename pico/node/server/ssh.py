@@ -198,7 +198,7 @@ class SSH(Part):
     def use_verifiers(self, verifiers: PortVerifiers) -> None:
         self._login.verifier = verifiers.agents
         # A client that forwards no port has no tunnel that the port for agents could close.
-        self._port.end("your token is no longer accepted; get a new token", self._login.is_revoked)
+        self._port.end_each(self._login.why_revoked)
 
     def drain(self) -> None:
         self._port.drain()

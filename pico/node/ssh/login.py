@@ -221,14 +221,14 @@ class CredentialChecker(SSHLogin):
             return False
         return not user.token or self.rules.access is not SSHAccess.TOKEN
 
-    def is_revoked(self, user: SSHUser) -> bool:
-        """Whether the token with which a client has logged in has been revoked or is no longer accepted."""
+    def why_revoked(self, user: SSHUser) -> str:
+        """Return why the token with which a client has logged in is no longer accepted; empty if it still is."""
         try:
             if user.token and not user.token.startswith(_PREFIX):
                 self._identify(user.token, user.tenant if user.tenant in self.rules.tenants else "")
         except RemoteProtocolError as error:
-            return is_withdrawal(error)
-        return False
+            return f"its token is no longer accepted: {error.detail or error.reason}" if is_withdrawal(error) else ""
+        return ""
 
     def _identify(self, token: str, tenant: str) -> Identity:
         headers = {

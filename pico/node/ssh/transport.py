@@ -486,8 +486,12 @@ class SSHServerFactory:
 
     def end(self, reason: str, which: Callable[[SSHUser], bool]) -> None:
         """Disconnect the users for which ``which`` returns true, such as users whose key was removed."""
+        self.end_each(lambda user: reason if which(user) else "")
+
+    def end_each(self, reason_of: Callable[[SSHUser], str]) -> None:
+        """Disconnect each user for which ``reason_of`` returns a reason."""
         for client in list(self._clients):
-            if client.user is not None and which(client.user):
+            if client.user is not None and (reason := reason_of(client.user)):
                 client.end(BY_APPLICATION, reason)
 
     # For the connections
