@@ -69,7 +69,7 @@ class View(ModuleType):
 class MSVCRT(ModuleType):
     """Python's module of this name, as far as Pico uses it."""
 
-    LK_LOCK, LK_UNLCK = 1, 0
+    LK_NBLCK, LK_UNLCK = 1, 0
 
     @staticmethod
     def locking(descriptor: int, mode: int, length: int) -> None:
