@@ -1,0 +1,143 @@
+"""The messages with which an agent joins a fleet and renews its token. Pure; ``docs/tunnel.md`` describes the exchange.
+
+An agent proves who it is by signing a challenge from a node with its own Ed25519 key, so its clock does not matter.
+All binary values are written in URL-safe Base64 without padding.
+"""
+
+from __future__ import annotations
+
+import zlib
+from base64 import urlsafe_b64encode
+from typing import Annotated, Final
+
+import msgspec
+
+from pico.wire.jwt import decode_segment
+
+#: The routes on the port for agents. Each takes POST with a JSON body.
+PREFIX: Final = "/pico/v1/fleet/"
+CHALLENGE_PATH: Final = PREFIX + "challenge"
+JOIN_PATH: Final = PREFIX + "join"
+TOKEN_PATH: Final = PREFIX + "token"
+
+#: The capability of a tunnel whose token can be replaced while the tunnel stays open.
+RENEW: Final = "renew"
+
+#: The beginning of the notice in which an agent sends a new token for its open tunnel. The token follows.
+NEW_TOKEN: Final = "new token: "
+
+#: The notice with which a node asks an agent to get a new token now, and to send it over the tunnel.
+RENEW_NOW: Final = "renew the token"
+
+#: The beginning of every invitation. The digit is the version of the format.
+INVITATION_PREFIX: Final = "pico1_"
+
+#: The maximum length of an invitation, and of the body of a request or response.
+MAX_SIZE: Final = 16_384
+
+_CHECKSUM_BYTES: Final = 4
+
+_Short = Annotated[str, msgspec.Meta(max_length=255)]
+
+
+def encode(data: bytes) -> str:
+    """Write bytes in URL-safe Base64 without padding."""
+    return urlsafe_b64encode(data).rstrip(b"=").decode("ascii")
+
+
+class Invitation(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+    """What an agent needs to join a fleet.
+
+    :ivar url: the address of the nodes' port for agents.
+    :ivar database: the ID of the fleet's database.
+    :ivar ca: the DER certificates of the private CAs to trust instead of the system's CAs; empty for a public CA.
+    """
+
+    url: str
+    database: str
+    secret: str
+    ca: list[bytes] = []
+
+    def __repr__(self) -> str:
+        return f"<invitation to {self.url}>"
+
+    def format(self) -> str:
+        """Return the string that a person pastes. It ends with a checksum, which reveals an incomplete copy."""
+        data = msgspec.msgpack.encode(self)
+        return INVITATION_PREFIX + encode(data + zlib.crc32(data).to_bytes(_CHECKSUM_BYTES))
+
+    @classmethod
+    def parse(cls, text: str) -> Invitation:
+        """Read an invitation. White space is ignored, because mail programs wrap long lines.
+
+        :raises ValueError: the text is not a whole invitation. The message does not repeat the text.
+        """
+        text = "".join(text.removeprefix("\N{BYTE ORDER MARK}").split())
+        if not text.startswith(INVITATION_PREFIX):
+            raise ValueError(f"an invitation begins with {INVITATION_PREFIX}; get one with 'pico fleet invite'")
+        try:
+            data = decode_segment(text[len(INVITATION_PREFIX) : MAX_SIZE].encode("ascii"))
+            content, checksum = data[:-_CHECKSUM_BYTES], data[-_CHECKSUM_BYTES:]
+            if zlib.crc32(content) == int.from_bytes(checksum):
+                return msgspec.msgpack.decode(content, type=cls)
+        except ValueError:
+            pass
+        raise ValueError("the invitation is incomplete or was changed; copy all of it again")
+
+
+class Challenge(msgspec.Struct, frozen=True):
+    """The response from :data:`CHALLENGE_PATH`. Every node of the cluster accepts the challenge for some minutes."""
+
+    challenge: _Short
+
+
+class Proof(msgspec.Struct, frozen=True, kw_only=True):
+    """An agent's request to :data:`JOIN_PATH` or :data:`TOKEN_PATH`.
+
+    :ivar key: the agent's public key, which identifies the agent.
+    :ivar signature: the agent's signature of :func:`signed_text`.
+    :ivar secret: the invitation's secret; only for joining.
+    :ivar host: the name of the agent's machine.
+    :ivar system: the operating system and processor, such as ``linux-arm64``.
+    """
+
+    database: _Short
+    key: _Short
+    challenge: _Short
+    signature: _Short
+    secret: _Short = ""
+    host: _Short = ""
+    system: _Short = ""
+    version: _Short = ""
+
+    def __repr__(self) -> str:
+        return "<proof>"
+
+
+def signed_text(database: str, challenge: str) -> bytes:
+    """Return what an agent signs to prove that it has its key."""
+    return f"pico fleet 1\n{database}\n{challenge}".encode()
+
+
+class Grant(msgspec.Struct, frozen=True, kw_only=True):
+    """The response to an agent that has joined or asked for a new token.
+
+    :ivar id: the agent's ID, which is the subject of its tokens.
+    :ivar endpoints: the names and patterns of the endpoints that the token permits.
+    :ivar renew_after: the agent should renew the token at a random time between half and all of this many seconds.
+    :ivar url: the address that the fleet should use from now on; empty if the operator has set none.
+    :ivar ca: the DER certificates of the private CAs to trust from now on; empty for the system's CAs if ``url`` is
+        set, and for no change otherwise.
+    """
+
+    id: str
+    tenant: str
+    name: str
+    endpoints: list[str]
+    token: str
+    renew_after: float
+    url: str = ""
+    ca: list[bytes] = []
+
+    def __repr__(self) -> str:
+        return f"<grant for {self.id}>"
