@@ -23,8 +23,12 @@ TOKEN_PATH: Final = PREFIX + "token"
 #: The capability of a tunnel whose token can be replaced while the tunnel stays open.
 RENEW: Final = "renew"
 
-#: The beginning of the notice in which an agent sends a new token for its open tunnel. The token follows.
+#: The beginnings of the notices in which an agent sends a new token for its open tunnel; see :func:`token_notices`.
+TOKEN_PART: Final = "token part: "
 NEW_TOKEN: Final = "new token: "
+
+#: The characters of a token in one notice. A notice is a WebSocket ping, which holds at most 125 bytes.
+_PART_SIZE: Final = 100
 
 #: The notice with which a node asks an agent to get a new token now, and to send it over the tunnel.
 RENEW_NOW: Final = "renew the token"
@@ -43,6 +47,12 @@ _Short = Annotated[str, msgspec.Meta(max_length=255)]
 def encode(data: bytes) -> str:
     """Write bytes in URL-safe Base64 without padding."""
     return urlsafe_b64encode(data).rstrip(b"=").decode("ascii")
+
+
+def token_notices(token: str) -> list[bytes]:
+    """Split a token into notices. The last begins with :data:`NEW_TOKEN`, and the others with :data:`TOKEN_PART`."""
+    *parts, last = (token[start : start + _PART_SIZE] for start in range(0, len(token), _PART_SIZE))
+    return [*((TOKEN_PART + part).encode("ascii") for part in parts), (NEW_TOKEN + last).encode("ascii")]
 
 
 class Invitation(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
