@@ -88,6 +88,10 @@ class TokenExpired(RemoteProtocolError):
     """A token has expired."""
 
 
+class TokenOutdated(RemoteProtocolError):
+    """A joined agent's token is no longer accepted, but the agent can get a new one."""
+
+
 class TunnelError(PicoError):
     """A tunnel cannot open a stream: it is closed, going away, full or out of stream IDs."""
 

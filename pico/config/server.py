@@ -11,6 +11,7 @@ from pico.base.names import NodeId
 from pico.config.access import EndpointRules
 from pico.config.addresses import parse_address
 from pico.config.fields import Traits
+from pico.config.fleet import DatabaseSettings, FleetSettings
 from pico.config.kinds import (
     Bool,
     Count,
@@ -638,6 +639,8 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     ] = ()
     login: Login = Login()
     ssh: SSH = SSH()
+    fleet: FleetSettings = FleetSettings()
+    database: DatabaseSettings = DatabaseSettings()
     proxy_protocol_from: Annotated[
         Networks,
         "Load balancers that send the client's address with the PROXY protocol, on every port for clients and agents.",
@@ -699,6 +702,7 @@ FIXED = (
     "cluster.links",
     "cluster.tls",
     "acme",
+    "database",
     "ssh.enabled",
     "ssh.bind_addr",
     "state_dir",

@@ -1,4 +1,4 @@
-"""Facts that all nodes must remember: logouts, protected endpoints and revoked tokens.
+"""Facts that all nodes must remember: logouts, protected endpoints, revoked tokens and removed agents.
 
 A fact only ever restricts access, so forgetting a fact would grant access. The module performs no I/O. Invariants:
 
@@ -24,6 +24,9 @@ MAX_FACTS: Final = 10_000
 #: The maximum number of facts without a tenant. They come from earlier versions, which had one table for all tenants.
 MAX_WITHOUT_TENANT: Final = 100_000
 
+#: The maximum number of facts about joined agents, of all tenants together.
+MAX_AGENT_FACTS: Final = 20_000
+
 #: The name of a catch-all.
 CATCH_ALL: Final = ""
 
@@ -42,13 +45,17 @@ class FactKind(enum.Enum):
     PROTECTED_ENDPOINT = "protected-endpoints"
     #: The name is a subject whose tokens are revoked if they were issued before the time of recording.
     REVOKED_SUBJECT = "revocations"
+    #: The name is that of a joined agent. Instead of a time of recording, the fact has the lowest valid generation.
+    REMOVED_AGENT = "removed-agents"
+    #: The name is the ID of a joined agent. Instead of a time of recording, the fact has the lowest valid revision.
+    RESTRICTED_AGENT = "restricted-agents"
 
     @property
     def is_ordered(self) -> bool:
         """Whether facts of this kind come from an operator's command. Every node publishes each such fact and says
         whether it has stored the fact, so that the command can report which nodes have confirmed it.
         """
-        return self is FactKind.REVOKED_SUBJECT
+        return self not in (FactKind.ENDED_SESSION, FactKind.PROTECTED_ENDPOINT)
 
 
 class FactKey(NamedTuple):

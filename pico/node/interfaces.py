@@ -27,6 +27,18 @@ class SeenToken:
 
 
 @attrs.frozen
+class Member:
+    """What the token of an agent that has joined the fleet says about it. The token's subject is the agent's ID.
+
+    :ivar has_former_key: whether the key that signed the token is being replaced.
+    """
+
+    name: str
+    ephemeral: bool
+    has_former_key: bool = False
+
+
+@attrs.frozen
 class Identity:
     """The authenticated tenant of a request or tunnel, and its permissions.
 
@@ -37,6 +49,7 @@ class Identity:
     :ivar subject: the token's ``sub`` claim; may be empty.
     :ivar id: the token's ``jti`` claim; may be empty.
     :ivar token: the record of the token for ``pico token list``; ``None`` if the sender has no token.
+    :ivar member: ``None`` unless the sender has joined the fleet.
     """
 
     tenant: TenantId
@@ -47,6 +60,7 @@ class Identity:
     id: str = ""
     ports: bool = True
     token: SeenToken | None = attrs.field(default=None, eq=False, repr=False)
+    member: Member | None = None
 
     def may_use(self, endpoint: str) -> bool:
         """Whether an endpoint is permitted."""

@@ -19,6 +19,7 @@ PREFIX: Final = "/pico/v1/fleet/"
 CHALLENGE_PATH: Final = PREFIX + "challenge"
 JOIN_PATH: Final = PREFIX + "join"
 TOKEN_PATH: Final = PREFIX + "token"
+AGENT_PATHS: Final = (PREFIX.encode("ascii"),)
 
 #: The capability of a tunnel whose token can be replaced while the tunnel stays open.
 RENEW: Final = "renew"

@@ -40,6 +40,9 @@ MAX_CONNECTIONS = 256
 #: The maximum number of bytes that are kept of a request body. The rest is ignored.
 MAX_FORM = 16_384
 
+#: The advice for a request that :func:`is_rebound` refuses.
+REBOUND = "from this machine, use localhost, its host name or an IP address, as in http://localhost:8002"
+
 #: Header lines of the responses that are meant for programs.
 _API_LINES = (b"X-Content-Type-Options: nosniff", b"Cache-Control: no-store")
 
@@ -166,6 +169,7 @@ def make_site(
     clock: IReactorTime,
     forward: Forward | None = None,
     check: Check | None = None,
+    mounted: Mapping[str, Handler] | None = None,
 ) -> Site:
     """Create the protocol factory of a site that routes requests by path.
 
@@ -175,6 +179,7 @@ def make_site(
         client may stall while receiving a response.
     :param max_connections: the number of connections at which a new connection evicts an old connection.
     :param check: called before anything else is done with a request.
+    :param mounted: handlers that route and authorize all requests below a top-level path themselves.
     """
     settings = ServerSettings(
         head_timeout=timeout,
@@ -184,7 +189,7 @@ def make_site(
         limits=HTTP1Limits(hostless=True),
     )
     return Site(
-        _Router(pages, actions or {}, forward, check),
+        _Router(pages, actions or {}, forward, check, mounted or {}),
         Deadlines(clock),
         settings,
         max_connections=max_connections,
@@ -201,7 +206,9 @@ class _Router:
         actions: Mapping[str, Handler],
         forward: Forward | None,
         check: Check | None,
+        mounted: Mapping[str, Handler],
     ) -> None:
+        self._mounted = mounted
         self._paths = [path for path in (*pages, *actions) if not path.endswith("/*")]
         self._handlers: dict[str, dict[str, Handler]] = {}
         for handlers, methods in ((pages, ("GET", "HEAD")), (actions, ("POST",))):
@@ -221,9 +228,11 @@ class _Router:
         if request.target.startswith(TUNNEL_PATHS):
             error = "this is an admin port; set connect.url to the upstream port, usually 8001"
             return error_page(HTTPStatus.BAD_REQUEST, error)
-        if path != "/health" and is_local(request.local) and _is_rebound(request.host):
-            detail = "from this machine, use localhost, its host name or an IP address, as in http://localhost:8002"
-            return error_page(HTTPStatus.FORBIDDEN, "host not permitted", detail)
+        mounted = self._mounted.get("/".join(path.split("/")[:2]))
+        if mounted is not None:
+            return mounted(request)
+        if path != "/health" and is_rebound(request):
+            return error_page(HTTPStatus.FORBIDDEN, "host not permitted", REBOUND)
         asked = self._check(request) if self._check is not None else request
         if isinstance(asked, Response):
             return asked
@@ -251,14 +260,14 @@ class _Router:
         return f"did you mean {similar[0]}?" if similar else f"there are {', '.join(self._paths)}"
 
 
-def _is_rebound(host: bytes) -> bool:
+def is_rebound(request: PageRequest) -> bool:
     """Return whether the Host of a request to a loopback address is a foreign name, which suggests DNS rebinding.
 
     To the browser, such a page and this port are the same site, so the page could read all responses.
     """
-    if not host:
-        return False  # no browser omits it, but health checks do
-    name = host.decode("latin-1").lower()
+    if not request.host or not is_local(request.local):
+        return False  # no browser omits the host, but health checks do
+    name = request.host.decode("latin-1").lower()
     name = name.partition("]")[0] if name.startswith("[") else name.partition(":")[0]
     return name != "localhost" and not is_ip(name.strip("[]")) and not is_own_name(name)
 

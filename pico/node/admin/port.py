@@ -197,6 +197,7 @@ def make_admin_site(
     pages: Mapping[str, Handler] | None = None,
     actions: Mapping[str, Handler] | None = None,
     check: Check | None = None,
+    mounted: Mapping[str, Handler] | None = None,
 ) -> Site:
     """Create the protocol factory of the admin port.
 
@@ -204,6 +205,7 @@ def make_admin_site(
     :param pages: additional handlers for GET, keyed by absolute path.
     :param actions: the handlers for POST, keyed by absolute path.
     :param check: refuses requests, or finds the tenant whose endpoints they may see.
+    :param mounted: see :func:`~pico.net.pages.routes.make_site`.
     """
 
     def node_id(request: PageRequest) -> NodeId:
@@ -270,6 +272,7 @@ def make_admin_site(
         max_connections=max_connections,
         forward=forward,
         check=check,
+        mounted=mounted,
     )
 
 

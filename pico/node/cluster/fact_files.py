@@ -101,21 +101,28 @@ class FactFile:
         return msgspec.json.encode([(key.tenant, key.name, *period) for key, period in known.items()])
 
 
-class RevocationFile(FactFile):
-    """The file of revocations. Each entry has a tenant, a subject and a cutoff time."""
+class OrderedFile(FactFile):
+    """The file of a kind of fact that operators order, such as the removal of an agent."""
 
     _consequence = "a restart makes this node accept revoked tokens, unless another node knows them"
+    _repair = "repeat the removals that the database does not have yet"
 
     def load(self) -> None:
         super().load()
         if self._file.damage:
             raise ConfigError(
                 f"state_dir: cannot read the revoked tokens in {self._file.path}: {self._file.damage}; restore the "
-                "file from a backup or another node, or delete it and revoke the tokens again"
+                f"file from a backup or another node, or delete it and {self._repair}"
             )
 
     def _catch_all(self, modified: float) -> None:
         """Revoking all tokens could not be undone. A running node restores the file, and no other node starts."""
+
+
+class RevocationFile(OrderedFile):
+    """The file of revocations. Each entry has a tenant, a subject and a cutoff time."""
+
+    _repair = "revoke the tokens again"
 
     def _decode(self, data: bytes) -> _Content:
         rows = msgspec.json.decode(data, type=list[tuple[str, str, Annotated[int, msgspec.Meta(ge=0, lt=NEVER)]]])
@@ -170,4 +177,8 @@ def make_fact_files(state_dir: Path, facts: Facts, time_of_day: Callable[[], flo
         FactFile(state_dir / "facts" / f"{kind.value}.json", kind, facts, time_of_day) for kind in _AFTER_DAMAGE
     )
     revocations = RevocationFile(state_dir / "revocations.json", FactKind.REVOKED_SUBJECT, facts, time_of_day)
-    return [revocations, sessions, endpoints, FormerSessionFile(state_dir / FORMER_FILE, sessions)]
+    agents = [
+        OrderedFile(state_dir / "facts" / f"{kind.value}.json", kind, facts, time_of_day)
+        for kind in (FactKind.REMOVED_AGENT, FactKind.RESTRICTED_AGENT)
+    ]
+    return [revocations, *agents, sessions, endpoints, FormerSessionFile(state_dir / FORMER_FILE, sessions)]

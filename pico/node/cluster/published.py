@@ -11,6 +11,8 @@ key                        value
 ``status``                 ``leaving`` while the node drains or stops; otherwise ``active`` or missing
 ``process``                if the node is one of several processes that have the same address: a tag that they share,
                            and the process's own ports for the others, TCP and UDP
+``database``               the ID of the fleet's database, its highest count of changes, and the ID of the database that
+                           this node reaches; see :mod:`pico.node.fleet.ledger`
 ``/`` tenant NUL endpoint  the endpoint's number of tunnels, their load, the machine of an agent, what its
                            service speaks, if that is not HTTP, the port that it got for clients, the owner of an
                            endpoint without a tenant, and ``rules`` if its agents have access rules. If they only need
@@ -20,6 +22,8 @@ key                        value
 ``#`` tenant NUL endpoint  when the endpoint last had access rules and until when it stays protected
 ``~`` tenant NUL subject   the time before which the subject's tokens were issued that are revoked, and ``stored`` if
                            the node has written the revocation to its state directory
+``^`` tenant NUL name      the lowest valid generation of a joined agent, when that expires, and ``stored`` as above
+``<`` tenant NUL agent ID  the same for the lowest valid revision; see :mod:`pico.node.fleet.removals`
 ``-`` session              when an ended session would have expired, for earlier versions, which know no ``=``. A
                            leading zero marks the copy of a ``=`` key
 ========================== ==============================================================================
@@ -34,7 +38,7 @@ from collections.abc import Callable, Iterable
 import attrs
 
 from pico.base.names import CLIENTS, MAX_MACHINE, MAX_NAME, OWNER_DIGITS, PROTOCOLS, EndpointKey, TenantId
-from pico.node.facts import NEVER, FactKey, FactKind, Period
+from pico.node.facts import MAX_AGENT_FACTS, NEVER, FactKey, FactKind, Period
 from pico.node.fair_table import FairTable
 from pico.node.gossip.versioned_map import Change
 from pico.node.tokens.revocations import MAX_REVOCATIONS, Subject
@@ -51,7 +55,7 @@ MAX_PUBLISHED_FACTS = 25_000
 
 #: The maximum number of keys of a node. Earlier versions publish up to 100,000, and accept twice as many. Nodes
 #: that were separated may have accepted different revocations, so there is room for more than the limit.
-MAX_KEYS = 1000 + MAX_ENDPOINTS + 2 * MAX_PUBLISHED_FACTS + 3 * MAX_REVOCATIONS
+MAX_KEYS = 1000 + MAX_ENDPOINTS + 2 * MAX_PUBLISHED_FACTS + 3 * MAX_REVOCATIONS + 2 * MAX_AGENT_FACTS
 
 #: The maximum total size of a node's keys and values in bytes.
 MAX_PUBLISHED = 64 * 1024 * 1024
@@ -78,7 +82,13 @@ _PROTOCOLS = {protocol.encode(): protocol for protocol in (*PROTOCOLS, CLIENTS)}
 _DOWN = b"!"
 
 #: How the keys of remembered facts begin. One byte leaves room for the longest names.
-_PREFIXES = {FactKind.ENDED_SESSION: b"=", FactKind.PROTECTED_ENDPOINT: b"#", FactKind.REVOKED_SUBJECT: b"~"}
+_PREFIXES = {
+    FactKind.ENDED_SESSION: b"=",
+    FactKind.PROTECTED_ENDPOINT: b"#",
+    FactKind.REVOKED_SUBJECT: b"~",
+    FactKind.REMOVED_AGENT: b"^",
+    FactKind.RESTRICTED_AGENT: b"<",
+}
 _KINDS = {prefix: kind for kind, prefix in _PREFIXES.items()}
 
 #: Values of :attr:`Fact.STATUS`.
@@ -94,6 +104,7 @@ class Fact(enum.Enum):
     VERSION = b"version"
     STATUS = b"status"
     PROCESS = b"process"
+    DATABASE = b"database"
     #: Tells the previous processes of a node that an operator has drained it. They are all leaving in any case.
     DRAINED = b"drained"
 
@@ -170,7 +181,7 @@ def read_key(data: bytes) -> Fact | EndpointKey | FactKey | DownEndpoint:
     except UnicodeDecodeError:
         raise UnknownKey from None
     if kind in _KINDS:
-        if _KINDS[kind] is FactKind.REVOKED_SUBJECT and Subject(key.tenant, key.endpoint).problem:
+        if _KINDS[kind].is_ordered and Subject(key.tenant, key.endpoint).problem:
             raise UnknownKey
         return FactKey(_KINDS[kind], key.tenant, key.endpoint)
     return key if kind == b"/" else DownEndpoint(key)

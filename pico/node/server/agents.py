@@ -47,7 +47,7 @@ class Agents(Part):
         )
         self.port = UpstreamPort(
             node.registry,
-            verifier=verifiers.agents,
+            verifier=verifiers.tunnels,
             settings=upstream_settings(config, node.id),
             cache=node.cache,
             deadlines=node.deadlines,
@@ -80,7 +80,7 @@ class Agents(Part):
         return commit
 
     def use_verifiers(self, verifiers: PortVerifiers) -> None:
-        self.port.use_verifier(verifiers.agents)
+        self.port.use_verifier(verifiers.tunnels)
 
     def drain(self) -> None:
         self.port.drain()

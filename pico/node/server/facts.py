@@ -91,7 +91,7 @@ class SharedFacts(Part):
 
         while node.clock.seconds() < deadline and any(each.serves and not knows(each) for each in node.table.entries):
             await deferLater(node.clock, _POLL_INTERVAL)
-        problems = {str(node.id): _problem(True, self._confirmed[key][1], Status.ACTIVE)}
+        problems = {str(node.id): _problem(True, self._confirmed.get(key, (period, False))[1], Status.ACTIVE)}
         for entry in node.table.entries:
             problem = _problem(knows(entry), key in entry.stored, entry.reach)
             # A previous process of this node matters only if it still holds connections and has not confirmed.
@@ -140,7 +140,11 @@ class SharedFacts(Part):
 
     def _clean_up(self) -> None:
         self._cleanup_timer.set(TIDY_INTERVAL)
-        self._reported.difference_update(self._facts.expire())
+        expired = self._facts.expire()
+        self._reported.difference_update(expired)
+        for key in self._confirmed.keys() & expired:
+            del self._confirmed[key]
+            self._cluster.publish_fact(key, None)
         self._write()
         for key in [key for key in self._published if self._facts.get(key) is None]:
             self._withdraw(key)

@@ -31,7 +31,10 @@ from pico.node.proxy.port import ProxyPort
 from pico.node.server.base import Node
 from pico.node.tokens.audit import log_refusal
 from pico.node.upstream.port import UpstreamPort
+from pico.wire.fleet import AGENT_PATHS
 from pico.wire.http1.events import RequestHead
+
+_FOR_AGENTS = (*TUNNEL_PATHS, *AGENT_PATHS)
 
 
 class PortListener:
@@ -267,7 +270,7 @@ class SharedPort(Application):
         return self._proxy_port.request_malformed(server, status, reason)
 
     def request_received(self, server: HTTPServerProtocol, head: RequestHead) -> RequestHandler | None:
-        if head.path.startswith(TUNNEL_PATHS) and name_of_host(head.host or b"") == self._domain:
+        if head.path.startswith(_FOR_AGENTS) and name_of_host(head.host or b"") == self._domain:
             self._proxy_port.connection_lost(server)
             server.use_application(self._upstream_port)
             return self._upstream_port.adopt(server, head)

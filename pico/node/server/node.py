@@ -4,6 +4,7 @@
 - :class:`~.facts.SharedFacts`: the records that all nodes must remember, in files and in gossip.
 - :class:`~.certificates.Certificates`: automatic certificates for the ports below.
 - :class:`~.agents.Agents`: the upstream port, and the agents' tunnels.
+- :class:`~.fleet.Fleet`: invitations, the agents that have joined with one, and their database.
 - :class:`~.clients.Clients`: the routing of requests to endpoints, and the middleware that requests must pass.
 - :class:`~.logins.Logins`: visitor login, if an identity provider is configured.
 - :class:`~.raw_clients.RawClients`: the ports for TCP, UDP and TLS passthrough clients.
@@ -38,6 +39,8 @@ from pico.errors import ConfigError
 from pico.net.tls_server import watch_tls
 from pico.node.acme.messages import IAuthorities
 from pico.node.admin.port import drain_actions
+from pico.node.fleet.removals import Removals
+from pico.node.fleet.tokens import MemberTokens, WithMembers
 from pico.node.interfaces import IVerifier
 from pico.node.parent.messages import Briefing
 from pico.node.server.agents import Agents
@@ -47,6 +50,7 @@ from pico.node.server.client_listeners import ClientListeners
 from pico.node.server.clients import Clients
 from pico.node.server.cluster import Cluster, StaticCluster
 from pico.node.server.facts import SharedFacts
+from pico.node.server.fleet import Fleet
 from pico.node.server.listener import check_ports
 from pico.node.server.logins import Logins
 from pico.node.server.operators import Operators
@@ -150,6 +154,15 @@ def _assemble(
         from pico.node.server.ssh import SSH  # it takes long to import
 
         ssh = SSH(node)
+    removals = Removals(node.facts, node.time_of_day)
+    members = MemberTokens(
+        config.state_dir,
+        removals,
+        node.revocations,
+        node.seen_tokens,
+        now=node.clock.seconds,
+        time_of_day=node.time_of_day,
+    )
     make_verifiers = partial(
         make_port_verifiers,
         reactor=node.reactor,
@@ -158,6 +171,7 @@ def _assemble(
         issuers={},
         override=verifier,
         with_keys=ssh.with_keys if ssh is not None else None,
+        with_members=partial(WithMembers, members),
         revocations=node.revocations,
         seen=node.seen_tokens,
     )
@@ -166,6 +180,7 @@ def _assemble(
     facts = SharedFacts(node, cluster)
     certificates = Certificates(node, cluster, authorities)
     agents = Agents(node, verifiers, cluster, certificates.issued)
+    fleet = Fleet(node, verifiers, cluster, facts, agents, removals, members)
     clients = Clients(node, verifiers, cluster, agents)
     logins = Logins(node, clients)
     raw_clients = RawClients(node, cluster, agents, clients)
@@ -181,12 +196,13 @@ def _assemble(
     )
     drain_manager = DrainManager(node, [cluster, agents, clients, ssh or Part()], cluster.announce_drain)
     actions = drain_actions(node.view, drain_manager.drain, drain_manager.undrain)
-    operators = Operators(node, verifiers, cluster, certificates, agents, clients, raw_clients, facts, actions)
+    operators = Operators(node, verifiers, cluster, certificates, agents, clients, raw_clients, facts, fleet, actions)
     check_ports(config, node.inherited)
     parts = Parts(
         operators,
         cluster,
         facts,
+        fleet,
         agents,
         certificates,
         logins,
@@ -197,6 +213,6 @@ def _assemble(
     )
     watch_tls(node.metrics, {name: listener.tls for name, listener in parts.listeners.items()})
     reloader = Reloader(node, parts, make_verifiers, verifiers)
-    node.revocations.on_change = reloader.check_connections
+    node.revocations.on_change = removals.on_change = reloader.check_connections
     agent_command = write_agent_command(config, node.time_of_day()) if new_key else ""
     return NodeService(node, parts, drain_manager, reloader, agent_command)

@@ -24,6 +24,7 @@ from pico.node.admin.sessions import DashboardSessions
 from pico.node.admin.traffic import INTERVAL, FailedRequest, Traffic
 from pico.node.cluster.metrics import GossipView
 from pico.node.cluster.published import Fact
+from pico.node.fleet.routes import PREFIX
 from pico.node.interfaces import TunnelStatus
 from pico.node.proxy.responses import reason_of
 from pico.node.server.agents import Agents
@@ -32,6 +33,7 @@ from pico.node.server.certificates import Certificates
 from pico.node.server.clients import Clients
 from pico.node.server.cluster import Cluster
 from pico.node.server.facts import SharedFacts
+from pico.node.server.fleet import Fleet
 from pico.node.server.listener import make_listener
 from pico.node.server.raw_clients import RawClients
 from pico.node.server.token_routes import TokenRoutes
@@ -61,6 +63,7 @@ class Operators(Part):
         clients: Clients,
         raw_clients: RawClients,
         facts: SharedFacts,
+        fleet: Fleet,
         actions: Mapping[str, Handler],
     ) -> None:
         """:param actions: the handlers of POST requests, by absolute path."""
@@ -69,6 +72,7 @@ class Operators(Part):
         self._cluster = cluster
         self._reports = Reports(node, cluster, certificates, agents, clients)
         self._view = view
+        self._callers = fleet.callers
         self._access = AdminAccess(
             node.id,
             config.admin.allow_control_from,
@@ -130,6 +134,7 @@ class Operators(Part):
                 **dashboard.actions,
             },
             check=sessions.check,
+            mounted={PREFIX: fleet.api},
         )
         if cluster.has_secret:
             # Twisted's method has no types.
@@ -138,6 +143,7 @@ class Operators(Part):
 
     def open(self) -> None:
         self.listener.open()
+        self._callers.port = self.listener.host.port if self.listener.host is not None else 0
         self._view.admin_addr = self.listener.advertised
         self._cluster.publish(Fact.ADMIN_ADDR, self._view.admin_addr)
         self._reports.start()

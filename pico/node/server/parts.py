@@ -16,6 +16,7 @@ from pico.node.server.client_listeners import ClientListeners
 from pico.node.server.clients import Clients
 from pico.node.server.cluster import Cluster
 from pico.node.server.facts import SharedFacts
+from pico.node.server.fleet import Fleet
 from pico.node.server.listener import PortListener
 from pico.node.server.logins import Logins
 from pico.node.server.operators import Operators
@@ -33,6 +34,7 @@ class Parts:
     operators: Operators
     cluster: Cluster
     facts: SharedFacts
+    fleet: Fleet
     agents: Agents
     certificates: Certificates
     logins: Logins

@@ -80,6 +80,7 @@ def _token_settings(config: ServerConfig) -> object:
         config.tenants,
         config.access,
         config.revoked_tokens,
+        config.cluster.secret_keys,
     )
 
 

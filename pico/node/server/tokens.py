@@ -175,6 +175,8 @@ class PortVerifiers:
     :ivar resources: the endpoints whose clients need a token from an OAuth authorization server.
     :ivar sources: the sources of all the verifiers' keys.
     :ivar access: the verifier for access rules that require a token.
+    :ivar tunnels: the verifier of the upstream port, which accepts joined agents in addition to ``agents``.
+    :ivar fleet: the verifier for requests to the admin port that change the fleet.
     """
 
     config: ServerConfig
@@ -185,6 +187,8 @@ class PortVerifiers:
     resources: Mapping[EndpointKey, ProtectedResource]
     sources: Sequence[KeySource]
     access: IVerifier
+    tunnels: IVerifier
+    fleet: IVerifier
 
 
 def make_port_verifiers(
@@ -196,6 +200,7 @@ def make_port_verifiers(
     issuers: MutableMapping[KeySet, KeySource],
     override: IVerifier | None = None,
     with_keys: Callable[[IVerifier], IVerifier] | None = None,
+    with_members: Callable[[IVerifier], IVerifier] = lambda verifier: verifier,
     revocations: Revocations | None = None,
     seen: SeenTokens | None = None,
 ) -> PortVerifiers:
@@ -204,6 +209,7 @@ def make_port_verifiers(
     :param issuers: a cache of key sources, which keeps fetched keys across reloads.
     :param override: a verifier for agents and clients to use instead of the configured token checks.
     :param with_keys: wraps the agents' verifier so that it also accepts clients that logged in with an SSH key.
+    :param with_members: wraps that verifier so that it also accepts the agents that have joined the fleet.
     :raises ConfigError: a key cannot be used.
     """
     sources: list[KeySource] = []
@@ -255,7 +261,7 @@ def make_port_verifiers(
     # Clients need tokens only if the port itself has a key.
     with_tenants = make_with_tenants if _is_set(config.proxy.auth) else lambda *args: make(*args)[0]
     clients = override or with_tenants("proxy.auth", config.proxy.auth, "connect")
-    status, operate = make("admin.auth", config.admin.auth, "status", "operate")
+    status, operate, fleet = make("admin.auth", config.admin.auth, "status", "operate", "fleet")
     # A port with keys of its own asks all clients for a token. Otherwise, the upstream port's keys are used.
     access = clients
     if not override and _asks_for_tokens(config) and not _is_set(config.proxy.auth):
@@ -265,9 +271,8 @@ def make_port_verifiers(
     resources = _make_resources(
         config, lambda section, auth, right, tenant: make(section, auth, right, tenant=tenant)[0]
     )
-    return PortVerifiers(
-        config, agents if with_keys is None else with_keys(agents), clients, status, operate, resources, sources, access
-    )
+    agents = agents if with_keys is None else with_keys(agents)
+    return PortVerifiers(config, agents, clients, status, operate, resources, sources, access, with_members(agents), fleet)
 
 
 def _make_resources(

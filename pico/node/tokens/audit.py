@@ -55,6 +55,24 @@ def log_disconnection(key: EndpointKey, tunnel: str, identity: Identity | None, 
     )
 
 
+def log_joining(name: str, client: str, tenant: str, agent_id: str, invitation: str) -> None:
+    """Log that an agent has joined the fleet.
+
+    :param invitation: the ID of the invitation, which is no secret.
+    """
+    _log.info(
+        "agent joined: {agent} from {client} with the invitation {invitation}",
+        event="joined",
+        port="upstream",
+        client=client,
+        agent=name,
+        tenant=tenant or None,
+        subject=agent_id,
+        invitation=invitation,
+        log_always=True,
+    )
+
+
 def log_refusal(
     port: str,
     client: str,

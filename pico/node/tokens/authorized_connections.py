@@ -8,8 +8,10 @@ from itertools import islice
 from math import inf
 from typing import Generic, TypeVar
 
+import attrs
+
 from pico.base.names import EndpointKey
-from pico.errors import RemoteProtocolError, TokenExpired
+from pico.errors import RemoteProtocolError, TokenExpired, TokenOutdated
 from pico.net.deadlines import Deadline, Deadlines
 from pico.node.interfaces import Identity, IVerifier
 
@@ -25,6 +27,9 @@ RETRY_INTERVAL = 1.0
 #: Seconds between comparisons of the wall clock with the reactor's clock. A forward jump of the wall clock is ignored
 #: unless it is larger than this.
 CLOCK_INTERVAL = 1.0
+
+#: Seconds that a joined agent gets to replace a token that is outdated.
+RENEWAL_TIMEOUT = 5.0
 
 _Connection = TypeVar("_Connection")
 
@@ -51,12 +56,17 @@ class AuthorizedConnections(Generic[_Connection]):
         *,
         deadlines: Deadlines,
         time_of_day: Callable[[], float] = time.time,
+        ask_to_renew: Callable[[_Connection], None] = lambda connection: None,
     ) -> None:
         """:param on_expired: called with a connection whose token has expired.
         :param on_revoked: called with a connection whose token the verifier no longer accepts, and the reason.
         :param time_of_day: returns the seconds since the epoch. Only this clock advances while the machine is
             suspended.
+        :param ask_to_renew: called with the connection of a joined agent that should send a new token.
         """
+        self._ask_to_renew = ask_to_renew
+        #: When each connection with an outdated token is closed, on the reactor's clock.
+        self._renewing: dict[_Connection, float] = {}
         self._verifier: IVerifier | None = verifier
         self._verifier_since = -inf
         self._verifiers: Mapping[EndpointKey, IVerifier] = {}
@@ -117,11 +127,32 @@ class AuthorizedConnections(Generic[_Connection]):
             ended[2].token.last_used = self._time_of_day()
         self._unchecked.pop(connection, None)
         self._postponed.pop(connection, None)
+        self._renewing.pop(connection, None)
         if connection in self._ends:
             self._ends.pop(connection)[0].cancel()
         if self._timer is not None and not self._connections:
             self._timer.cancel()
             self._timer = None
+
+    def renew(self, connection: _Connection, authorization: bytes) -> None:
+        """Let a new token of the same joined agent authorize a connection. An invalid token changes nothing."""
+        key, _, former = self._connections.get(connection, (None, None, None))
+        if key is None or former is None or former.member is None or self._verifier is None:
+            return
+        try:
+            found = self._verifier.verify(attrs.evolve(former, authorization=authorization).header)
+        except RemoteProtocolError:
+            return
+        if found.member is None or found.subject != former.subject:
+            return
+        if not found.may_use(key.endpoint) or (former.ports and not found.ports):
+            self._on_revoked(connection, "endpoint not permitted")
+            return
+        self._renewing.pop(connection, None)
+        end, _ = self._ends.pop(connection, (None, 0.0))
+        if end is not None:
+            end.cancel()
+        self.add(connection, key, found, expires=end is not None)
 
     def identities(self) -> list[Identity]:
         """Return the identity of each tracked connection."""
@@ -157,7 +188,8 @@ class AuthorizedConnections(Generic[_Connection]):
 
     def _check_all(self) -> None:
         self._next_check = self._clock.seconds() + CHECK_INTERVAL
-        self._unchecked = dict.fromkeys(self._connections)
+        # Connections that are waiting keep their places, so that frequent changes cannot starve them.
+        self._unchecked.update(dict.fromkeys(self._connections))
         self._postponed.clear()
         self._check_some()
 
@@ -200,14 +232,24 @@ class AuthorizedConnections(Generic[_Connection]):
         except TokenExpired:
             return True  # Already reported, or allowed to outlive its token.
         except RemoteProtocolError as error:
-            if error.code == 503:
+            if error.code == 503 or (isinstance(error, TokenOutdated) and self._awaits_renewal(connection)):
                 self._postponed[connection] = None
                 self._retry.set(RETRY_INTERVAL)
-                return False
+                return error.code != 503
             reason = f"{error.reason}: {error.detail}" if error.detail else error.reason
         else:
             if found.tenant == key.tenant and found.may_use(key.endpoint):
+                if found.member is not None and found.member.has_former_key:
+                    self._ask_to_renew(connection)
                 return True
             reason = "endpoint not permitted"
         self._on_revoked(connection, reason)
         return True
+
+    def _awaits_renewal(self, connection: _Connection) -> bool:
+        """Ask for a new token unless that was done before, and return whether it may still arrive in time."""
+        now = self._clock.seconds()
+        if connection not in self._renewing:
+            self._renewing[connection] = now + RENEWAL_TIMEOUT
+            self._ask_to_renew(connection)
+        return now < self._renewing[connection]

@@ -38,6 +38,7 @@ _HOW = {
     "pico forward needs --connect.token-file",
     Right.STATUS: "use --server.token-file, or send the header Authorization: Bearer TOKEN",
     Right.OPERATE: "use --server.token-file, or send the header Authorization: Bearer TOKEN",
+    Right.FLEET: "use --server.token-file, or send the header Authorization: Bearer TOKEN",
 }
 
 

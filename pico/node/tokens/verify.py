@@ -41,6 +41,8 @@ class Right(enum.Enum):
     OPERATE = "operate"
     #: Allows an agent to be assigned public TCP or UDP ports for its endpoints. The agent also needs SERVE.
     PORTS = "ports"
+    #: Allows inviting, changing and removing the agents of the fleet.
+    FLEET = "fleet"
 
 
 #: The rights of a token that has no ``pico.rights`` claim, as in Piko.

@@ -57,6 +57,7 @@ from pico.tunnel.errors import describe_disconnect
 from pico.tunnel.handshake import shown
 from pico.tunnel.session import STALL_CHECK_INTERVAL, TunnelSession, TunnelSettings
 from pico.tunnel.stream_pool import StreamPoolSettings
+from pico.wire.fleet import AGENT_PATHS, MAX_SIZE, NEW_TOKEN, RENEW, RENEW_NOW, TOKEN_PART
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.websocket.connection import ByteStream, Side
@@ -65,7 +66,7 @@ from pico.wire.yamux.session import Role
 from pico.wire.yamux.stream import GoAwayCode
 
 #: The capabilities that this node implements.
-CAPABILITIES = frozenset({ACCESS, UNPROTECTED, GO_AWAY, CLIENTS, *PROTOCOLS})
+CAPABILITIES = frozenset({ACCESS, UNPROTECTED, GO_AWAY, RENEW, CLIENTS, *PROTOCOLS})
 
 #: A notice from an agent is truncated to this many bytes.
 MAX_NOTICE = 300
@@ -119,6 +120,7 @@ class UpstreamPort(Application):
 
     :ivar proxy_port: this node's proxy port, which agents show in their output; 0 while it is not bound.
     :ivar public_port: the port of ``proxy.public_url``; 0 if clients connect to the proxy port directly.
+    :ivar fleet: responds to the requests with which agents join the fleet and renew their tokens.
     :ivar proxy_secure: whether clients use TLS.
     :ivar port_for: returns the public TCP or UDP port of a new tunnel's endpoint; 0 if there is none.
     :ivar tls_port: the port at which clients reach TLS passthrough endpoints; 0 if there is none.
@@ -158,8 +160,15 @@ class UpstreamPort(Application):
         self._upstreams: dict[TunnelUpstream, bool] = {}
         self._tenants = TenantTunnels()
         self._authorized = AuthorizedConnections[TunnelUpstream](
-            verifier, self._token_expired, self._token_revoked, deadlines=deadlines
+            verifier,
+            self._token_expired,
+            self._token_revoked,
+            deadlines=deadlines,
+            ask_to_renew=lambda upstream: upstream.notify(RENEW_NOW),
         )
+        #: The beginning of the new token that each agent is sending.
+        self._new_tokens: dict[TunnelUpstream, bytes] = {}
+        self.fleet: Application | None = None
         self.proxy_port = 0
         self.proxy_secure = False
         self.public_port = 0
@@ -263,6 +272,8 @@ class UpstreamPort(Application):
         return self.request_received(server, head)
 
     def request_received(self, server: HTTPServerProtocol, head: RequestHead) -> RequestHandler | None:
+        if self.fleet is not None and head.path.startswith(AGENT_PATHS):
+            return self.fleet.request_received(server, head)
         step = "path"
         endpoint = ""
         try:
@@ -522,9 +533,16 @@ class UpstreamPort(Application):
                 )
 
     def _noticed(self, upstream: TunnelUpstream, text: bytes) -> None:
-        """Handle a text message that an agent has sent over its tunnel. Only the message that its service is down has
-        an effect.
+        """Handle a text message that an agent has sent over its tunnel. It has an effect only if it is a part of a new
+        token, or says that the agent's service is down.
         """
+        if text.startswith((TOKEN_PART.encode(), NEW_TOKEN.encode())):
+            token = (self._new_tokens.pop(upstream, b"") + text.partition(b": ")[2])[:MAX_SIZE]
+            if text.startswith(NEW_TOKEN.encode()):
+                self._authorized.renew(upstream, b"Bearer " + token)
+            elif upstream in self._upstreams:
+                self._new_tokens[upstream] = token
+            return
         notice = shown(text[:MAX_NOTICE].decode("utf-8", "replace"))
         if not notice.startswith(SERVICE_DOWN) or upstream.problem:
             return
@@ -550,6 +568,7 @@ class UpstreamPort(Application):
             self._registry.count_down(upstream.key, -1)
         self._tenants.remove(upstream.key)
         self._authorized.remove(upstream)
+        self._new_tokens.pop(upstream, None)
         upstream.stop()
         server.switched_lost()
         detail = upstream.end or describe_disconnect(reason, "the agent closed it")

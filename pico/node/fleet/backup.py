@@ -1,0 +1,66 @@
+"""Copies the fleet's database, for a backup, a restore, or a move between SQLite and PostgreSQL. This blocks."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Generator, Iterator
+from contextlib import closing, contextmanager
+from typing import Final
+
+from pico.config.fleet import DatabaseAddress
+from pico.errors import PicoError
+from pico.node.fleet.connection import Connection, DatabaseUnavailable, Row, make_connection
+from pico.node.fleet.schema import MIGRATIONS, TABLES
+
+_BATCH: Final = 1000
+
+
+def copy_database(source: DatabaseAddress, target: DatabaseAddress, *, replace: bool) -> dict[str, int]:
+    """Copy one snapshot of a database in one transaction, including its ID, and return the rows of each table.
+
+    :param replace: whether the target may have records, which are then deleted.
+    :raises PicoError: nothing has been copied.
+    """
+    files = [each.path for each in (source, target) if os.path.exists(each.path)]
+    if source == target or (len(files) == 2 and os.path.samefile(*files)):
+        raise PicoError(f"{source!r} is both the source and the target; name the other one with --from or --to")
+    counts = dict.fromkeys(TABLES, 0)
+    with closing(_read(source)) as batches:
+        # The source is checked before anything is created.
+        first = next(batches)
+        with _connected(target) as connection, connection.transaction(create=True) as transaction:
+            transaction.lock()
+            _check_version(target, transaction.version)
+            if not replace and (transaction.changes or transaction.execute("SELECT 1 FROM invitations LIMIT 1")):
+                raise PicoError(f"{target!r} has the records of a fleet; to overwrite them, add --replace")
+            for table in TABLES[1:]:
+                transaction.execute(f"DELETE FROM {table}")
+            # Nodes that wait for the lock must find this row afterwards, so it is not deleted.
+            transaction.execute("UPDATE fleet SET id = ?, version = ?, changes = ?, replaces = ?", *first[1][0])
+            for table, rows in batches:
+                transaction.execute_many(f"INSERT INTO {table} VALUES ({', '.join('?' * len(rows[0]))})", rows)
+                counts[table] += len(rows)
+    return {table: counts[table] for table in TABLES[1:]}
+
+
+def _read(address: DatabaseAddress) -> Generator[tuple[str, list[Row]], None, None]:
+    with _connected(address) as connection, connection.transaction(read_only=True) as transaction:
+        _check_version(address, transaction.version)
+        for table in TABLES:
+            with closing(connection.batches(table, _BATCH)) as batches:
+                yield from ((table, rows) for rows in batches)
+
+
+@contextmanager
+def _connected(address: DatabaseAddress) -> Iterator[Connection]:
+    with closing(make_connection(address, time.time)) as connection:
+        try:
+            yield connection
+        except DatabaseUnavailable as error:
+            raise PicoError(f"cannot use the database {address!r}: {error}") from None
+
+
+def _check_version(address: DatabaseAddress, version: int) -> None:
+    if version > len(MIGRATIONS):
+        raise PicoError(f"a newer version of Pico has written {address!r}; copy it with that version")

@@ -1,0 +1,180 @@
+"""Authenticates the clients of the fleet's API, and bounds what each of them may do.
+
+Reading needs what the rest of the admin port needs for reading. A change needs a token with the right ``fleet``, which
+is signed either with a key of ``admin.auth`` or with the operator's key in the node's state directory. Being on the
+node's machine proves nothing, because an invitation is as good as a token.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Container, Iterable
+from pathlib import Path
+from typing import Final
+
+import attrs
+
+from pico.base.names import DEFAULT_TENANT, authorization_of
+from pico.base.state_files import StateFile
+from pico.config.addresses import is_local
+from pico.errors import RemoteProtocolError
+from pico.net.pages.routes import REBOUND, is_rebound
+from pico.net.pages.site import PageRequest
+from pico.node.interfaces import Identity, IVerifier
+from pico.node.tokens.audit import log_command, log_refusal
+from pico.node.tokens.keys import secret_key, sign_token
+from pico.node.tokens.verify import Policy, verify_token
+
+#: The file in ``state_dir`` with which ``pico fleet`` signs its tokens on the node's machine.
+OPERATOR_KEY: Final = "fleet/operator.key"
+
+#: The subject of such tokens, and the seconds for which they are valid.
+_SUBJECT: Final = "state_dir"
+_VALID: Final = 60
+
+_NEEDS: Final = (
+    "run the command on the node's machine as a user who can read its state_dir, for example with sudo, or set "
+    "admin.auth and send a token with the right fleet"
+)
+
+
+class KeyNeeded(RemoteProtocolError):
+    """A client on the node's machine has no credentials.
+
+    :ivar key_file: the path of the operator's key, which the client may be able to read.
+    """
+
+    def __init__(self, refusal: RemoteProtocolError, key_file: str) -> None:
+        super().__init__(refusal.code, refusal.reason, refusal.detail)
+        self.key_file = key_file
+
+
+@attrs.frozen
+class Caller:
+    """The bounds of a client's token.
+
+    :ivar tenant: the only tenant that the client may see; empty for all tenants.
+    :ivar endpoints: the endpoints that the client may grant; ``None`` for all.
+    :ivar ports: whether the client may grant public ports.
+    """
+
+    tenant: str = DEFAULT_TENANT
+    endpoints: Container[str] | None = None
+    ports: bool = True
+
+    def tenant_for(self, named: str) -> str:
+        """Return the tenant that a request is about, which by default is the token's tenant."""
+        if self.tenant and named not in ("", self.tenant):
+            raise RemoteProtocolError(403, "not permitted", f"the token is only for the tenant {self.tenant!r}")
+        return named or self.tenant
+
+    def covers(self, endpoints: Iterable[str], ports: bool) -> bool:
+        """Return whether the token has these permissions. Only a wildcard in the token matches a wildcard here."""
+        return (self.ports or not ports) and all(self.endpoints is None or each in self.endpoints for each in endpoints)
+
+    def check(self, endpoints: Iterable[str], ports: bool) -> None:
+        """Refuse a request about an agent or invitation that has permissions which the token lacks."""
+        if not self.covers((), ports):
+            raise RemoteProtocolError(403, "not permitted", "this concerns public ports; add the right ports to the token")
+        if not self.covers(endpoints, ports):
+            detail = "this concerns endpoints that pico.endpoints of the token does not contain"
+            raise RemoteProtocolError(403, "not permitted", detail)
+
+
+def key_file(path: Path) -> StateFile[str]:
+    """Return a state file with a random key. A damaged file counts as missing, because nothing depends on its key."""
+
+    def decode(data: bytes) -> str:
+        if len(bytes.fromhex(data.decode())) < 32:
+            raise ValueError("the key is too short")
+        return data.decode().strip()
+
+    return StateFile(path, decode, lambda key: f"{key}\n".encode())
+
+
+def read_or_create(file: StateFile[str]) -> str:
+    """Return the key in a file from :func:`key_file`, after generating a key if there is none.
+
+    :raises OSError: the file cannot be read or written right now.
+    """
+    if file.read() is None:
+        file.update(lambda stored: stored or secrets.token_hex(32))
+    return file.content or ""
+
+
+def operator_token(key: str, port: int, now: float) -> str:
+    """Sign a token with the operator's key. It is only valid for a moment and for one port, so that another program
+    that listens on this machine gains nothing by receiving it.
+    """
+    return sign_token({"sub": _SUBJECT, "aud": f"admin:{port}", "exp": int(now) + _VALID}, key)
+
+
+class Callers:
+    """Finds the :class:`Caller` of each request.
+
+    :ivar port: the number of the admin port.
+    :ivar status: the verifier for the right ``status``, which accepts everyone if ``admin.auth`` is not set.
+    :ivar fleet: the verifier for the right ``fleet``, which does the same.
+    """
+
+    def __init__(self, state_dir: str, status: IVerifier, fleet: IVerifier, time_of_day: Callable[[], float]) -> None:
+        self.port = 0
+        self.status = status
+        self.fleet = fleet
+        self._key = key_file(Path(state_dir).absolute() / OPERATOR_KEY) if state_dir else None
+        self._time_of_day = time_of_day
+
+    def identify(self, request: PageRequest, *, changes: bool) -> Caller:
+        """:raises RemoteProtocolError: the request is refused."""
+        try:
+            identity = self._verify(request, changes)
+            if changes and request.header("origin"):
+                raise RemoteProtocolError(403, "not permitted", "nodes do not accept this from web pages", identity)
+            if not identity.authorization and is_rebound(request):
+                raise RemoteProtocolError(403, "host not permitted", REBOUND)
+        except RemoteProtocolError as error:
+            offered = self._offer_key(request) if error.code == 401 else ""
+            if not offered or request.header("authorization"):
+                log_refusal("admin", request.peer, error.reason, error.detail, sender=error.sender)
+            raise KeyNeeded(error, offered) from None
+        if changes:
+            log_command(f"{request.method} {request.path[:100]}", request.peer, identity)
+        return Caller(identity.tenant, identity.endpoints, identity.ports)
+
+    def _verify(self, request: PageRequest, changes: bool) -> Identity:
+        def header(name: bytes) -> bytes:
+            return request.header(name.decode()).encode("latin-1", "replace")
+
+        authorization = authorization_of(header)
+        if self._is_operator(authorization):
+            return Identity(DEFAULT_TENANT, authorization=authorization, subject=_SUBJECT)
+        try:
+            identity = self.fleet.verify(header)
+        except RemoteProtocolError as error:
+            if not changes:
+                return self.status.verify(header)
+            raise (error if authorization else RemoteProtocolError(401, error.reason, _NEEDS)) from None
+        if changes and not identity.authorization:
+            raise RemoteProtocolError(401, "missing authorization", _NEEDS)
+        return identity
+
+    def _is_operator(self, authorization: bytes) -> bool:
+        try:
+            key = self._key.read() if self._key is not None and authorization else None
+            if key is not None:
+                token, policy = authorization.removeprefix(b"Bearer "), Policy(audience=f"admin:{self.port}")
+                verify_token(token, [secret_key(key)], policy, self._time_of_day())
+        except (OSError, RemoteProtocolError):
+            return False
+        return key is not None
+
+    def _offer_key(self, request: PageRequest) -> str:
+        """Return the path of the operator's key if the client is on this machine, and make sure that the key exists."""
+        is_direct = not (request.header("x-forwarded-for") or request.header("forwarded") or request.header("origin"))
+        if self._key is None or not is_direct or not (request.own or is_local(request.peer)) or is_rebound(request):
+            return ""
+        try:
+            read_or_create(self._key)
+        except OSError:
+            return ""
+        return str(self._key.path)

@@ -1,0 +1,193 @@
+"""The invitations in the database, and the transaction in which an agent joins with one.
+
+Every function that takes a transaction runs in the database's thread. Refusals are :class:`RemoteProtocolError` with
+an HTTP status, and are raised before anything is written.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+from collections.abc import Callable
+from hashlib import sha256
+from typing import Final, Literal
+
+import msgspec
+
+from pico.base.names import READABLE, similar_label
+from pico.errors import RemoteProtocolError
+from pico.node.fleet.connection import Transaction
+from pico.node.fleet.records import (
+    AgentRecord,
+    Observer,
+    find_agent,
+    from_columns,
+    full_name,
+    insert,
+    remove_agent,
+    select_agents,
+    update_agent,
+)
+from pico.wire.fleet import Proof
+
+#: Stands for the agent's name in the endpoints of an invitation.
+NAME: Final = "{name}"
+
+#: The maximum numbers of one tenant's invitations and agents in the database.
+MAX_INVITATIONS: Final = 100_000
+MAX_AGENTS: Final = 250_000
+
+#: A generated name has at most this many characters of the host name, a hyphen, and this many random characters.
+_MAX_BASE: Final = 40
+_SUFFIX: Final = 6
+
+#: The patterns that give each name endpoints of its own. A wildcard may only stand for whole labels before the name.
+_CONFINED: Final = re.compile(rf"(\*\.)?[^*{{}}]*{re.escape(NAME)}[^*{{}}]*|[^{{}}]*")
+
+_ASK: Final = "ask the fleet's operator for a new invitation"
+
+State = Literal["open", "used", "expired", "withdrawn"]
+
+
+class InvitationRecord(msgspec.Struct, frozen=True):
+    """A row of the table ``invitations``.
+
+    :ivar hash: the SHA-256 hash of the invitation's secret.
+    :ivar name: the agent's name. If the invitation has several uses or no name, each agent gets a generated name.
+    :ivar replaces: the ID of the agent whose machine is replaced; may be empty.
+    """
+
+    id: str
+    hash: str
+    tenant: str
+    name: str
+    endpoints: list[str]
+    labels: dict[str, str]
+    ports: bool
+    ephemeral: bool
+    replaces: str
+    uses: int
+    used: int
+    created: float
+    expires: float
+    withdrawn: float | None = None
+
+    def state(self, now: float) -> State:
+        if self.used >= self.uses:
+            return "used"
+        return "withdrawn" if self.withdrawn is not None else "expired" if self.expires <= now else "open"
+
+
+def hash_of(secret: str) -> str:
+    return sha256(secret.encode()).hexdigest()
+
+
+def random_text(length: int) -> str:
+    return "".join(secrets.choice(READABLE) for _ in range(length))
+
+
+def base_of(text: str) -> str:
+    """Return the part of a generated name that precedes its random suffix."""
+    return similar_label(text)[:_MAX_BASE].rstrip("-")
+
+
+def check_pattern(pattern: str) -> None:
+    """Refuse a pattern of endpoints that does not keep agents with different names apart."""
+    if not _CONFINED.fullmatch(pattern):
+        detail = (
+            f"with {pattern!r}, two agents could get the same endpoint; use {NAME} once, either without a wildcard, as "
+            f"in {NAME}-api, or as *.{NAME}"
+        )
+        raise RemoteProtocolError(409, "endpoints may overlap", detail)
+
+
+def select_invitations(transaction: Transaction, condition: str, *values: object) -> list[InvitationRecord]:
+    """Return the invitations that an SQL condition selects."""
+    names = InvitationRecord.__struct_fields__
+    rows = transaction.execute(f"SELECT {', '.join(names)} FROM invitations WHERE {condition}", *values)
+    return [InvitationRecord(*from_columns(names, row)) for row in rows]  # type: ignore[arg-type]  # by position
+
+
+def add_invitation(transaction: Transaction, invitation: InvitationRecord) -> None:
+    _check_room(transaction, "invitations", invitation.tenant, MAX_INVITATIONS)
+    insert(transaction, "invitations", invitation)
+
+
+def _check_room(transaction: Transaction, table: str, tenant: str, limit: int) -> None:
+    current = " AND removed IS NULL" if table == "agents" else ""
+    if transaction.execute(f"SELECT count(*) FROM {table} WHERE tenant = ?{current}", tenant)[0][0] >= limit:
+        raise RemoteProtocolError(409, f"too many {table}", f"a tenant can have at most {limit} {table} on record")
+
+
+def join(
+    transaction: Transaction, proof: Proof, generation_of: Callable[[str, str], int], observer: Observer
+) -> tuple[AgentRecord, bool]:
+    """Add the agent that has sent a proof, unless it has joined with this invitation before.
+
+    :param generation_of: returns the lowest generation that nodes accept for a tenant and a name.
+    :return: the agent, and whether it is new.
+    """
+    digest = hash_of(proof.secret)
+    # Guessing causes no lock.
+    if not transaction.execute("SELECT 1 FROM invitations WHERE hash = ?", digest):
+        raise RemoteProtocolError(403, "unknown invitation", f"this fleet has no such invitation; {_ASK}")
+    transaction.lock()
+    known = next(iter(select_agents(transaction, "key = ?", proof.key)), None)
+    invitation = next(iter(select_invitations(transaction, "hash = ?", digest)), None)
+    if known is not None and invitation is not None and known.invitation == invitation.id:
+        return known, False
+    if known is not None and known.removed is None:
+        raise RemoteProtocolError(409, "already joined", f"this key belongs to the agent {known.full_name}")
+    state = invitation.state(transaction.now) if invitation is not None else "expired"
+    if invitation is None or state != "open":
+        reason = {"used": "has been used up", "expired": "has expired", "withdrawn": "was withdrawn"}[state]
+        raise RemoteProtocolError(403, f"invitation {state}", f"the invitation {reason}; {_ASK}")
+    _check_room(transaction, "agents", invitation.tenant, MAX_AGENTS)
+    name = _take_name(transaction, invitation, proof.host, observer)
+    if known is not None:
+        update_agent(transaction, known, key=None)
+    tenant, now = invitation.tenant, transaction.now
+    former = "SELECT max(generation) FROM agents WHERE tenant = ? AND name = ? AND removed IS NOT NULL"
+    agent = AgentRecord(
+        id=random_text(20),
+        tenant=tenant,
+        name=name,
+        key=proof.key,
+        invitation=invitation.id,
+        endpoints=[each.replace(NAME, name) for each in invitation.endpoints],
+        labels=invitation.labels,
+        ports=invitation.ports,
+        ephemeral=invitation.ephemeral,
+        host=proof.host,
+        system=proof.system,
+        version=proof.version,
+        joined=now,
+        renewed=now,
+        generation=max(generation_of(tenant, name), transaction.execute(former, tenant, name)[0][0] or 0),
+    )
+    insert(transaction, "agents", agent)
+    transaction.execute("UPDATE invitations SET used = used + 1 WHERE id = ?", invitation.id)
+    transaction.count_change()
+    observer(transaction, agent)
+    return agent, True
+
+
+def _take_name(transaction: Transaction, invitation: InvitationRecord, host: str, observer: Observer) -> str:
+    """Return a name that no agent has, after removing the agent that the invitation replaces."""
+    tenant, name = invitation.tenant, invitation.name
+    if invitation.uses > 1 or not name:
+        base = base_of(name or host.partition(".")[0])
+        while True:
+            name = f"{base}-{random_text(_SUFFIX)}"
+            if find_agent(transaction, tenant, name) is None:
+                return name
+    present = find_agent(transaction, tenant, name)
+    if invitation.replaces and (present is None or present.id != invitation.replaces):
+        detail = f"the agent that the invitation replaces has been removed or replaced meanwhile; {_ASK}"
+        raise RemoteProtocolError(403, "invitation withdrawn", detail)
+    if present is not None and not invitation.replaces:
+        detail = f"another machine has joined as {full_name(tenant, name)} meanwhile; {_ASK}"
+        raise RemoteProtocolError(409, "name taken", detail)
+    if present is not None:
+        remove_agent(transaction, present, 0, observer)
+    return name

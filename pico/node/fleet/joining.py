@@ -1,0 +1,267 @@
+"""The routes on the port for agents through which agents join and renew their tokens.
+
+Anyone can reach them, so the work that they cause is bounded in steps. A request reaches the database only if it names
+the database's ID, which only invitations and identities contain, and if it is signed. Such requests wait in a queue that
+all addresses share fairly, and one transaction at a time answers a batch of them.
+"""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import islice
+from typing import Final, NamedTuple
+
+import attrs
+import msgspec
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+from twisted.logger import Logger
+
+from pico.access.limits import RequestRate
+from pico.base.bounded import BoundedDict
+from pico.base.metrics import Metrics
+from pico.errors import RemoteProtocolError
+from pico.net.addresses import network_of
+from pico.net.http.responses import Response
+from pico.net.pages.routes import error_page, json_page
+from pico.net.pages.site import PageRequest
+from pico.net.waiters import background
+from pico.node.fair_table import FairTable
+from pico.node.fleet.connection import Transaction
+from pico.node.fleet.invitations import join
+from pico.node.fleet.ledger import Ledger
+from pico.node.fleet.records import AgentRecord, select_agents, update_agent
+from pico.node.fleet.removals import Removals
+from pico.node.fleet.tokens import MemberTokens
+from pico.node.tokens.audit import log_joining, log_refusal
+from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH, MAX_SIZE, TOKEN_PATH, Challenge, Grant, Proof, encode, signed_text
+from pico.wire.jwt import decode_segment
+
+_log: Final = Logger(namespace="fleet")
+
+#: The maximum number of requests that wait for the database, and of requests in one transaction.
+MAX_WAITING: Final = 5000
+MAX_BATCH: Final = 50
+
+#: Seconds between two transactions, which leaves the database and the reactor to others.
+PAUSE: Final = 0.02
+
+#: The numbers of requests in a minute that one key may send, and of invalid invitations that one address may try.
+MAX_REQUESTS: Final = 60
+MAX_GUESSES: Final = 20
+
+#: The number of times that an agent renews its token, at least, within the token's lifetime.
+_RENEWALS: Final = 7
+
+#: The maximum number of characters that are kept of what an agent says about itself.
+_MAX_TEXT: Final = 100
+
+_NAMES: Final = {CHALLENGE_PATH: "challenge", JOIN_PATH: "join", TOKEN_PATH: "token"}
+
+_UNKNOWN: Final = "the fleet has no record of this agent, so it was removed or forgotten; it needs a new invitation"
+
+
+class Destination(NamedTuple):
+    """Where agents should connect, as the settings ``fleet.url`` and ``fleet.ca_file`` say."""
+
+    url: str
+    ca: list[bytes]
+
+
+@attrs.frozen(eq=False)
+class _Request:
+    proof: Proof
+    client: str
+    answer: Deferred[AgentRecord]
+
+
+#: An agent and whether it is new, or the refusal of its request.
+_Outcome = tuple[AgentRecord, bool] | RemoteProtocolError
+
+
+class Joining:
+    """Responds to the requests of agents.
+
+    :ivar destination: is sent to each agent with its token.
+    :ivar is_ready: returns whether this node has learned what the other nodes know.
+    """
+
+    def __init__(
+        self, ledger: Ledger, tokens: MemberTokens, removals: Removals, clock: IReactorTime, metrics: Metrics
+    ) -> None:
+        self.destination = Destination("", [])
+        self.is_ready: Callable[[], bool] = lambda: True
+        self._ledger = ledger
+        self._tokens = tokens
+        self._removals = removals
+        self._clock = clock
+        self._waiting: FairTable[_Request, None] = FairTable()
+        self._working: Deferred[None] | None = None
+        self._key_rate = RequestRate(MAX_REQUESTS, 60)
+        self._guess_rate = RequestRate(MAX_GUESSES, 60)
+        #: Until when each address that has tried too many invitations may not join.
+        self._blocked: BoundedDict[str, float] = BoundedDict(10_000)
+        self._responses = metrics.counters(
+            "pico_fleet_requests",
+            "Requests of agents for a challenge, to join the fleet, or for a new token, by HTTP status.",
+            ["route", "status"],
+        )
+
+    def stop(self) -> None:
+        if self._working is not None:
+            self._working.cancel()
+
+    def __call__(self, request: PageRequest) -> Deferred[Response]:
+        return Deferred.fromCoroutine(self._respond(request))
+
+    async def _respond(self, request: PageRequest) -> Response:
+        if request.path not in _NAMES:
+            return attrs.evolve(error_page(404, "not found"), close=True)
+        try:
+            response = json_page(await self._answer(request))
+        except RemoteProtocolError as error:
+            response = _refusal(error)
+            if error.code < 429:
+                log_refusal("upstream", request.peer, error.reason, error.detail, sender=error.sender)
+        self._responses[(_NAMES[request.path], str(response.status))].value += 1
+        # The proof follows the challenge on the same connection.
+        return attrs.evolve(response, close=request.path != CHALLENGE_PATH or response.status != 200)
+
+    async def _answer(self, request: PageRequest) -> Challenge | Grant:
+        if request.method != "POST":
+            raise RemoteProtocolError(405, "method not allowed", "use POST")
+        if not (self._ledger.address and self._ledger.is_used and self.is_ready()):
+            raise RemoteProtocolError(503, "no fleet", "this node is starting, or does not have the fleet's database")
+        if request.path == CHALLENGE_PATH:
+            return Challenge(self._tokens.make_challenge())
+        agent = await self._enqueue(self._check(request), request.peer)
+        return Grant(
+            id=agent.id,
+            tenant=agent.tenant,
+            name=agent.name,
+            endpoints=agent.endpoints,
+            token=self._tokens.issue(agent),
+            renew_after=agent.token_lifetime / _RENEWALS,
+            url=self.destination.url,
+            ca=self.destination.ca,
+        )
+
+    def _check(self, request: PageRequest) -> Proof:
+        """Check everything that needs no database, the cheapest first."""
+        proof, now = _parse(request), self._clock.seconds()
+        if not hmac.compare_digest(proof.database.encode(), self._ledger.mark.id.encode()):
+            raise RemoteProtocolError(503, "other fleet", "this node has the database of another fleet")
+        if proof.secret and self._blocked.get(network_of(request.peer), now) > now:
+            raise RemoteProtocolError(429, "too many attempts", "this address has tried too many invalid invitations")
+        self._tokens.check_challenge(proof.challenge)
+        _check_signature(proof)
+        if self._key_rate.begin(proof.key, now):
+            raise RemoteProtocolError(429, "too many attempts", "this agent has asked for too many tokens")
+        return proof
+
+    def _enqueue(self, proof: Proof, client: str) -> Deferred[AgentRecord]:
+        network, busy = network_of(client), RemoteProtocolError(429, "too many requests", "try again")
+        if len(self._waiting) >= MAX_WAITING:
+            displaced = self._waiting.displaced_by(network)
+            if displaced == network:
+                raise busy
+            self._take(self._waiting.oldest(displaced)).answer.errback(busy)
+        request: _Request = _Request(proof, client, Deferred(lambda _: self._waiting.pop(request)))
+        self._waiting.put(network, request, None)
+        if self._working is None or self._working.called:
+            self._working = Deferred.fromCoroutine(self._work())
+            background(self._working, _log, "answering agents")
+        return request.answer
+
+    def _take(self, request: _Request) -> _Request:
+        self._waiting.pop(request)
+        return request
+
+    async def _work(self) -> None:
+        while self._waiting:
+            batch = [self._take(request) for request in list(islice(self._waiting, MAX_BATCH))]
+            outcomes: Sequence[_Outcome]
+            try:
+                outcomes = await self._ledger.change(partial(self._look_up, [request.proof for request in batch]))
+            except RemoteProtocolError as error:
+                # The details are for operators, who find them in the status. Nobody else needs to wait for the same.
+                batch += [self._take(request) for request in list(self._waiting)]
+                outcomes = [RemoteProtocolError(503, error.reason, "the node's log says more; try again")] * len(batch)
+            for request, outcome in zip(batch, outcomes, strict=True):
+                self._deliver(request, outcome)
+            await deferLater(self._clock, PAUSE)
+
+    def _look_up(self, proofs: Sequence[Proof], transaction: Transaction) -> list[_Outcome]:
+        def outcome(proof: Proof) -> _Outcome:
+            try:
+                if proof.secret:
+                    return join(transaction, proof, self._removals.generation_of, self._ledger.notify)
+                return _renew(transaction, proof), False
+            except RemoteProtocolError as error:
+                return error
+
+        return list(map(outcome, proofs))
+
+    def _deliver(self, request: _Request, outcome: _Outcome) -> None:
+        if isinstance(outcome, RemoteProtocolError):
+            now = self._clock.seconds()
+            if outcome.reason == "unknown invitation":
+                self._blocked.put(network_of(request.client), now + self._guess_rate.begin(request.client, now))
+            if not request.answer.called:
+                request.answer.errback(outcome.with_traceback(None))
+            return
+        agent, is_new = outcome
+        if is_new:
+            log_joining(agent.full_name, request.client, agent.tenant, agent.id, agent.invitation)
+            if agent.generation > self._removals.generation_of(agent.tenant, agent.name):
+                self._ledger.check()  # The machine that this one replaces has to be disconnected.
+        if not request.answer.called:
+            request.answer.callback(agent)
+
+
+def _parse(request: PageRequest) -> Proof:
+    if len(request.body) >= MAX_SIZE:
+        raise RemoteProtocolError(413, "body too large", f"it must have fewer than {MAX_SIZE} bytes")
+    try:
+        proof = msgspec.json.decode(request.body, type=Proof)
+    except (ValueError, RecursionError) as error:
+        raise RemoteProtocolError(400, "invalid request", str(error)[:200]) from None
+    if bool(proof.secret) != (request.path == JOIN_PATH):
+        raise RemoteProtocolError(400, "invalid request", "a request has a secret if and only if it is for joining")
+    said = {name: getattr(proof, name)[:_MAX_TEXT] for name in ("host", "system", "version")}
+    return msgspec.structs.replace(proof, **{name: "".join(filter(str.isprintable, said[name])) for name in said})
+
+
+def _check_signature(proof: Proof) -> None:
+    try:
+        key = decode_segment(proof.key.encode())
+        # A key that could be spelled in two ways would be two agents.
+        if encode(key) != proof.key:
+            raise ValueError
+        signature = decode_segment(proof.signature.encode())
+        Ed25519PublicKey.from_public_bytes(key).verify(signature, signed_text(proof.database, proof.challenge))
+    except ValueError:
+        raise RemoteProtocolError(400, "invalid request", "key and signature must be Ed25519 values in Base64") from None
+    except InvalidSignature:
+        raise RemoteProtocolError(401, "invalid signature", "sign the challenge with the agent's key") from None
+
+
+def _renew(transaction: Transaction, proof: Proof) -> AgentRecord:
+    agent = next(iter(select_agents(transaction, "key = ?", proof.key)), None)
+    if agent is None:
+        raise RemoteProtocolError(410, "unknown agent", _UNKNOWN)
+    said = {"host": proof.host, "system": proof.system, "version": proof.version}
+    if agent.removed is None and (agent.ephemeral or any(getattr(agent, name) != said[name] for name in said)):
+        return update_agent(transaction, agent, renewed=transaction.now, **said)
+    return agent
+
+
+def _refusal(error: RemoteProtocolError) -> Response:
+    response = error_page(error.code, error.reason, error.detail)
+    line = {405: b"Allow: POST", 429: b"Retry-After: 5", 503: b"Retry-After: 5"}.get(error.code)
+    return attrs.evolve(response, lines=(*response.lines, line)) if line else response

@@ -1,0 +1,175 @@
+"""The routes that change and remove agents, and that look after the database."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import UNSET, UnsetType
+
+from pico.errors import RemoteProtocolError
+from pico.node.facts import FactKey, Period
+from pico.node.fleet.callers import Caller
+from pico.node.fleet.connection import Transaction
+from pico.node.fleet.database import TIMEOUT
+from pico.node.fleet.invitations import NAME, check_pattern
+from pico.node.fleet.inviting import EndpointList, Labels
+from pico.node.fleet.ledger import Health, Ledger
+from pico.node.fleet.listing import Agent, NamedAgent, describe_agent, get_agent
+from pico.node.fleet.records import AgentRecord, remove_agent, update_agent
+from pico.node.fleet.removals import Removals, fact_of
+from pico.node.fleet.routes import Arguments, Route
+from pico.node.tokens.verify import Endpoints
+
+#: Seconds for which a removal waits for the database, before the nodes enforce it on their own.
+REMOVAL_TIMEOUT: Final = 0.75
+
+
+class AgentChange(Arguments):
+    """New values for some of an agent's fields. `labels` replaces all labels."""
+
+    endpoints: EndpointList | UnsetType = UNSET
+    labels: Labels | UnsetType = UNSET
+    ports: bool | UnsetType = UNSET
+
+
+class Unconfirmed(msgspec.Struct):
+    """A node that has not stored a removal."""
+
+    node: str
+    reason: str
+
+
+class Removal(msgspec.Struct):
+    """The result of removing an agent."""
+
+    tenant: str
+    name: str
+    id: Annotated[
+        str | None,
+        msgspec.Meta(
+            description="`null` if the database was not available. The nodes then refuse whichever agent has this "
+            "name, and record the removal later."
+        ),
+    ]
+    confirmed: Annotated[list[str], msgspec.Meta(description="The nodes that have stored the removal.")]
+    unconfirmed: list[Unconfirmed]
+
+
+class DatabaseStatus(msgspec.Struct):
+    """What this node has last found out about the database."""
+
+    state: Health
+    problem: str
+
+
+class Acceptance(msgspec.Struct):
+    """The result of accepting a restored database."""
+
+    lost_changes: Annotated[int, msgspec.Meta(description="The joins, removals and other changes that it lacks.")]
+    withdrawn_invitations: int
+    removed_agents: Annotated[list[str], msgspec.Meta(description="Those whose removal the nodes still remembered.")]
+
+
+class Management:
+    """The handlers of the routes."""
+
+    def __init__(
+        self, ledger: Ledger, removals: Removals, order: Callable[[FactKey, Period], Awaitable[Mapping[str, str]]]
+    ) -> None:
+        """:param order: spreads a fact, and returns why each node has not stored it."""
+        self._ledger = ledger
+        self._removals = removals
+        self._order = order
+        self.routes = [
+            Route("PATCH", "/fleet/agents/{name}", self.change_agent, Agent, NamedAgent, AgentChange),
+            Route("DELETE", "/fleet/agents/{name}", self.remove_agent, Removal, NamedAgent),
+            Route("GET", "/fleet/database", self.show_database, DatabaseStatus),
+            Route("POST", "/fleet/database/accept", self.accept_database, Acceptance),
+        ]
+
+    async def change_agent(self, caller: Caller, named: NamedAgent, change: AgentChange) -> Agent:
+        """Change an agent's endpoints, labels or right to public ports."""
+        tenant = caller.tenant_for(named.tenant)
+        fields = {name: value for name, value in msgspec.structs.asdict(change).items() if value is not UNSET}
+        if change.endpoints is not UNSET:
+            for pattern in change.endpoints:
+                check_pattern(pattern)
+            fields["endpoints"] = [each.replace(NAME, named.name) for each in change.endpoints]
+        caller.check(fields.get("endpoints", ()), change.ports is True)
+        self._check_fleet()
+        if fields.keys() - {"labels"}:
+            self._removals.check_room(tenant)
+
+        def update(transaction: Transaction) -> tuple[AgentRecord, bool]:
+            transaction.lock()
+            agent = get_agent(transaction, tenant, named.name)
+            caller.check(agent.endpoints, agent.ports)
+            changed = msgspec.structs.replace(agent, **fields)
+            if changed == agent:
+                return agent, False
+            revision = transaction.count_change()
+            if Caller(tenant, Endpoints(changed.endpoints), changed.ports).covers(agent.endpoints, agent.ports):
+                return update_agent(transaction, agent, **fields), False
+            return update_agent(transaction, agent, **fields, revision=revision, restricted=transaction.now), True
+
+        agent, is_restricted = await self._ledger.change(update)
+        if is_restricted:
+            await self._order(*fact_of(agent))
+        return describe_agent(agent)
+
+    async def remove_agent(self, caller: Caller, named: NamedAgent) -> Removal:
+        """Remove an agent for good, and close its tunnels on all nodes.
+
+        Without the database, nobody can check an agent against a token's bounds, so only a token without bounds works.
+        """
+        tenant, is_unbounded = caller.tenant_for(named.tenant), caller.covers(["*"], ports=True)
+        self._check_fleet(shared=False)
+        key, period = self._removals.plan(tenant, named.name)
+
+        def remove(transaction: Transaction) -> AgentRecord:
+            transaction.lock()
+            agent = get_agent(transaction, tenant, named.name)
+            caller.check(agent.endpoints, agent.ports)
+            return remove_agent(transaction, agent, period.recorded, self._ledger.notify)
+
+        agent: AgentRecord | None = None
+        try:
+            agent = await self._ledger.change(remove, timeout=REMOVAL_TIMEOUT if is_unbounded else TIMEOUT)
+        except RemoteProtocolError as error:
+            if error.code != 503:
+                raise
+            if not is_unbounded:
+                detail = "until it is back, removing needs a token for the endpoint * with the rights fleet and ports"
+                raise RemoteProtocolError(503, error.reason, detail) from None
+        problems = await self._order(key, period.merge(fact_of(agent)[1]) if agent is not None else period)
+        if agent is None and all(problems.values()):
+            detail = "neither the database nor a node could store it, so it ends when the nodes restart; try again"
+            raise RemoteProtocolError(503, "removal not stored", detail)
+        return Removal(
+            tenant,
+            named.name,
+            agent.id if agent is not None else None,
+            [node for node, problem in problems.items() if not problem],
+            [Unconfirmed(node, problem) for node, problem in problems.items() if problem],
+        )
+
+    def _check_fleet(self, *, shared: bool = True) -> None:
+        if shared or not self._ledger.mark.changes:
+            self._ledger.check_shared()
+        if not self._ledger.is_used:
+            raise RemoteProtocolError(404, "no such agent", "no agent has joined yet; see 'pico fleet invite'")
+
+    async def show_database(self, caller: Caller, _: Arguments) -> DatabaseStatus:
+        """Show whether this node can use the database."""
+        return DatabaseStatus(self._ledger.health, "" if caller.tenant else self._ledger.problem)
+
+    async def accept_database(self, caller: Caller, _: Arguments) -> Acceptance:
+        """Let agents join and renew again after a backup was restored. This withdraws all open invitations."""
+        if caller.tenant or not caller.covers(["*"], ports=True):
+            detail = "this needs a token without a tenant, for the endpoint * and with the rights fleet and ports"
+            raise RemoteProtocolError(403, "not permitted", detail)
+        if not self._ledger.mark.changes:
+            raise RemoteProtocolError(409, "nothing to accept", "the nodes remember no changes of the fleet")
+        return Acceptance(*await self._ledger.accept())

@@ -1,0 +1,149 @@
+"""The agents in the database: how they are stored, changed, removed and forgotten.
+
+Every function takes a transaction, and runs in the database's thread.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+import msgspec
+
+from pico.node.fleet.connection import Row, Transaction
+
+#: Seconds for which an agent's token is valid. An ephemeral agent is forgotten when its last token has expired.
+TOKEN_LIFETIME: Final = 7 * 86_400
+EPHEMERAL_LIFETIME: Final = 86_400
+
+#: Seconds for which removed agents, and invitations that have expired, stay in the database.
+RETENTION: Final = 90 * 86_400
+
+#: The maximum number of rows that one call of :func:`forget_old` deletes from each table.
+_MAX_FORGOTTEN: Final = 5000
+
+
+class AgentRecord(msgspec.Struct, frozen=True):
+    """A row of the table ``agents``.
+
+    :ivar id: a random ID, which is the subject of the agent's tokens and is never reused.
+    :ivar key: the agent's public key; ``None`` if the agent was removed and its key has joined again.
+    :ivar invitation: the ID of the invitation with which the agent has joined.
+    :ivar renewed: when an ephemeral agent last got a token. Other agents cause no write when they renew.
+    :ivar generation: tells the agents apart that have had this name; see :mod:`pico.node.fleet.removals`. For a removed
+        agent, this is the generation at which the name is free again.
+    :ivar revision: the database's count of changes when the agent last lost a permission or was removed.
+    :ivar restricted: when that happened; ``None`` if it never has.
+    """
+
+    id: str
+    tenant: str
+    name: str
+    key: str | None
+    invitation: str
+    endpoints: list[str]
+    labels: dict[str, str]
+    ports: bool
+    ephemeral: bool
+    host: str
+    system: str
+    version: str
+    joined: float
+    renewed: float
+    generation: int = 0
+    revision: int = 0
+    restricted: float | None = None
+    removed: float | None = None
+
+    @property
+    def full_name(self) -> str:
+        return full_name(self.tenant, self.name)
+
+    @property
+    def token_lifetime(self) -> int:
+        return EPHEMERAL_LIFETIME if self.ephemeral else TOKEN_LIFETIME
+
+
+def full_name(tenant: str, name: str) -> str:
+    """Return the name by which commands know an agent, such as ``acme/headquarters``."""
+    return f"{tenant}/{name}" if tenant else name
+
+
+#: Is called within the transaction in which an agent joins or is removed. ``removed`` tells the two apart.
+Observer = Callable[[Transaction, AgentRecord], object]
+
+AGENT_COLUMNS: Final = ", ".join(f"agents.{name}" for name in AgentRecord.__struct_fields__)
+
+
+def to_column(value: object) -> object:
+    """Convert a field of a record to the value of its column. Lists and mappings are stored as JSON."""
+    if isinstance(value, list | dict):
+        return msgspec.json.encode(value, order="sorted").decode()
+    return int(value) if isinstance(value, bool) else value
+
+
+def from_columns(names: Sequence[str], row: Row) -> list[object]:
+    """Convert the values of a row to the fields of a record, which have these names."""
+    decode: Mapping[str, Callable[[str], object]] = {
+        "endpoints": msgspec.json.decode,
+        "labels": msgspec.json.decode,
+        "ports": bool,
+        "ephemeral": bool,
+    }
+    return [decode[name](value) if name in decode else value for name, value in zip(names, row, strict=False)]
+
+
+def insert(transaction: Transaction, table: str, record: msgspec.Struct) -> None:
+    """Add a record whose fields are named after the table's columns."""
+    names, values = record.__struct_fields__, map(to_column, msgspec.structs.astuple(record))
+    transaction.execute(f"INSERT INTO {table} ({', '.join(names)}) VALUES ({', '.join('?' * len(names))})", *values)
+
+
+def agent_of(row: Row) -> AgentRecord:
+    """Convert a row that begins with :data:`AGENT_COLUMNS`."""
+    return AgentRecord(*from_columns(AgentRecord.__struct_fields__, row))  # type: ignore[arg-type]  # by position
+
+
+def select_agents(transaction: Transaction, condition: str, *values: object) -> list[AgentRecord]:
+    """Return the agents that an SQL condition selects, including removed agents."""
+    return list(map(agent_of, transaction.execute(f"SELECT {AGENT_COLUMNS} FROM agents WHERE {condition}", *values)))
+
+
+def find_agent(transaction: Transaction, tenant: str, name: str) -> AgentRecord | None:
+    """Return the agent that has this name now."""
+    return next(iter(select_agents(transaction, "tenant = ? AND name = ? AND removed IS NULL", tenant, name)), None)
+
+
+def update_agent(transaction: Transaction, agent: AgentRecord, **fields: object) -> AgentRecord:
+    """Store new values for some of an agent's fields, and return the changed record."""
+    transaction.lock()
+    assignments = ", ".join(f"{name} = ?" for name in fields)
+    transaction.execute(f"UPDATE agents SET {assignments} WHERE id = ?", *map(to_column, fields.values()), agent.id)
+    return msgspec.structs.replace(agent, **fields)
+
+
+def remove_agent(transaction: Transaction, agent: AgentRecord, generation: int, observer: Observer) -> AgentRecord:
+    """Mark an agent as removed.
+
+    :param generation: the lowest generation that a later agent with this name may have.
+    """
+    now, revision, generation = transaction.now, transaction.count_change(), max(generation, agent.generation + 1)
+    removed = update_agent(transaction, agent, removed=now, restricted=now, revision=revision, generation=generation)
+    observer(transaction, removed)
+    return removed
+
+
+def forget_old(transaction: Transaction, *, ephemeral: bool) -> None:
+    """Delete the records whose retention has ended.
+
+    :param ephemeral: whether to delete the ephemeral agents whose tokens have expired, too.
+    """
+    now = transaction.now
+    conditions = [("invitations", "expires < ?", now - RETENTION), ("agents", "removed < ?", now - RETENTION)]
+    if ephemeral:
+        conditions.append(("agents", "ephemeral = 1 AND removed IS NULL AND renewed < ?", now - EPHEMERAL_LIFETIME))
+    for table, condition, before in conditions:
+        old = f"SELECT id FROM {table} WHERE {condition} LIMIT {_MAX_FORGOTTEN}"
+        if transaction.execute(old, before):
+            transaction.lock()
+            transaction.execute(f"DELETE FROM {table} WHERE id IN ({old})", before)

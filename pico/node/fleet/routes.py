@@ -1,0 +1,181 @@
+"""Serves a table of typed routes under ``/fleet`` on the admin port, and generates its OpenAPI description.
+
+The types in the table validate each request and describe it, so the API and its description cannot differ.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Sequence
+from datetime import UTC, datetime
+from typing import Annotated, Any, Final
+from urllib.parse import parse_qsl, unquote
+
+import attrs
+import msgspec
+from twisted.internet.defer import Deferred
+
+from pico import __version__
+from pico.errors import RemoteProtocolError
+from pico.net.http.responses import Response
+from pico.net.pages.routes import MAX_FORM, json_page
+from pico.net.pages.site import PageRequest
+from pico.node.fleet.callers import Caller, Callers, KeyNeeded
+
+PREFIX: Final = "/fleet"
+DESCRIPTION: Final = f"{PREFIX}/openapi.json"
+
+# The patterns end in \Z, because Python's $ would accept a final line break.
+AgentName = Annotated[
+    str,
+    msgspec.Meta(pattern=r"^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\Z", description="The agent's name, a DNS label."),
+]
+TenantName = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9_.@-]{0,63}\Z")]
+Limit = Annotated[int, msgspec.Meta(ge=1, le=1000, description="The maximum number of items in the response.")]
+Time = Annotated[datetime, msgspec.Meta(tz=True)]
+
+_ERRORS: Final = {
+    400: "The request is not valid.",
+    401: "The credentials are missing, or do not have the required right.",
+    403: "The token's tenant, endpoints or rights do not cover the request, or a web page has sent it.",
+    404: "There is no such record.",
+    409: "The request conflicts with the fleet's records or with the node's settings.",
+    413: "The body is too large.",
+    503: "The database cannot be used right now.",
+}
+
+
+class Arguments(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The base class of what a client sends, in which unknown names are errors."""
+
+
+class Problem(msgspec.Struct, omit_defaults=True):
+    """The body of every error."""
+
+    error: Annotated[str, msgspec.Meta(description="A fixed text that programs can compare.")]
+    detail: Annotated[str, msgspec.Meta(description="What is wrong, and what to do about it.")] = ""
+    key_file: Annotated[str, msgspec.Meta(description="The file with which `pico fleet` authenticates locally.")] = ""
+
+
+@attrs.frozen
+class Route:
+    """One route of the API.
+
+    :ivar path: the path, in which ``{name}`` stands for the field ``name`` of ``arguments``.
+    :ivar handle: takes the :class:`Caller`, the arguments and, if the route has one, the body. Its name is the ID of
+        the operation, and the first paragraph of its docstring is the summary.
+    :ivar result: the type that ``handle`` returns.
+    :ivar arguments: the type of the parameters in the path and the query string.
+    """
+
+    method: str
+    path: str
+    handle: Callable[..., Awaitable[object]]
+    result: Any
+    arguments: type[Arguments] = Arguments
+    body: type[Arguments] | None = None
+    status: int = 200
+
+    def match(self, path: str) -> dict[str, str] | None:
+        """Return the parameters in a path, or ``None`` if the path is not this route's."""
+        found = re.fullmatch(re.sub(r"\{(\w+)\}", r"(?P<\1>[^/]+)", self.path), path)
+        return {name: unquote(value) for name, value in found.groupdict().items()} if found else None
+
+
+def time_of(seconds: float) -> datetime:
+    """Convert seconds since the epoch to a time in a response, which has whole seconds."""
+    return datetime.fromtimestamp(int(seconds), UTC)
+
+
+class API:
+    """Responds to all requests under :data:`PREFIX`.
+
+    :ivar routes: the table, to which other parts of the node may add.
+    """
+
+    def __init__(self, callers: Callers, routes: Sequence[Route]) -> None:
+        self.routes = list(routes)
+        self._callers = callers
+
+    def __call__(self, request: PageRequest) -> Deferred[Response]:
+        return Deferred.fromCoroutine(self._respond(request))
+
+    async def _respond(self, request: PageRequest) -> Response:
+        method = "GET" if request.method == "HEAD" else request.method
+        if (method, request.path) == ("GET", DESCRIPTION):
+            return json_page(describe(self.routes))
+        routes = {route.method: route for route in self.routes if route.match(request.path) is not None}
+        if not routes:
+            return json_page(Problem("not found", f"{DESCRIPTION} lists the routes"), 404)
+        if method not in routes:
+            refusal = json_page(Problem("method not allowed", f"use {' or '.join(routes)}"), 405)
+            return attrs.evolve(refusal, lines=(*refusal.lines, b"Allow: " + ", ".join(routes).encode()))
+        route = routes[method]
+        try:
+            caller: Caller = self._callers.identify(request, changes=method != "GET")
+            return json_page(await route.handle(caller, *_parse(route, request)), route.status)
+        except RemoteProtocolError as error:
+            key_file = error.key_file if isinstance(error, KeyNeeded) else ""
+            return json_page(Problem(error.reason, error.detail, key_file), error.code)
+
+
+def _parse(route: Route, request: PageRequest) -> list[Arguments]:
+    if len(request.body) >= MAX_FORM:
+        raise RemoteProtocolError(413, "body too large", f"it must have fewer than {MAX_FORM} bytes")
+    query = request.target.decode("ascii", "replace").partition("?")[2]
+    pairs = [*parse_qsl(query, keep_blank_values=True), *(route.match(request.path) or {}).items()]
+    lists = {field.name for field in msgspec.inspect.type_info(route.arguments).fields if _is_list(field.type)}  # type: ignore[attr-defined]  # of a struct
+    values: dict[str, object] = {name: [value for key, value in pairs if key == name] for name in lists}
+    try:
+        for name, value in pairs:
+            if name in values and name not in lists:
+                raise ValueError(f"the parameter {name[:100]!r} is repeated")
+            values.setdefault(name, value)
+        parsed = [msgspec.convert(values, route.arguments, strict=False)]
+        if route.body is not None:
+            parsed.append(msgspec.json.decode(request.body, type=route.body))
+        elif request.body.strip():
+            raise ValueError("this route takes no body")
+    except (ValueError, RecursionError) as error:
+        detail = f"{str(error)[:300]}; {DESCRIPTION} describes the route".replace("\\\\Z", "$")
+        raise RemoteProtocolError(400, "invalid request", detail) from None
+    return parsed
+
+
+def _is_list(kind: msgspec.inspect.Type) -> bool:
+    return isinstance(kind.type if isinstance(kind, msgspec.inspect.Metadata) else kind, msgspec.inspect.ListType)
+
+
+def describe(routes: Sequence[Route]) -> object:
+    """Return the OpenAPI description of a table of routes."""
+    types = list(dict.fromkeys([Problem, *(each for route in routes for each in (route.result, route.body) if each)]))
+    references, components = msgspec.json.schema_components(types, ref_template="#/components/schemas/{name}")
+    content = {kind: {"application/json": {"schema": each}} for kind, each in zip(types, references, strict=True)}
+    paths: dict[str, dict[str, object]] = {}
+    for route in routes:
+        errors = {str(status): {"description": text, "content": content[Problem]} for status, text in _ERRORS.items()}
+        paths.setdefault(route.path, {})[route.method.lower()] = {
+            "operationId": route.handle.__name__,
+            "summary": " ".join((route.handle.__doc__ or "").partition("\n\n")[0].split()),
+            "parameters": _parameters(route),
+            **({"requestBody": {"required": True, "content": content[route.body]}} if route.body else {}),
+            "responses": {str(route.status): {"description": "Success.", "content": content[route.result]}, **errors},
+        }
+    description = {
+        "openapi": "3.1.0",
+        "info": {"title": "Pico's fleet", "version": __version__},
+        "security": [{"token": []}],
+        "paths": paths,
+        "components": {"schemas": components, "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}}},
+    }
+    return msgspec.Raw(msgspec.json.encode(description).replace(b'\\\\Z"', b'$"'))
+
+
+def _parameters(route: Route) -> list[object]:
+    _, components = msgspec.json.schema_components([route.arguments])
+    return [
+        {"name": name, "in": "path", "required": True, "schema": schema}
+        if f"{{{name}}}" in route.path
+        else {"name": name, "in": "query", "schema": schema}
+        for name, schema in components[route.arguments.__name__]["properties"].items()
+    ]

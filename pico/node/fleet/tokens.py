@@ -1,0 +1,209 @@
+"""Signs and verifies the tokens of joined agents, and the challenges with which agents prove who they are.
+
+These tokens have a key of their own, and only the port for agents knows that key. Whatever they claim, they can
+therefore never be used as a client's or an operator's token. Verifying one needs no database.
+"""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Callable, Collection, Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from zope.interface import implementer
+
+from pico.base.names import TenantId, authorization_of, tenant_header
+from pico.errors import RemoteProtocolError, TokenExpired, TokenOutdated
+from pico.node.fleet.callers import key_file, read_or_create
+from pico.node.fleet.records import TOKEN_LIFETIME, AgentRecord
+from pico.node.fleet.removals import Removals
+from pico.node.interfaces import Identity, IVerifier, Member, SeenToken
+from pico.node.tokens.revocations import Revocations, Subject
+from pico.node.tokens.seen import SeenTokens
+from pico.node.tokens.verify import MAX_TOKEN, Endpoints
+from pico.wire.fleet import encode
+from pico.wire.jwt import decode_segment
+
+#: The file in ``state_dir`` with the key of a node that has no cluster secret.
+TOKEN_KEY: Final = "fleet/token.key"
+
+#: Seconds for which a challenge is accepted. This also allows for nodes whose clocks differ.
+CHALLENGE_LIFETIME: Final = 600
+
+#: The first segment of every token, by which the port tells these tokens from all others.
+_HEADER: Final = encode(b'{"alg":"HS256","kid":"pico-fleet","typ":"JWT"}')
+_PREFIX: Final = f"Bearer {_HEADER}.".encode()
+
+REMOVED: Final = "an operator has removed this agent from the fleet, or replaced its machine; it needs a new invitation"
+
+
+class _Claims(msgspec.Struct, frozen=True):
+    """The claims of a token. There is no ``iat``, so a revocation of the subject covers every token."""
+
+    sub: str
+    exp: int
+    tenant: str
+    name: str
+    endpoints: list[str]
+    ports: bool
+    ephemeral: bool
+    generation: int
+    revision: int
+
+    @property
+    def id(self) -> str:
+        return ""
+
+    @property
+    def subject(self) -> str:
+        return self.sub
+
+
+class MemberTokens:
+    """The keys of the fleet's tokens, and what else decides whether a token is valid.
+
+    :ivar listed: the subjects in the setting ``revoked_tokens``.
+    """
+
+    def __init__(
+        self,
+        state_dir: str,
+        removals: Removals,
+        revocations: Revocations,
+        seen: SeenTokens,
+        *,
+        now: Callable[[], float],
+        time_of_day: Callable[[], float],
+    ) -> None:
+        """:param now: returns the time of the reactor's clock."""
+        self.listed: Collection[str] = ()
+        self._file = key_file(Path(state_dir) / TOKEN_KEY) if state_dir else None
+        self._derived: Sequence[bytes] = ()
+        self._removals = removals
+        self._revocations = revocations
+        self._seen = seen
+        self._now = now
+        self._time_of_day = time_of_day
+
+    def use_cluster_keys(self, keys: Sequence[bytes]) -> None:
+        """Derive the keys from the cluster's secrets. The first key signs, and all of them verify."""
+        self._derived = [hmac.digest(key, b"pico fleet tokens 1", "sha256") for key in keys]
+
+    def _keys(self, *, create: bool = False) -> Sequence[bytes]:
+        if self._derived:
+            return self._derived
+        if self._file is None:
+            raise RemoteProtocolError(503, "no key", "this node has no key for the fleet's tokens; set its state_dir")
+        try:
+            key = read_or_create(self._file) if create else self._file.read()
+        except OSError as error:
+            key = self._file.content
+            if key is None:
+                detail = f"the node cannot use the key of the fleet's tokens: {error.strerror}; check its state_dir"
+                raise RemoteProtocolError(503, "no key", detail) from None
+        return [bytes.fromhex(key)] if key else []
+
+    def _sign(self, text: str) -> str:
+        return f"{text}.{_signature(self._keys(create=True)[0], text)}"
+
+    def _signer_of(self, signed: str) -> int | None:
+        """Return the position of the key that has signed a text; ``None`` if no key has."""
+        text, _, signature = signed.rpartition(".")
+        matches = [hmac.compare_digest(_signature(key, text).encode(), signature.encode()) for key in self._keys()]
+        return matches.index(True) if any(matches) else None
+
+    def make_challenge(self) -> str:
+        """Return a challenge, which any node can check without having stored it."""
+        return self._sign(f"challenge.{int(self._time_of_day())}")
+
+    def check_challenge(self, challenge: str) -> None:
+        """:raises RemoteProtocolError: no node has made this challenge recently."""
+        is_ours = challenge.startswith("challenge.") and self._signer_of(challenge) is not None
+        if not is_ours or abs(int(challenge.split(".")[1]) - self._time_of_day()) > CHALLENGE_LIFETIME:
+            raise RemoteProtocolError(401, "invalid challenge", "the challenge is unknown or too old; get a new one")
+
+    def issue(self, agent: AgentRecord) -> str:
+        """Sign a token for an agent in the database.
+
+        :raises RemoteProtocolError: the agent has been removed or revoked.
+        """
+        claims = _Claims(
+            sub=agent.id,
+            exp=int(self._time_of_day()) + agent.token_lifetime,
+            tenant=agent.tenant,
+            name=agent.name,
+            endpoints=agent.endpoints,
+            ports=agent.ports,
+            ephemeral=agent.ephemeral,
+            generation=agent.generation,
+            revision=agent.revision,
+        )
+        if agent.removed is not None or self._is_removed(claims):
+            raise RemoteProtocolError(410, "agent removed", REMOVED, claims)
+        self._check_revocation(claims, 403)
+        return self._sign(f"{_HEADER}.{encode(msgspec.json.encode(claims))}")
+
+    def _is_removed(self, claims: _Claims) -> bool:
+        return claims.generation < self._removals.generation_of(claims.tenant, claims.name)
+
+    def _check_revocation(self, claims: _Claims, status: int) -> None:
+        if claims.sub in self.listed or self._revocations.covers(Subject(claims.tenant, claims.sub), None):
+            raise RemoteProtocolError(status, "invalid token", "an operator has revoked this agent's ID", claims)
+
+    def verify(self, authorization: bytes) -> Identity:
+        """Identify the agent that has sent one of these tokens.
+
+        :raises RemoteProtocolError: with status 401, or 503 if the key cannot be read.
+        """
+        token = authorization.removeprefix(b"Bearer ")
+        signer = self._signer_of(token.decode("latin-1")) if len(token) <= MAX_TOKEN else None
+        if signer is None:
+            raise TokenOutdated(401, "invalid token", "no key of this fleet has signed it; get a new token")
+        claims, now = msgspec.json.decode(decode_segment(token.split(b".")[1]), type=_Claims), self._time_of_day()
+        if self._is_removed(claims):
+            raise RemoteProtocolError(401, "agent removed", REMOVED, claims)
+        self._check_revocation(claims, 401)
+        if claims.revision < self._removals.revision_of(claims.tenant, claims.sub):
+            raise TokenOutdated(401, "invalid token", "an operator has restricted this agent; get a new token", claims)
+        if claims.exp <= now:
+            raise TokenExpired(401, "expired token", "get a new token, or correct the node's clock", claims)
+        if claims.exp > now + TOKEN_LIFETIME + 86_400:
+            # Such a token could outlast the record of its agent's removal.
+            raise TokenOutdated(401, "invalid token", "it was issued in the future; correct the nodes' clocks", claims)
+        seen = self._seen.add(SeenToken(claims.tenant, claims.sub, "", tuple(claims.endpoints), None, claims.exp))
+        seen.last_used = now
+        return Identity(
+            TenantId(claims.tenant),
+            Endpoints(claims.endpoints),
+            self._now() + claims.exp - now,
+            authorization,
+            claims.sub,
+            ports=claims.ports,
+            token=seen,
+            member=Member(claims.name, claims.ephemeral, has_former_key=signer > 0),
+        )
+
+
+def _signature(key: bytes, text: str) -> str:
+    return encode(hmac.digest(key, text.encode(), "sha256"))
+
+
+@implementer(IVerifier)
+class WithMembers:
+    """Accepts the tokens of joined agents, in addition to what the port's settings accept."""
+
+    def __init__(self, tokens: MemberTokens, others: IVerifier) -> None:
+        self._tokens = tokens
+        self._others = others
+
+    def verify(self, header: Callable[[bytes], bytes]) -> Identity:
+        authorization = authorization_of(header)
+        if not authorization.startswith(_PREFIX):
+            return self._others.verify(header)
+        identity = self._tokens.verify(authorization)
+        if tenant_header(header) not in (b"", identity.tenant.encode()):
+            detail = f"this agent has joined for the tenant {identity.tenant!r}; remove connect.tenant_id"
+            raise RemoteProtocolError(401, "unknown tenant", detail, identity)
+        return identity

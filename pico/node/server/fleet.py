@@ -1,0 +1,185 @@
+"""The part of a node that runs the fleet: its database, the routes for agents, and the API for operators."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from pico.base.exposition import Samples
+from pico.base.names import EndpointKey, TenantId
+from pico.config.addresses import is_local, parse_address, parse_node_url, parse_public_url
+from pico.config.fleet import FleetSettings, parse_database
+from pico.config.server import ServerConfig
+from pico.errors import ConfigError, RemoteProtocolError
+from pico.net.pages.site import Site
+from pico.node.cluster.member_table import EndpointChanges
+from pico.node.cluster.published import Fact
+from pico.node.fleet.callers import Callers
+from pico.node.fleet.inviting import Inviting, Reach, Terms
+from pico.node.fleet.joining import Destination, Joining
+from pico.node.fleet.ledger import Health, Ledger
+from pico.node.fleet.listing import Listing
+from pico.node.fleet.management import Management
+from pico.node.fleet.removals import Removals
+from pico.node.fleet.routes import API
+from pico.node.fleet.tokens import MemberTokens
+from pico.node.proxy.access import find_rules, make_tables
+from pico.node.server.agents import Agents
+from pico.node.server.base import Node, Part
+from pico.node.server.cluster import Cluster
+from pico.node.server.facts import SharedFacts
+from pico.node.server.tokens import PortVerifiers, cluster_keys
+from pico.wire.fleet import MAX_SIZE
+
+
+class Fleet(Part):
+    """Lets agents join and renew their tokens, and lets operators manage them.
+
+    :ivar ledger: the way to the database.
+    :ivar api: the routes under ``/fleet``, which the admin port serves.
+    :ivar callers: authenticates the requests for those routes.
+    """
+
+    def __init__(
+        self,
+        node: Node,
+        verifiers: PortVerifiers,
+        cluster: Cluster,
+        facts: SharedFacts,
+        agents: Agents,
+        removals: Removals,
+        tokens: MemberTokens,
+    ) -> None:
+        """:raises pico.errors.PicoError: a setting cannot be used, or the state directory cannot be read."""
+        self._config = config = node.config
+        self._node = node
+        self._agents = agents
+        self._tokens = tokens
+        try:
+            address = parse_database(config.database.url, config.state_dir)
+        except ValueError as error:
+            raise ConfigError(f"database.url: {error}") from None
+        self.ledger = ledger = Ledger(
+            address,
+            removals,
+            is_default=not config.database.url,
+            state_dir=config.state_dir,
+            saver=node.saver,
+            deadlines=node.deadlines,
+            time_of_day=node.time_of_day,
+        )
+        ledger.on_published = lambda text: cluster.publish(Fact.DATABASE, text)
+        node.others_changed.observers.append(self._others_changed)
+        self._joining = Joining(ledger, tokens, removals, node.clock, node.metrics)
+        self._joining.destination = load_destination(config.fleet)
+        self._joining.is_ready = lambda: cluster.joined
+        agents.port.fleet = Site(self._joining, node.deadlines, kept_body=MAX_SIZE)
+        self.callers = Callers(config.state_dir, verifiers.status, verifiers.fleet, node.time_of_day)
+        handlers = Inviting(ledger, self._terms_of), Listing(ledger), Management(ledger, removals, facts.order)
+        self.api = API(self.callers, [route for each in handlers for route in each.routes])
+        self.use_verifiers(verifiers)
+        self._watch("pico_database_up", Health.UNREACHABLE, "0 while the node cannot use the fleet's database, else 1.")
+        self._watch(
+            "pico_database_complete",
+            Health.RESTORED,
+            "0 if the fleet's database has lost changes and no operator has accepted that yet, else 1.",
+        )
+
+    def _watch(self, name: str, bad: Health, description: str) -> None:
+        def samples() -> Samples:
+            return [] if self.ledger.health is Health.UNUSED else [((), float(self.ledger.health is not bad))]
+
+        self._node.metrics.gauges(name, f"{description} Only nodes with a fleet have this metric.", [], samples)
+
+    def _others_changed(self, changes: EndpointChanges) -> None:
+        if changes.nodes:
+            others = [entry for entry in self._node.table.entries if entry.serves and not entry.udp_port]
+            self.ledger.use_others({entry.peer.id: entry.facts.get(Fact.DATABASE, "") for entry in others})
+
+    def _terms_of(self, tenant: str, endpoints: Sequence[str], url: str) -> Terms:
+        config, destination = self._config, self._joining.destination
+        if not (config.upstream.auth.required or any(each.auth.required for each in config.tenants)):
+            detail = "any agent can connect to this node without an invitation; set domain or upstream.auth"
+            raise RemoteProtocolError(409, "no tokens required", detail)
+        is_cluster = config.cluster.join or len(self._node.view.statuses()) > 1
+        if is_cluster and not self._node.config.cluster.secret_keys:
+            detail = "the nodes of a cluster need a common key for the agents' tokens; set cluster.secret_keys"
+            raise RemoteProtocolError(409, "no cluster secret", detail)
+        try:
+            url = parse_node_url(url).text if url else destination.url or self._own_url()
+        except ConfigError as error:
+            raise RemoteProtocolError(409, "unusable address", str(error)) from None
+        if not url:
+            detail = "this node does not know the address at which agents reach it; add --url, or set fleet.url"
+            raise RemoteProtocolError(409, "unknown address", detail)
+        return Terms(url, destination.ca, *_reach_of(config, tenant, endpoints))
+
+    def _own_url(self) -> str:
+        config, bound = self._config, self._agents.listener.host
+        if config.domain:
+            return parse_node_url(f"https://{config.domain}:{parse_public_url(config.proxy.public_url).port}").text
+        is_specific = parse_address(config.upstream.bind_addr).host not in ("", "0.0.0.0", "::")
+        if bound is None or not (config.upstream.advertise_addr or is_specific):
+            return ""
+        return f"{'https' if config.upstream.tls.enabled else 'http'}://{self._agents.listener.advertised}"
+
+    # Part
+
+    async def start(self) -> None:
+        self.ledger.start()
+
+    def prepare(self, config: ServerConfig) -> Callable[[], None]:
+        destination = load_destination(config.fleet)
+
+        def commit() -> None:
+            self._config, self._joining.destination = config, destination
+
+        return commit
+
+    def use_verifiers(self, verifiers: PortVerifiers) -> None:
+        cluster, secrets = self._node.config.cluster, verifiers.config.cluster.secret_keys
+        if cluster.secret_keys and secrets:
+            self._tokens.use_cluster_keys(cluster_keys(secrets, cluster.name))
+        self._tokens.listed = frozenset(verifiers.config.revoked_tokens)
+        self.callers.status, self.callers.fleet = verifiers.status, verifiers.fleet
+
+    async def close(self) -> None:
+        self._joining.stop()
+        self.ledger.stop()
+
+
+def load_destination(settings: FleetSettings) -> Destination:
+    """Read ``fleet.url`` and ``fleet.ca_file``.
+
+    :raises ConfigError: a setting cannot be used.
+    """
+    try:
+        url = parse_node_url(settings.url).text if settings.url else ""
+    except ConfigError as error:
+        raise ConfigError(f"fleet.url: {error}") from None
+    try:
+        found = x509.load_pem_x509_certificates(Path(settings.ca_file).read_bytes()) if settings.ca_file else []
+    except OSError as error:
+        raise ConfigError(f"fleet.ca_file: cannot read {settings.ca_file}: {error.strerror}") from None
+    except ValueError:
+        raise ConfigError(f"fleet.ca_file: {settings.ca_file} has no certificate in PEM format") from None
+    certificates = [each.public_bytes(Encoding.DER) for each in found]
+    if sum(map(len, certificates)) > MAX_SIZE // 3:
+        raise ConfigError("fleet.ca_file: too large for an invitation; list only the CAs of the nodes' certificates")
+    return Destination(url, certificates)
+
+
+def _reach_of(config: ServerConfig, tenant: str, endpoints: Sequence[str]) -> tuple[Reach, str]:
+    """Say who can reach endpoints of a tenant, as far as the node's settings decide that."""
+    if config.proxy.auth.required:
+        return "token", f"Only clients with a token{f' of the tenant {tenant}' if tenant else ''} can reach them."
+    if tenant and not any(each.id == tenant and each.domains for each in config.tenants):
+        return "nobody", f"Nobody can reach them until you set proxy.auth, or give the tenant {tenant} a domain."
+    tables = make_tables(config)
+    if all(find_rules(tables, EndpointKey(TenantId(tenant), each)) for each in endpoints):
+        return "rules", "The node's access rules decide who can reach them."
+    where = " on the node's machine" if is_local(parse_address(config.proxy.bind_addr).host) else ""
+    return "everyone", f"Everyone{where} can reach them, unless the agent has access rules."
