@@ -7,7 +7,8 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from pico.config.kinds import File, Kind, Text
+from pico.config.fields import Traits
+from pico.config.kinds import Duration, File, Kind, Text
 
 #: The default SQLite file, relative to ``state_dir``.
 DEFAULT_FILE = "fleet/fleet.db"
@@ -43,6 +44,9 @@ class FleetSettings(msgspec.Struct, frozen=True, kw_only=True):
         "PEM file of the private CAs that sign the nodes' certificates. Invitations contain them, and joined agents "
         "adopt them when they next renew their token.",
     ] = ""
+    offline_after: Annotated[
+        Duration, "An agent is offline when no node has had a tunnel to it for this long.", Traits(least=1, most=86_400)
+    ] = 30.0
 
 
 class DatabaseAddress(msgspec.Struct, frozen=True):

@@ -33,6 +33,7 @@ from pico.config.kinds import (
     parse_port,
 )
 from pico.config.login import Login
+from pico.config.notify import Receiver
 from pico.config.sections import TLS, AccessLog, Log
 from pico.config.ssh import SSH
 
@@ -636,6 +637,12 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         Kind.SECTIONS,
         "Who may use endpoints: a list of rules for each name or pattern. The rules of agents apply, too.",
         Traits(items=EndpointRules),
+    ] = ()
+    notify: Annotated[
+        tuple[Receiver, ...],
+        Kind.SECTIONS,
+        "Webhooks and chats that are told about the fleet's events.",
+        Traits(items=Receiver),
     ] = ()
     login: Login = Login()
     ssh: SSH = SSH()
