@@ -62,6 +62,7 @@ COMPILED = (
     "node/proxy/metrics.py",
     "node/proxy/middleware.py",
     "node/proxy/tokens.py",
+    "node/proxy/usage.py",
     "agent/backend.py",
     "agent/headers.py",
     "agent/listener.py",

@@ -173,6 +173,7 @@ class Exchange(Requester):
     :ivar encoder: changes the response body; the gateway may set it when it rewrites the response's head.
     :ivar excerpt: the beginning of the backend's response body, if the status is 400 or higher.
     :ivar rule: the access rule that denied the request, for logs; set by the gateway.
+    :ivar splice: joins the client (left) and the backend (right) after an upgrade.
     :ivar violation: the HTTP rule that the response broke, if it was rejected for that; otherwise empty.
     """
 
@@ -204,6 +205,7 @@ class Exchange(Requester):
         "response_timeout",
         "rule",
         "server",
+        "splice",
         "stage",
         "started",
         "status",
@@ -241,6 +243,7 @@ class Exchange(Requester):
         self.response_timeout = gateway.response_timeout
         self.rule = ""
         self.server = server
+        self.splice: Splice | None = None
         self.stage = _ROUTING
         self.started = now
         self.status = 0
@@ -674,7 +677,7 @@ class Exchange(Requester):
         if head.upgrade:
             lines = [*lines, b"Connection: Upgrade", b"Upgrade: " + head.upgrade]
         server.send_head(101, head.reason, lines, length=None)
-        splice = Splice(self._splice_ended)
+        splice = self.splice = Splice(self._splice_ended)
         left, right = self._protocol_for(splice.left, True), self._protocol_for(splice.right, False)
         from_client = server.switch(left)
         from_backend = client.switch(right)

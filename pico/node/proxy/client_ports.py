@@ -417,6 +417,9 @@ class _Opening:
         """Discard the client's datagrams, because no tunnel stream could be opened. The client gets no response."""
         self._session.failed()
 
+    def transferred(self) -> tuple[int, int]:
+        return self._datagrams.bytes_sent, self._datagrams.bytes_received
+
     def _leave(self) -> None:
         self._session.stream_leaves(self._datagrams)
 

@@ -124,6 +124,7 @@ class ProxyPort(Gateway):
         clock, deadlines = streams.clock, streams.deadlines
         self.streams = streams
         self._selector = streams.selector
+        self._usage = streams.usage
         self._cache = cache
         self._clock = clock
         self._deadlines = deadlines
@@ -199,6 +200,12 @@ class ProxyPort(Gateway):
                 stream.abort()
         # Other requests are checked again when their response begins.
         self._checked = self._clock.seconds()
+
+    def collect_usage(self) -> dict[str, tuple[int, int, int, int]]:
+        """Return what the clients of all ports have used since the last call; see :meth:`UsageMeter.collect`."""
+        handlers = [handler for server in self.clients.open for handler in server.handlers]
+        exchanges = {each for each in handlers if isinstance(each, Exchange)}
+        return self._usage.collect(exchanges.union(self.upgrades), self.streams.progress())
 
     def endpoints_of(self, host: str) -> Sequence[EndpointKey]:
         """Return the candidate endpoints of a lower-case host. The first candidate that is served wins."""
@@ -539,6 +546,7 @@ class ProxyPort(Gateway):
         if exchange.head.upgrade is not None:
             self.upgrades.pop(exchange, None)
         self._proxy_metrics.finished(exchange, now)
+        self._usage.add_exchange(exchange)
         if self._access_log.wants(exchange.status):
             self._access_log.write(exchange, now, self._logged_route)
         if exchange.failure is not None or exchange.status >= 500:

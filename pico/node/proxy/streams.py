@@ -31,6 +31,7 @@ from pico.node.interfaces import ISelector
 from pico.node.proxy.middleware import RequestLimits
 from pico.node.proxy.pending import PendingRequests
 from pico.node.proxy.responses import FAILURES
+from pico.node.proxy.usage import UsageMeter
 from pico.tunnel.stream import TunnelStream
 from pico.tunnel.stream_pool import StreamPool
 from pico.wire.link_streams import Preamble
@@ -55,6 +56,9 @@ class StreamUser(Protocol):
 
     def stream_failed(self, kind: FailureKind) -> None:
         """Called if the stream cannot be opened."""
+
+    def transferred(self) -> tuple[int, int]:
+        """Return the bytes received from the client and sent to the client so far."""
 
 
 class RawStreams:
@@ -86,6 +90,7 @@ class RawStreams:
         self.open: dict[ClientStream, None] = {}
         self.pending = pending
         self.selector = selector
+        self.usage = UsageMeter()
         self.finished = metrics.counters(
             "pico_proxy_streams",
             "Finished TCP connections and UDP sessions of clients, by protocol and reason of the failure; complete if "
@@ -105,6 +110,11 @@ class RawStreams:
         self.timeout = proxy.timeout
         self.attempts = proxy.attempts
         self.access_log = access_log
+
+    def progress(self) -> list[tuple[str, int, int]]:
+        """Return the endpoint's name, and the bytes received and sent so far, of each stream that has been opened."""
+        users = [(stream.endpoint.name, stream.connected_user) for stream in self.open]
+        return [(name, *user.transferred()) for name, user in users if user is not None]
 
     def leave(self) -> None:
         """Prepare for a shutdown: move UDP clients to another node, and drop TCP clients that have disconnected."""
@@ -160,6 +170,11 @@ class ClientStream:
         self.preamble = preamble
         self.splice: Splice | None = None
         self.tried: list[Backend] = []
+
+    @property
+    def connected_user(self) -> StreamUser | None:
+        """The client's handler while the stream is open; otherwise ``None``."""
+        return self._user if self._stage is _Stage.OPEN else None
 
     def start(self) -> None:
         """Find an upstream, possibly synchronously. Call once."""
@@ -287,6 +302,8 @@ class ClientStream:
         streams = self._streams
         if self._stage is _Stage.ENDED:
             return
+        if self._stage is _Stage.OPEN:
+            streams.usage.add_stream(self.endpoint.name, received, sent)
         self._stage = _Stage.ENDED
         self._user = self.on_leave = self.splice = self._stream = None
         del streams.open[self]
@@ -383,6 +400,9 @@ class TCPClient:
                 failure=FAILURES[kind].detail,
             )
         self._splice.abort()
+
+    def transferred(self) -> tuple[int, int]:
+        return self._splice.left.received, self._splice.right.received
 
     def _check_idle(self) -> None:
         passed = self._splice.left.received + self._splice.right.received

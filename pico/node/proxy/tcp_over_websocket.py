@@ -136,6 +136,9 @@ class WebSocketClient:
             error_response(failure.status, failure.error, failure.detail, lines=failure.lines, close=True)
         )
 
+    def transferred(self) -> tuple[int, int]:
+        return self._splice.left.received, self._splice.right.received
+
     def _keep_alive(self) -> None:
         """Ping the client from time to time, because HTTP proxies cut connections that are silent."""
         if self._carrier is not None:

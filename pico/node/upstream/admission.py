@@ -42,6 +42,9 @@ class Agent:
     :ivar owner: the owner of the endpoint, see :attr:`pico.node.interfaces.Identity.owner`.
     :ivar id: an ID that all tunnels of one agent process share; empty if the agent sends no ID.
     :ivar identity: the holder of the agent's token, for the audit log.
+    :ivar host: the host name of the agent's machine. Like ``system`` and ``boot``, it is empty if the agent sends none.
+    :ivar system: the operating system and the processor, such as ``linux-arm64``.
+    :ivar boot: an ID that all processes on one running machine share, but a copy of its disk does not.
     """
 
     address: str
@@ -53,6 +56,9 @@ class Agent:
     owner: str = ""
     id: str = ""
     identity: Identity | None = None
+    host: str = ""
+    system: str = ""
+    boot: str = ""
 
     @property
     def has_rules(self) -> bool:
@@ -105,7 +111,16 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
         owner=identity.owner,
         id=header_value(head.headers, b"x-pico-agent")[:MAX_AGENT_ID].decode("latin-1"),
         identity=identity,
+        host=_description(head, b"x-pico-host"),
+        system=_description(head, b"x-pico-system"),
+        boot=_description(head, b"x-pico-boot"),
     )
+
+
+def _description(head: RequestHead, name: bytes) -> str:
+    """Read a percent-encoded header in which an agent describes its machine, without unprintable characters."""
+    text = unquote_to_bytes(header_value(head.headers, name)[: 12 * MAX_MACHINE]).decode("utf-8", "replace")
+    return "".join(char for char in text[:MAX_MACHINE] if char.isprintable())
 
 
 @attrs.frozen

@@ -126,6 +126,7 @@ class UpstreamPort(Application):
     :ivar tls_port: the port at which clients reach TLS passthrough endpoints; 0 if there is none.
     :ivar access_lines: returns the header lines that tell an agent how clients reach its endpoint. It raises
         RemoteProtocolError if clients cannot reach the endpoint.
+    :ivar on_tunnel: called with a tunnel that has opened or closed, or whose agent has reported its service as down.
     :ivar check_without_rules: raises RemoteProtocolError if an agent without access rules cannot be accepted for now.
     """
 
@@ -176,6 +177,7 @@ class UpstreamPort(Application):
         self.access_lines: Callable[[EndpointKey], Sequence[bytes]] = lambda key: ()
         self.port_for: Callable[[TunnelUpstream], int] = lambda tunnel: 0
         self.check_without_rules: Callable[[EndpointKey], None] = lambda key: None
+        self.on_tunnel: Callable[[TunnelUpstream], None] = lambda tunnel: None
         self._next_number = 1
         self._refusals = metrics.counters(
             "pico_upstreams_refused",
@@ -454,6 +456,7 @@ class UpstreamPort(Application):
             self._stall_check.set(STALL_CHECK_INTERVAL)
         self._registry.add(upstream)
         self.traffic.opened(upstream)
+        self.on_tunnel(upstream)
         if self._rebalancer is not None:
             self._rebalancer.added(upstream)
         if self._settings.tunnel.bbr:
@@ -548,6 +551,7 @@ class UpstreamPort(Application):
             return
         upstream.problem = notice.removeprefix(SERVICE_DOWN) or "no reason given"
         self._registry.count_down(upstream.key, 1)
+        self.on_tunnel(upstream)
         _log.warn(
             "service down: {endpoint} from {peer}: {reason}",
             endpoint=upstream.key.name,
@@ -570,6 +574,7 @@ class UpstreamPort(Application):
         self._authorized.remove(upstream)
         self._new_tokens.pop(upstream, None)
         upstream.stop()
+        self.on_tunnel(upstream)
         server.switched_lost()
         detail = upstream.end or describe_disconnect(reason, "the agent closed it")
         _log.info(
