@@ -361,7 +361,7 @@ LOCK := .venv-lock
 LOCKED := --quiet --generate-hashes --strip-extras --allow-unsafe --no-header --no-emit-index-url --no-emit-options --upgrade
 lock:
 	@test -x $(LOCK)/bin/pip-compile || { $(PYTHON) -m venv $(LOCK) && $(LOCK)/bin/pip install -q --disable-pip-version-check pip-tools; }
-	@$(LOCK)/bin/pip-compile $(LOCKED) --output-file etc/docker/requirements.txt setup.cfg
+	@$(LOCK)/bin/pip-compile $(LOCKED) --extra postgres --output-file etc/docker/requirements.txt setup.cfg
 	@cd etc/docker && ../../$(LOCK)/bin/pip-compile $(LOCKED) --output-file build-requirements.txt build-requirements.in
 
 clean:

@@ -34,6 +34,9 @@ _PART_SIZE: Final = 100
 #: The notice with which a node asks an agent to get a new token now, and to send it over the tunnel.
 RENEW_NOW: Final = "renew the token"
 
+#: The error of status 410 for a key that the fleet has no record of. An ephemeral agent may then join again.
+UNKNOWN_AGENT: Final = "unknown agent"
+
 #: The beginning of every invitation. The digit is the version of the format.
 INVITATION_PREFIX: Final = "pico1_"
 
@@ -139,6 +142,7 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True):
     :ivar url: the address that the fleet should use from now on; empty if the operator has set none.
     :ivar ca: the DER certificates of the private CAs to trust from now on; empty for the system's CAs if ``url`` is
         set, and for no change otherwise.
+    :ivar ephemeral: whether the fleet forgets the agent when it has been offline for a while.
     """
 
     id: str
@@ -149,6 +153,7 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True):
     renew_after: float
     url: str = ""
     ca: list[bytes] = []
+    ephemeral: bool = False
 
     def __repr__(self) -> str:
         return f"<grant for {self.id}>"

@@ -149,6 +149,7 @@ class Joining:
             renew_after=agent.token_lifetime / _RENEWALS,
             url=self.destination.url,
             ca=self.destination.ca,
+            ephemeral=agent.ephemeral,
         )
 
     def _check(self, request: PageRequest) -> Proof:
