@@ -73,6 +73,8 @@ class ClientTLS(msgspec.Struct, frozen=True, kw_only=True):
     insecure_skip_verify: Annotated[
         Bool, "Accept any certificate, which lets anyone on the network path read and change the traffic."
     ] = False
+    #: The DER certificates of a fleet's private CAs, which are trusted unless ``root_cas`` is set. This is no setting.
+    authorities: tuple[bytes, ...] = ()
 
 
 class Log(msgspec.Struct, frozen=True, kw_only=True):

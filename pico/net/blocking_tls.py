@@ -15,6 +15,8 @@ from pico.net.tls_advice import UNKNOWN_ISSUER, handshake_advice, trust_advice
 
 _MACOS_AUTHORITIES = "/etc/ssl/cert.pem"
 
+BAD_FLEET_CA = "the certificate of the fleet's CA is not valid; check fleet.ca_file on the node"
+
 #: OpenSSL's reason for certificates that the application refuses.
 _REFUSED_BY_APPLICATION = 50
 
@@ -129,9 +131,14 @@ def make_context(tls: ClientTLS, setting: str) -> ssl.SSLContext:
             context.load_verify_locations(tls.root_cas)
             # Like curl, trust an intermediate certificate or the server's own, too.
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        elif tls.authorities:
+            context.load_verify_locations(cadata=b"".join(tls.authorities))
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         else:
             load_system_authorities(context)
-    except ssl.SSLError:
+    except (ssl.SSLError, ValueError):
+        if not tls.root_cas:
+            raise ConfigError(BAD_FLEET_CA) from None
         raise ConfigError(f"{setting}.root_cas: {tls.root_cas} has no certificate in PEM format") from None
     except OSError as error:
         raise ConfigError(f"{setting}.root_cas: cannot read {tls.root_cas}: {error.strerror}") from None

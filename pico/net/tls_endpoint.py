@@ -53,7 +53,7 @@ from zope.interface import implementer
 from pico.base.log.text import printable as printable_text
 from pico.config.sections import ClientTLS
 from pico.errors import ConfigError, PicoError, describe_error
-from pico.net.blocking_tls import load_system_authorities
+from pico.net.blocking_tls import BAD_FLEET_CA, load_system_authorities
 from pico.net.certificate_files import name_in, printable, read_certificates, read_key_pair, reason_of
 from pico.net.http.transport import IStreamTransport, hand_over
 from pico.net.pinned_keys import explain_mismatch
@@ -268,6 +268,8 @@ def _load_options(tls: ClientTLS, setting: str) -> CertificateOptions:
         options = CertificateOptions()
     elif tls.root_cas:
         options = _trust_file(tls.root_cas, f"{setting}.root_cas")
+    elif tls.authorities:
+        options = _trust_certificates(tls.authorities)
     else:
         known = [TLSCertificate(X509.from_cryptography(each)) for each in _system_authorities()]
         options = CertificateOptions(trustRoot=trustRootFromCertificates(known) if known else platformTrust())
@@ -289,6 +291,17 @@ def _trust_file(path: str, setting: str) -> CertificateOptions:
         read_certificates(path, setting)  # explains the usual mistakes
         raise ConfigError(f"{setting}: {path} cannot be used: {reason_of(error)}") from None
     cast(X509Store, context.get_cert_store()).set_flags(X509StoreFlags.PARTIAL_CHAIN)
+    return options
+
+
+def _trust_certificates(certificates: Sequence[bytes]) -> CertificateOptions:
+    """Trust DER certificates like the certificates in a file."""
+    try:
+        known = [TLSCertificate(X509.from_cryptography(load_der_x509_certificate(each))) for each in certificates]
+    except ValueError:
+        raise ConfigError(BAD_FLEET_CA) from None
+    options = CertificateOptions(trustRoot=trustRootFromCertificates(known))
+    cast(X509Store, options.getContext().get_cert_store()).set_flags(X509StoreFlags.PARTIAL_CHAIN)
     return options
 
 
@@ -358,7 +371,7 @@ def check_server(certificate: Certificate, trust: Trust, host: str, aliases: Seq
         if problem:
             raise TLSFailed(problem)
     elif not trust.any_name and not trust.tls.insecure_skip_verify:
-        if trust.tls.root_cas:
+        if trust.tls.root_cas or trust.tls.authorities:
             _check_private_names(certificate, (host, *aliases))
         elif not any(_is_for(certificate, name) for name in aliases):
             check_host(certificate, host)

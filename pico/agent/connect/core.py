@@ -13,7 +13,7 @@ from collections.abc import Collection
 from math import inf
 
 from pico.config.text import format_duration
-from pico.wire.backoff import Backoff, ReconnectPolicy
+from pico.wire.backoff import Backoff, ReconnectPolicy, is_permanent
 from pico.wire.jwt import lifetime_of
 
 #: Seconds for which a replaced tunnel still accepts streams. The old node drops the tunnel on the agent's GOAWAY and
@@ -55,6 +55,15 @@ TOKEN_TIMEOUT = 30.0
 
 #: Seconds between reads of a token file.
 FILE_INTERVAL = 5.0
+
+#: The seconds over which agents spread the renewal at their start, and the least time between two renewals.
+_RENEWAL_GAP = 1.0
+
+#: Seconds to wait after a node has asked for a renewal, because the agent's other tunnels bring the same request.
+_GATHER = 0.1
+
+#: Seconds after which an agent that a node has refused for good asks again. The operator may have restored a backup.
+_AFTER_FINAL = 3600.0
 
 
 class State(enum.Enum):
@@ -263,6 +272,51 @@ class TokenPlan:
             return ""
         self._warned = True
         return f"the token expires in {format_duration(int(left))}" if left >= 1 else "the token has expired"
+
+
+class RenewalPlan:
+    """Decides when an agent that has joined a fleet asks for a new token.
+
+    Renewals that follow a failure or a refused token back off together. An agent with an endpoint that it may not serve
+    therefore asks every few minutes, until the operator permits the endpoint.
+
+    :ivar deadline: when the next renewal is due; infinite during a renewal, unless another has to follow.
+    """
+
+    def __init__(self, now: float, jitter: float) -> None:
+        self._backoff = Backoff(_RENEWAL_GAP, _MAX_RETRY)
+        self._began = -inf
+        #: The time before which a refused token causes no renewal.
+        self._not_before = -inf
+        self.deadline = now + _RENEWAL_GAP * jitter
+
+    def token_refused(self, now: float) -> bool:
+        """Record that a tunnel needs another token, and return whether a renewal is due now."""
+        self.deadline = min(self.deadline, max(now, self._not_before))
+        return now >= self.deadline
+
+    def renew_now(self, now: float) -> None:
+        """Record that a node has asked for a renewal."""
+        self._backoff.reset()
+        self.deadline = min(self.deadline, max(now + _GATHER, self._began + _RENEWAL_GAP))
+
+    def begin(self, now: float) -> None:
+        """Record that a renewal begins."""
+        if now > self._not_before + _MAX_RETRY:
+            self._backoff.reset()
+        self._began = now
+        self._not_before = self.deadline = inf
+
+    def renewed(self, renew_after: float, now: float, jitter: float) -> None:
+        """Record that the renewal has succeeded; see :attr:`pico.wire.fleet.Grant.renew_after`."""
+        self._not_before = now + self._backoff.next_delay(jitter)
+        self.deadline = min(self.deadline, now + max(renew_after * (1 + jitter) / 2, _RENEWAL_GAP))
+
+    def failed(self, status: int | None, retry_after: float, now: float, jitter: float) -> None:
+        """Record that the renewal has failed; see :meth:`TunnelPlan.failed`."""
+        least = _AFTER_FINAL if is_permanent(status) else retry_after
+        self._not_before = now + max(self._backoff.next_delay(jitter), least * (1 + jitter / 4))
+        self.deadline = min(self.deadline, self._not_before)
 
 
 class NoticeFilter:

@@ -15,6 +15,7 @@ from twisted.python.failure import Failure
 
 from pico.agent.connect.core import OVERLAP, PROTECTED, PROTECTED_GRACE, Placement, Serving, State, TunnelPlan
 from pico.agent.connect.dialer import Tunnel, TunnelDialer
+from pico.agent.connect.token import FleetToken
 from pico.base.names import GO_AWAY, SERVICE_DOWN
 from pico.base.renamed import accept_former_arguments
 from pico.net.waiters import Waiters
@@ -23,6 +24,7 @@ from pico.tunnel.errors import describe_disconnect
 from pico.tunnel.handshake import DialError
 from pico.tunnel.stream import TunnelStream
 from pico.wire.backoff import Backoff, ReconnectPolicy, is_permanent
+from pico.wire.fleet import RENEW, token_notices
 
 _log = Logger(namespace="client")
 
@@ -63,11 +65,21 @@ class _Link:
 
     :ivar is_protected: whether the node has reported that the endpoint is protected. This notice can arrive together
         with the handshake response, before ``tunnel`` is set.
+    :ivar new_token: a token that was renewed during the attempt, and has to be sent once the tunnel is connected.
     """
 
     owner: ReconnectingTunnel
     tunnel: Tunnel | None = None
     is_protected: bool = False
+    new_token: str = attrs.field(default="", repr=False)
+
+    def extend(self, token: str) -> None:
+        """Send a new token, so that the node keeps the tunnel open when the old token expires."""
+        if self.tunnel is None:
+            self.new_token = token
+        elif RENEW in self.tunnel.capabilities:
+            for notice in token_notices(token):
+                self.tunnel.notify(notice)
 
     def stream_opened(self, stream: TunnelStream) -> None:
         self.owner._stream_opened(stream)
@@ -93,6 +105,8 @@ class ReconnectingTunnel:
         self._plan = TunnelPlan(policy)
         self._link: _Link | None = None
         self._attempt: Deferred[Tunnel] | None = None
+        #: The link of the attempt that is in progress.
+        self._dialling: _Link | None = None
         self._timer: IDelayedCall | None = None
         #: The reason why the service is down; empty while the service works.
         self._problem = ""
@@ -116,6 +130,15 @@ class ReconnectingTunnel:
         """
         self._plan.replace(*self._now())
         self._follow_plan()
+
+    def extend(self, token: str) -> None:
+        """Send a fleet's new token over the open tunnels, including those that drain. If there is no tunnel, dial soon,
+        because the old token may be the reason.
+        """
+        for link in filter(None, (self._link, self._dialling, *self._draining)):
+            link.extend(token)
+        if self._dialling is None and (self.tunnel is None or RENEW not in self.tunnel.capabilities):
+            self.replace()
 
     def suspend(self, problem: str) -> None:
         """Tell the node to send no requests over this tunnel, because the service is down; see
@@ -188,11 +211,11 @@ class ReconnectingTunnel:
             self._timer = self._clock.callLater(delay, self._timed)
         attempt = self._attempt
         if self._plan.state is not State.DIALLING:
-            self._attempt = None
+            self._attempt = self._dialling = None
             if attempt is not None:
                 attempt.cancel()
         elif attempt is None:
-            link = _Link(self)
+            link = self._dialling = _Link(self)
             attempt = self._attempt = self._listener._dialer.dial(self._listener.endpoint, link)
             attempt.addCallbacks(self._connected, self._failed, (attempt, link), errbackArgs=(attempt,))
             attempt.addCallback(lambda _: self._listener._bar() if link.is_protected else None)
@@ -208,6 +231,8 @@ class ReconnectingTunnel:
             return
         self._attempt = None
         link.tunnel = tunnel
+        if link.new_token:
+            link.extend(link.new_token)
         placement = self._plan.connected(tunnel.node, self._listener._nodes(self), *self._now())
         self._follow_plan()
         if placement is Placement.REDUNDANT:
@@ -325,6 +350,8 @@ class Listener:
         self._refusal = ""
         self._rng = rng or random.Random()
         self._tokens = dialer.tokens()
+        self._member = next((token.member for token in self._tokens if isinstance(token, FleetToken)), None)
+        self._moves = self._member.moves if self._member is not None else 0
         self._watcher = watcher
         self._tunnels = [ReconnectingTunnel(self, reconnect_policy()) for _ in range(connections)]
 
@@ -379,8 +406,14 @@ class Listener:
         self._watcher = _NoWatcher()
 
     def _renew(self) -> None:
+        member = self._member
         for each in self._tunnels:
-            each.replace()
+            if member is not None:
+                each.extend(member.identity.token)
+            if member is None or member.moves != self._moves:
+                each.replace()
+        if member is not None:
+            self._moves = member.moves
 
     def _nodes(self, but: ReconnectingTunnel) -> Collection[str]:
         """Return the node IDs of all connected tunnels except ``but``."""

@@ -1,9 +1,11 @@
-"""Keeps the token of an agent or forwarder up to date by reading it again from a file or a command."""
+"""Keeps the token of an agent or forwarder up to date by reading it again from a file or a command, or by asking
+the nodes of its fleet.
+"""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from math import inf
 from typing import Any
@@ -14,6 +16,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from pico.agent.connect.core import FILE_INTERVAL, MIN_RETRY, TOKEN_TIMEOUT, TokenPlan
+from pico.agent.connect.member import Member
 from pico.agent.connect.settings import TokenCommand, read_token_file
 from pico.config.agent import NodeConnection
 from pico.errors import ConfigError, PicoError
@@ -95,9 +98,12 @@ class RenewingToken:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        delay = self._plan.next_read(self._clock.seconds())
-        if self._watchers and self._plan.text and delay < inf:
+        delay = self._next_read()
+        if self._watchers and delay < inf:
             self._timer = self._clock.callLater(delay, self._timed)
+
+    def _next_read(self) -> float:
+        return self._plan.next_read(self._clock.seconds()) if self._plan.text else inf
 
     def _timed(self) -> None:
         self._timer = None
@@ -165,6 +171,50 @@ class RenewingToken:
                 problem=f", and there is no new one: {self._problem}" if self._problem else "",
                 advice=f"; {self._advice}" if self._advice else "",
             )
+
+
+class FleetToken(RenewingToken):
+    """The token of an agent that has joined a fleet. Open tunnels get each new token, instead of being replaced.
+
+    :ivar member: decides when to renew the token, and renews it.
+    :ivar environment: the variables that may name a proxy for the fleet's next address.
+    """
+
+    def __init__(self, member: Member, clock: IReactorTime, environment: Mapping[str, str]) -> None:
+        super().__init__(member.token, clock=clock)
+        self.member = member
+        self.environment = environment
+        #: The last token that the watchers know of.
+        self._told = member.identity.token
+
+    async def get(self, refused: str = "") -> str:
+        """:raises pico.tunnel.handshake.DialError: see :meth:`pico.agent.connect.member.Member.token`."""
+        member = self.member
+        if member.must_renew(refused) or (self._reading is not None and member.identity.token in ("", refused)):
+            answered = self._answered.wait()
+            self._refresh()
+            await answered
+        self._schedule()
+        return member.token(refused)
+
+    def renew_now(self) -> None:
+        """Renew the token, because a node has asked for that."""
+        self.member.plan.renew_now(self._clock.seconds())
+        self._schedule()
+
+    def _next_read(self) -> float:
+        return max(0.0, self.member.plan.deadline - self._clock.seconds()) if self._reading is None else inf
+
+    async def _read_again(self) -> None:
+        try:
+            await self.member.refresh()
+        finally:
+            self._reading = None
+            self._schedule()
+            if self.member.identity.token != self._told:
+                self._told = self.member.identity.token
+                self._clock.callLater(0, self._notify)
+            self._answered.notify(None)
 
 
 def _timed_out(_: object, seconds: float) -> str:

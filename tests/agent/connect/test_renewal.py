@@ -1,0 +1,67 @@
+"""When an agent that has joined a fleet asks for a new token."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from pico.agent.connect.core import RenewalPlan
+
+DAY = 86_400.0
+
+
+def renewed_at(now):
+    plan = RenewalPlan(now, 0.0)
+    plan.begin(now)
+    plan.renewed(DAY, now, 1.0)
+    return plan
+
+
+class RenewalPlanTests(SynchronousTestCase):
+    def test_first_renewal_follows_the_start_and_the_next_is_within_the_time_that_the_node_names(self):
+        for jitter, first, second in ((0.0, 100.0, DAY / 2), (1.0, 101.0, DAY)):
+            plan = RenewalPlan(100.0, jitter)
+            self.assertEqual(plan.deadline, first)
+            plan.begin(first)
+            plan.renewed(DAY, first, jitter)
+            self.assertEqual(plan.deadline, first + second)
+
+    def test_refused_token_is_renewed_at_once(self):
+        self.assertTrue(renewed_at(0.0).token_refused(60.0))
+
+    def test_failures_and_refusals_of_new_tokens_back_off_to_five_minutes(self):
+        for is_granted in (False, True):
+            plan, times = RenewalPlan(0.0, 0.0), []
+            for _ in range(12):
+                times.append(now := plan.deadline)
+                plan.begin(now)
+                if is_granted:
+                    plan.renewed(DAY, now, 1.0)
+                else:
+                    plan.failed(None, 0.0, now, 1.0)
+                self.assertFalse(plan.token_refused(now))
+            self.assertEqual([b - a for a, b in pairwise(times)], [2, 4, 8, 16, 32, 64, 128, 256, 300, 300, 300])
+
+    def test_node_can_ask_for_a_delay_and_a_final_refusal_is_checked_once_an_hour(self):
+        for status, retry_after, deadline in ((503, 30.0, 30.0), (410, 0.0, 3600.0)):
+            plan = RenewalPlan(0.0, 0.0)
+            plan.begin(0.0)
+            plan.failed(status, retry_after, 0.0, 0.0)
+            self.assertEqual((plan.token_refused(10.0), plan.deadline), (False, deadline))
+
+    def test_requests_from_several_tunnels_cause_one_renewal(self):
+        plan = renewed_at(0.0)
+        for now in (50.0, 50.01, 50.05):
+            plan.renew_now(now)
+        self.assertEqual(plan.deadline, 50.1)
+        plan.begin(50.1)
+        plan.renewed(DAY, 50.2, 1.0)
+        self.assertEqual(plan.deadline, 50.2 + DAY)
+
+    def test_request_during_a_renewal_causes_another_because_the_token_may_be_outdated_already(self):
+        plan = renewed_at(0.0)
+        plan.begin(50.0)
+        plan.renew_now(50.1)
+        plan.renewed(DAY, 50.2, 1.0)
+        self.assertEqual(plan.deadline, 51.0)
