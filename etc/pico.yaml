@@ -113,6 +113,9 @@ ssh:                            # agents that are only an SSH client, see docs/h
   max_connections: 1000         # clients that have logged in
 
 tenants: []                     # customers or teams with endpoints and keys of their own
+tenant_defaults:                # limits of each tenant on each node, unless it sets its own (0 = no limit)
+  max_requests_per_second: 0
+  max_bytes_per_second: 0       # in each direction, such as 2MB
 
 log:
   level: info                   # debug, info, warn, error

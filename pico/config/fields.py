@@ -154,7 +154,7 @@ def parse_value(leaf: Leaf, text: str) -> object:
     :raises ValueError: with what is allowed; the message never contains a secret.
     """
     kind, read_item = leaf.setting.kind, leaf.setting.short_form
-    if kind is Kind.BOOL and leaf.default is None and not text:
+    if kind in (Kind.BOOL, Kind.COUNT, Kind.SIZE) and leaf.default is None and not text:
         return None
     is_list = read_item is not None or (kind.several and not kind.secret)
     if kind in _OPTIONAL and not text and leaf.default == "" and not leaf.setting.required:

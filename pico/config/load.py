@@ -28,6 +28,7 @@ from pico.config.fields import Path, Tree
 from pico.config.keys import FILE_LEAVES, PROFILE, Keys, SourcedValue, Values, keys_of
 from pico.config.kinds import Kind
 from pico.config.named_paths import private_paths_in
+from pico.config.server import Tenant
 from pico.config.sources import (
     EMPTY_KEY,
     Node,
@@ -232,6 +233,7 @@ def load(
         values.update(source)
     secrets.load(keys, sources, values, faults)
     warnings += _odd_names(values)
+    warnings += _tenant_patterns(values)
     faults += _overridden_rules(from_yaml, values)
     for leaf in keys.leaves:
         given = values.get(leaf.path)
@@ -305,3 +307,16 @@ def _odd_names(values: Values) -> Iterator[str]:
             name = str(item if path[-1] == "endpoint_id" else getattr(item, "endpoint_id", ""))
             if typed(name) != name:
                 yield f"{given.origin}: the endpoint {name!r} has a dash that is not -; did you mean {typed(name)}?"
+
+
+def _tenant_patterns(values: Values) -> Iterator[str]:
+    """Yield a warning for each tenant whose ID looks like a pattern, because its limits apply to no other tenant."""
+    given = values.get(("tenants",))
+    if given is None:
+        return
+    for number, tenant in enumerate(cast("Sequence[Tenant]", given.value)):
+        if "*" in tenant.id:
+            yield (
+                f"{given.below.get(f'tenants[{number}].id', given.origin)}: the ID {tenant.id!r} is not a pattern, and "
+                "matches only a tenant with exactly that name; to limit all tenants, use tenant_defaults"
+            )

@@ -3,6 +3,7 @@
 # No postponed annotations: msgspec would have to compile hundreds of them whenever a command starts.
 import string
 import sys
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
@@ -587,22 +588,45 @@ class ACME(msgspec.Struct, frozen=True, kw_only=True):
     ] = ":53"
 
 
+class TenantDefaults(msgspec.Struct, frozen=True, kw_only=True):
+    """The limits of every tenant that does not set its own, whether or not it is listed in ``tenants``. Each node
+    applies them separately. They do not apply to endpoints without a tenant.
+    """
+
+    max_tunnels: Annotated[Count, "Maximum number of tunnels that a tenant may open (0 = unlimited)."] = 0
+    max_endpoints: Annotated[Count, "Maximum number of a tenant's endpoints (0 = unlimited)."] = 0
+    max_requests_in_flight: Annotated[
+        Count, "Maximum number of a tenant's requests in progress and upgraded connections (0 = unlimited)."
+    ] = 0
+    max_requests_per_second: Annotated[Count, "Maximum number of requests per second for a tenant (0 = unlimited)."] = 0
+    max_bytes_per_second: Annotated[
+        Size,
+        "Maximum bandwidth of a tenant in each direction (0 = unlimited). Transfers are slowed down, and UDP datagrams "
+        "above the limit are dropped.",
+    ] = 0
+
+
+_OR_DEFAULT = "on each node (0 = unlimited). The default is the value in tenant_defaults."
+
+
 class Tenant(msgspec.Struct, frozen=True, kw_only=True):
     """Settings for a tenant: a customer or team with endpoints of its own."""
 
     id: Annotated[str, Kind.TENANT, "Name of the tenant.", Traits(required=True, unique=True)] = ""
     domains: Annotated[tuple[str, ...], Kind.DOMAINS, "Hosts of the tenant's endpoints, as in proxy.domains."] = ()
-    max_tunnels: Annotated[
-        Count, "Maximum number of tunnels that the tenant may open to each node (0 = unlimited)."
-    ] = 0
-    max_endpoints: Annotated[Count, "Maximum number of the tenant's endpoints on each node (0 = unlimited)."] = 0
+    max_tunnels: Annotated[int | None, Kind.COUNT, f"Maximum number of the tenant's tunnels {_OR_DEFAULT}"] = None
+    max_endpoints: Annotated[int | None, Kind.COUNT, f"Maximum number of the tenant's endpoints {_OR_DEFAULT}"] = None
     max_requests_in_flight: Annotated[
-        Count,
-        "Maximum number of the tenant's requests in progress and upgraded connections on each node (0 = unlimited).",
-    ] = 0
+        int | None,
+        Kind.COUNT,
+        f"Maximum number of the tenant's requests in progress and upgraded connections {_OR_DEFAULT}",
+    ] = None
     max_requests_per_second: Annotated[
-        Count, "Maximum number of requests per second for the tenant on each node (0 = unlimited)."
-    ] = 0
+        int | None, Kind.COUNT, f"Maximum number of requests per second for the tenant {_OR_DEFAULT}"
+    ] = None
+    max_bytes_per_second: Annotated[
+        int | None, Kind.SIZE, f"Maximum bandwidth of the tenant in each direction {_OR_DEFAULT}"
+    ] = None
     access: Annotated[
         tuple[EndpointRules, ...],
         Kind.SECTIONS,
@@ -610,6 +634,11 @@ class Tenant(msgspec.Struct, frozen=True, kw_only=True):
         Traits(items=EndpointRules),
     ] = ()
     auth: TunnelAuth = TunnelAuth()
+
+    def limits(self, defaults: TenantDefaults) -> TenantDefaults:
+        """Return the limits that apply to this tenant."""
+        own = {name: getattr(self, name) for name in defaults.__struct_fields__}
+        return msgspec.structs.replace(defaults, **{name: value for name, value in own.items() if value is not None})
 
 
 class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
@@ -632,6 +661,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         "Customers or teams with endpoints of their own.",
         Traits(aliases=("upstream.tenants",), items=Tenant),
     ] = ()
+    tenant_defaults: TenantDefaults = TenantDefaults()
     access: Annotated[
         tuple[EndpointRules, ...],
         Kind.SECTIONS,
@@ -718,6 +748,13 @@ FIXED = (
     "log.path",
     "log.max_buffered",
 )
+
+
+def tenant_limits(config: ServerConfig) -> Callable[[str], TenantDefaults]:
+    """Return a function that returns the limits of any tenant. Endpoints without a tenant have no limits."""
+    defaults = config.tenant_defaults
+    listed = {tenant.id: tenant.limits(defaults) for tenant in config.tenants} | {"": TenantDefaults()}
+    return lambda tenant: listed.get(tenant, defaults)
 
 
 def why_alone(config: ServerConfig) -> str:

@@ -41,7 +41,9 @@ from zope.interface import classImplements
 
 from pico.net.http.transport import IStreamTransport
 from pico.net.transport import Hangup
+from pico.tunnel.bandwidth import Bandwidth, DatagramThrottle, Throttle
 from pico.tunnel.errors import StreamTimedOut
+from pico.wire.link_streams import ANSWER_SIZE
 from pico.wire.yamux.session import YamuxSession
 from pico.wire.yamux.stream import Opening, State, Stream
 
@@ -157,11 +159,14 @@ class TunnelStream:
 
     __slots__ = (
         "__weakref__",
+        "_bandwidth",
         "_core",
         "_flow",
         "_held",
         "_held_back",
+        "_incoming",
         "_life",
+        "_outgoing",
         "_paused",
         "_peer_end",
         "_producer",
@@ -195,6 +200,9 @@ class TunnelStream:
         self._held_back = False
         self._paused = False
         self._reason: Failure | None = None
+        self._bandwidth: Bandwidth | None = None
+        self._incoming: Throttle | None = None
+        self._outgoing: Throttle | None = None
 
     def __repr__(self) -> str:
         return f"<TunnelStream {self._core.id} {self._life.value}>"
@@ -234,9 +242,25 @@ class TunnelStream:
         protocol.makeConnection(self)
         self._deliver_held()
 
+    def limit(self, bandwidth: Bandwidth, *, datagrams: bool = False) -> None:
+        """Count the data of this stream against a tenant's limit from now on.
+
+        :param datagrams: whether the stream carries datagrams. The preamble must then have been written, and nothing
+            of its answer received.
+        """
+        if self._life is Life.LOSING or self._life is Life.LOST:
+            return
+        self._bandwidth = bandwidth
+        if datagrams:
+            self._incoming = DatagramThrottle(bandwidth.received, bandwidth.on_drop, ANSWER_SIZE)
+            self._outgoing = DatagramThrottle(bandwidth.sent, bandwidth.on_drop)
+        else:
+            self._incoming = Throttle(bandwidth.received, self._receive_released)
+            self._outgoing = Throttle(bandwidth.sent, self._send_released)
+
     @property
     def accepted_at(self) -> float:
-        """The time, on the session's clock, at which the peer last enlarged this stream's send window."""
+        """The time, on the session's clock, at which the peer or the tenant's limit last let this stream send more."""
         return self._core.accepted_at
 
     # ITransport
@@ -247,7 +271,12 @@ class TunnelStream:
             return
         if not isinstance(data, bytes):
             raise TypeError("Data must be bytes")
-        core = self._core
+        core, throttle = self._core, self._outgoing
+        if throttle is not None and (throttle.lane.rate or throttle.sees_everything):
+            data = throttle.put(data)
+            if self._flow is _RUNNING and self._is_blocked():
+                self._flow = Flow.FULL
+                self.session.full.append(self)
         self._yamux.send(core, data)
         session = self.session
         if not session.flush_due:
@@ -309,7 +338,7 @@ class TunnelStream:
             return
         self._producer = cast(IPushProducer, producer)
         self._flow = _RUNNING
-        if self._core.queued > HIGH_WATER or self._held_back:
+        if self._core.queued > HIGH_WATER or self._is_blocked():
             self._flow = Flow.FULL
             self.session.full.append(self)
             self.session.flush_soon()
@@ -372,7 +401,12 @@ class TunnelStream:
 
     # Called by the session, like the reactor calls a TCP connection
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes, is_released: bool = False) -> None:
+        throttle = self._incoming
+        if throttle is not None and not is_released and (throttle.lane.rate or throttle.sees_everything):
+            data = self._admit(throttle, data)
+            if not data:
+                return
         if self._reading is _FLOWING:
             protocol = self.protocol
             if protocol is not None:
@@ -389,9 +423,10 @@ class TunnelStream:
 
     def readConnectionLost(self, reason: Failure) -> None:
         """The peer has ended its side."""
-        self._peer_end = PeerEnd.HELD
-        if self._reading is not _HELD:
-            self._deliver_end(reason)
+        if self._incoming is None:
+            self._peer_ended()
+        else:
+            self._incoming.end(self._peer_ended)
 
     def writeConnectionLost(self, reason: Failure) -> None:
         """Our FIN was sent."""
@@ -416,7 +451,7 @@ class TunnelStream:
     def flushed(self) -> None:
         """After a flush, pause the producer if too much is left in the queue."""
         if self._flow is Flow.FULL and self._producer is not None:
-            if self._core.queued > HIGH_WATER or self._held_back:
+            if self._core.queued > HIGH_WATER or self._is_blocked():
                 self._flow = Flow.PAUSED
                 self._yamux.notify(self._core, LOW_WATER)
                 self._producer.pauseProducing()
@@ -425,7 +460,7 @@ class TunnelStream:
 
     def queue_drained(self) -> None:
         """Resume the stream's producer, because enough of the queued data has been sent."""
-        if self._flow is Flow.PAUSED and self._producer is not None and not self._held_back:
+        if self._flow is Flow.PAUSED and self._producer is not None and not self._is_blocked():
             self._flow = _RUNNING
             self._producer.resumeProducing()
             if self._writing is Writing.LAST and self._flow is _RUNNING:
@@ -453,6 +488,47 @@ class TunnelStream:
         """The protocol or producer has raised an exception: log it and abort this stream."""
         _log.failure("a protocol failed on stream {stream}", stream=self._core.id)
         self.abortConnection()
+
+    # The tenant's limit
+
+    def _admit(self, throttle: Throttle, data: bytes) -> bytes:
+        """Return the received data that may pass now, and return the window of datagrams that were dropped."""
+        offered = throttle.size + len(data)
+        data = throttle.put(data)
+        self._yamux.consumed(self._core, offered - throttle.size - len(data), self.session.now)
+        return data
+
+    def _receive_released(self, data: bytes) -> None:
+        self._update_time()
+        try:
+            self.data_received(data, True)
+        except Exception:
+            self.broken()
+        self.session.flush_soon()
+
+    def _send_released(self, data: bytes) -> None:
+        self._update_time()
+        self._core.accepted_at = self.session.now
+        self._yamux.send(self._core, data)
+        if self._flow is Flow.PAUSED:
+            self._yamux.notify(self._core, LOW_WATER)
+        self.session.flush_soon()
+
+    def _update_time(self) -> None:
+        """Keep the window from growing, as it would if throttled data seemed to be consumed when it arrived."""
+        if self._bandwidth is not None:
+            self.session.now = self._bandwidth.clock.seconds()
+
+    def _is_blocked(self) -> bool:
+        """Return whether the producer has to wait even if little data is queued in the session."""
+        return self._held_back or (self._outgoing is not None and self._outgoing.waiting > LOW_WATER)
+
+    # Delivering and ending
+
+    def _peer_ended(self) -> None:
+        self._peer_end = PeerEnd.HELD
+        if self._reading is not _HELD:
+            self._deliver_end(DONE)
 
     def _deliver_held(self) -> None:
         """Deliver buffered data until the protocol pauses. Once the buffer is empty, deliver the peer's EOF if it has
@@ -493,8 +569,13 @@ class TunnelStream:
     def _discard(self) -> None:
         """Discard buffered data and all data that arrives later."""
         self._reading = _DISCARDED
-        if self._peer_end is PeerEnd.HELD:
+        throttle, self._incoming = self._incoming, None
+        if self._peer_end is PeerEnd.HELD or (throttle is not None and throttle.is_ending):
             self._peer_end = PeerEnd.DELIVERED
+        if throttle is not None:
+            self._yamux.consumed(self._core, throttle.size, self.session.now)
+            self.session.flush_soon()
+            throttle.close()
         held, self._held = self._held, None
         if held:
             self._yamux.consumed(self._core, sum(map(len, held)), self.session.now)
@@ -509,6 +590,12 @@ class TunnelStream:
 
     def _finish(self) -> None:
         self._writing = _ENDED
+        if self._outgoing is None:
+            self._send_fin()
+        else:
+            self._outgoing.end(self._send_fin)
+
+    def _send_fin(self) -> None:
         self._yamux.finish(self._core)
         self.session.flush_soon()
 
@@ -527,6 +614,9 @@ class TunnelStream:
         producer, self._producer = self._producer, None
         protocol, self.protocol = self.protocol, None
         self.on_retire = None
+        throttle, self._outgoing = self._outgoing, None
+        if throttle is not None and (not throttle.is_ending or self._core.state is State.RESET):
+            throttle.close()
         if producer is not None:
             producer.stopProducing()
         self._release()

@@ -24,6 +24,7 @@ from pico.errors import TunnelBusy, TunnelError
 from pico.net.deadlines import Deadlines
 from pico.net.http.client import FRESH, Backend, FailureKind, HTTPClientProtocol, Pool, Requester
 from pico.net.http1.client import HTTP1ClientProtocol
+from pico.tunnel.bandwidth import Bandwidth
 from pico.tunnel.opening import FAILURES, StreamDeclined, StreamMessage
 from pico.tunnel.stream import TunnelStream
 from pico.wire.http1.events import DEFAULT_LIMITS, HTTP1Limits
@@ -87,6 +88,7 @@ class StreamPool(Backend):
     :ivar address: the upstream's address, as ``host:port``.
     :ivar available: false once no new stream may be opened.
     :ivar avoid_until: the clock time until which other upstreams are preferred, because this upstream has just failed.
+    :ivar bandwidth: the limit against which all streams count; ``None`` if the endpoint has no tenant.
     :ivar in_flight: requests in progress, and busy streams of consumers.
     :ivar requests: all requests so far, each attempt counted.
     :ivar keeps_streams: whether the agent leaves it to the node to close idle streams. For an endpoint at another node,
@@ -109,6 +111,7 @@ class StreamPool(Backend):
         "address",
         "available",
         "avoid_until",
+        "bandwidth",
         "in_flight",
         "keeps_streams",
         "key",
@@ -139,6 +142,7 @@ class StreamPool(Backend):
         self.address = address
         self.available = True
         self.avoid_until = 0.0
+        self.bandwidth: Bandwidth | None = None
         self.in_flight = 0
         self.keeps_streams = False
         self.key = key
@@ -360,6 +364,11 @@ class NewStream(StreamMessage[Answer]):
         """
         return True
 
+    def limit(self, stream: TunnelStream) -> None:
+        """Apply the tenant's limit on bandwidth to everything after the preamble."""
+        if self._pool.bandwidth is not None:
+            stream.limit(self._pool.bandwidth, datagrams=self.kind is Kind.UDP)
+
 
 class RequestStream(NewStream):
     """A new stream for HTTP requests.
@@ -381,6 +390,7 @@ class RequestStream(NewStream):
 
     def opened(self, stream: TunnelStream) -> None:
         stream.attach(cast(IProtocol, self if self._pool.has_preamble(Kind.HTTP) else self.client))
+        self.limit(stream)
         self._exchange.connected(self.client)
 
     def refused(self, kind: FailureKind) -> None:
@@ -430,7 +440,9 @@ class ConsumerStream(NewStream):
         if self._pool.has_preamble(self.kind):
             stream.on_retire = self._consumer.upstream_leaves
             stream.attach(cast(IProtocol, self))
+            self.limit(stream)
         else:
+            self.limit(stream)
             self._consumer.stream_opened(stream)
 
     def refused(self, kind: FailureKind) -> None:

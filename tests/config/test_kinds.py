@@ -194,7 +194,7 @@ class ParseTests(SynchronousTestCase):
             (Kind.CLIENT_PORTS, "a b:5432/db", "'a b' is not a host name"),
             (Kind.CLIENTS, "10.0.0.0/8,everyone", "'everyone' is not an address or a network such as 10.0.0.0/8"),
         ]:
-            error = self.assertRaises(ValueError, parse_value, leaf_of(kind), text)
+            error = self.assertRaises(ValueError, parse_value, leaf_of(kind, default=0), text)
             self.assertIn(problem, str(error), (kind, text[:50]))
 
     def test_number_that_is_too_small(self) -> None:

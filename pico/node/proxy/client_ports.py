@@ -309,6 +309,9 @@ UDP_SETTING: Final = "proxy.udp_ports"
 LAST_RESPONSES: Final = 1.0
 _CHECK_INTERVAL: Final = 0.05
 
+#: The reason for dropping a datagram that exceeds its tenant's ``max_bytes_per_second``.
+_LIMIT: Final = "limit"
+
 #: A placeholder endpoint without upstreams, for a session whose port has lost its endpoint.
 _NONE: Final = EndpointKey(DEFAULT_TENANT, "")
 
@@ -330,7 +333,7 @@ class UDPPorts(PortList):
             "pico_proxy_datagrams_dropped",
             "Dropped datagrams from and to UDP clients.",
             ["reason"],
-            [(reason,) for reason in REASONS],
+            [(reason,) for reason in (*REASONS, _LIMIT)],
         )
         self._protocols: dict[int, UDPPort] = {}
         self._reactor = reactor
@@ -381,6 +384,10 @@ class UDPPorts(PortList):
             reason, detail = "not allowed", f"add the client's address to the port's allow list in {UDP_SETTING}"
         log_refusal(f"port {port}/udp", host, reason, detail, endpoint=key.name if key is not None else None)
         return False
+
+    def count_over_limit(self) -> None:
+        """Count a datagram that was dropped because of its tenant's limit on bandwidth."""
+        self._drop(_LIMIT)
 
     def _drop(self, reason: str) -> None:
         self._dropped[reason,].value += 1

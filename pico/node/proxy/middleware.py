@@ -7,12 +7,13 @@ a step, subclass :class:`Middleware`, and create it in ``Clients._install_middle
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from math import ceil
 from typing import Final, Literal
 
 from pico.base.names import TenantId
 from pico.base.native import mypyc_attr
+from pico.config.server import ServerConfig, tenant_limits
 from pico.errors import RemoteProtocolError
 from pico.net.http.exchange import Exchange, Stage
 from pico.net.http.responses import SHARED_LINES, Response, preflight_response
@@ -25,6 +26,9 @@ from pico.wire.http1.events import ResponseHead
 
 #: The burst that the rate limit allows, as the number of seconds' worth of requests.
 BURST: Final = 1.0
+
+#: The number of tenants from which the counters of idle tenants are discarded.
+_MANY_TENANTS: Final = 1024
 
 
 class RequestLimits:
@@ -66,6 +70,10 @@ class RequestLimits:
     def end(self, request: object) -> None:
         """Stop counting a request as in flight. This does nothing if the request was never counted."""
         self.requests.discard(request)
+
+    def is_idle(self, now: float) -> bool:
+        """Return whether earlier requests no longer count against any limit."""
+        return not self.requests and self._due <= now
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -177,28 +185,50 @@ class ErrorResponses:
 class TenantLimits(Middleware):
     """The middleware that limits each tenant's concurrent requests and request rate.
 
-    :ivar tenants: the limits of the tenants that have any. TCP and UDP streams count as requests.
+    TCP and UDP streams count as requests.
+
+    :ivar used: whether any tenant has such a limit.
     """
 
-    __slots__ = ("_errors", "tenants")
+    __slots__ = ("_errors", "_limits_of", "_sweep_at", "_tenants", "used")
 
-    def __init__(self, errors: ErrorResponses) -> None:
+    def __init__(self, errors: ErrorResponses, config: ServerConfig) -> None:
         self._errors = errors
-        self.tenants: dict[TenantId, RequestLimits] = {}
+        self._limits_of = tenant_limits(config)
+        self._sweep_at = _MANY_TENANTS
+        self._tenants: dict[TenantId, RequestLimits] = {}
+        self.used = False
+        self.configure(config)
 
-    def configure(self, limits: Mapping[TenantId, tuple[int, int]]) -> None:
-        """Apply these limits to new requests.
+    def configure(self, config: ServerConfig) -> None:
+        """Apply the limits of this configuration to new requests."""
+        self._limits_of = tenant_limits(config)
+        every = [config.tenant_defaults, *[self._limits_of(tenant.id) for tenant in config.tenants]]
+        self.used = any(each.max_requests_in_flight or each.max_requests_per_second for each in every)
+        for tenant in list(self._tenants):
+            self._update(tenant, self._tenants.pop(tenant))
 
-        :param limits: for each tenant, the maximum number of requests in flight and per second; 0 means unlimited.
-        """
-        for tenant in self.tenants.keys() - limits.keys():
-            del self.tenants[tenant]
-        for tenant, (in_flight, per_second) in limits.items():
-            self.tenants.setdefault(tenant, RequestLimits()).configure(in_flight, per_second)
+    def of(self, tenant: TenantId, now: float) -> RequestLimits | None:
+        """Return the counters of a tenant; ``None`` if its requests are not limited."""
+        found = self._tenants.get(tenant)
+        if found is not None or not self.used or not tenant:
+            return found
+        if len(self._tenants) >= self._sweep_at:
+            self._tenants = {name: each for name, each in self._tenants.items() if not each.is_idle(now)}
+            self._sweep_at = max(_MANY_TENANTS, 2 * len(self._tenants))
+        return self._update(tenant, None)
+
+    def _update(self, tenant: TenantId, counters: RequestLimits | None) -> RequestLimits | None:
+        limits = self._limits_of(tenant)
+        if not (limits.max_requests_in_flight or limits.max_requests_per_second):
+            return None
+        kept = self._tenants[tenant] = counters or RequestLimits()
+        kept.configure(limits.max_requests_in_flight, limits.max_requests_per_second)
+        return kept
 
     def request(self, exchange: Exchange, route: HostRoute) -> Response | None:
         tenant = route.tenant or exchange.endpoint.tenant
-        limits = self.tenants.get(tenant)
+        limits = self.of(tenant, exchange.started)
         wait = limits.begin(exchange, exchange.started) if limits is not None else 0
         if not wait:
             return None
@@ -208,7 +238,7 @@ class TenantLimits(Middleware):
         return self._errors.refusal(exchange, 429, "too many requests", detail, label="limit", lines=lines)
 
     def finished(self, exchange: Exchange) -> None:
-        limits = self.tenants.get(exchange.endpoint.tenant)
+        limits = self._tenants.get(exchange.endpoint.tenant)
         if limits is not None:
             limits.end(exchange)
 

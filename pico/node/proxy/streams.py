@@ -8,7 +8,7 @@ are counted and logged.
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Final, Protocol, cast
 
 from twisted.internet.defer import Deferred, succeed
@@ -64,7 +64,7 @@ class StreamUser(Protocol):
 class RawStreams:
     """The settings, metrics and services that the raw streams of all ports share.
 
-    :ivar limits: the tenants' request limits, against which streams count as requests.
+    :ivar limits_of: returns a tenant's request limits at a given time, against which streams count as requests.
     :ivar refusal_of: returns the rule or setting that refuses a TCP or UDP client; empty if the client is allowed.
     :ivar open: the streams that have not ended.
     """
@@ -84,7 +84,7 @@ class RawStreams:
         self.configure(proxy, access_log)
         self.deadlines = deadlines
         self._gone_check: Deadline = deadlines.watch(self._drop_gone)
-        self.limits: Mapping[TenantId, RequestLimits] = {}
+        self.limits_of: Callable[[TenantId, float], RequestLimits | None] = lambda tenant, now: None
         self.refusal_of: Callable[[Preamble], str] = lambda preamble: ""
         self.node_id = node_id
         self.open: dict[ClientStream, None] = {}
@@ -155,6 +155,7 @@ class ClientStream:
     def __init__(self, streams: RawStreams, preamble: Preamble, user: StreamUser, *, via: str) -> None:
         """:param via: the port, path or host through which the client connected, for the access log."""
         self._deadline: Deadline = streams.deadlines.watch(self._timed_out)
+        self._limits: RequestLimits | None = None
         self._refusal = ""
         self._stage = _Stage.OPENING
         self._stream: TunnelStream | None = None
@@ -179,7 +180,7 @@ class ClientStream:
     def start(self) -> None:
         """Find an upstream, possibly synchronously. Call once."""
         self._streams.open[self] = None
-        limits = self._streams.limits.get(self.endpoint.tenant)
+        limits = self._limits = self._streams.limits_of(self.endpoint.tenant, self._started)
         self._refusal = self._streams.refusal_of(self.preamble)
         if self._refusal:
             self.fail(FailureKind.REFUSED)
@@ -308,9 +309,8 @@ class ClientStream:
         self._user = self.on_leave = self.splice = self._stream = None
         del streams.open[self]
         self._deadline.cancel()
-        limits = streams.limits.get(self.endpoint.tenant)
-        if limits is not None:
-            limits.end(self)
+        if self._limits is not None:
+            self._limits.end(self)
         protocol = self.preamble.kind.name.lower()
         streams.finished[(protocol, ended)].value += 1
         streams.bytes[(protocol, "in")].value += received

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from pico.base.names import TenantId
-from pico.config.server import ServerConfig, Tenant
+from pico.config.server import ServerConfig, Tenant, tenant_limits
 from pico.net.http.server import ServerSettings
 from pico.net.tls_on_demand import IssuedCertificates
+from pico.node.cluster.remote import RemoteUpstream
 from pico.node.server.base import Node, Part, stream_pool_settings
 from pico.node.server.cluster import Cluster
 from pico.node.server.listener import make_listener
@@ -15,6 +16,7 @@ from pico.node.server.tokens import PortVerifiers
 from pico.node.upstream.admission import TunnelLimits
 from pico.node.upstream.port import UpstreamPort, UpstreamPortSettings
 from pico.node.upstream.rebalancer import Rebalancer
+from pico.tunnel.bandwidth import TenantBandwidths
 from pico.tunnel.session import TunnelSettings
 from pico.wire.http1.events import HTTP1Limits
 from pico.wire.yamux.stream import YamuxLimits
@@ -24,6 +26,7 @@ class Agents(Part):
     """Accepts tunnels from agents, and adds them to the registry.
 
     :ivar port: the upstream port. Other parts set attributes on it that tell agents how clients reach an endpoint.
+    :ivar bandwidths: the tenants' limits, which apply to this node's tunnels and to what it sends to other nodes.
     """
 
     def __init__(
@@ -55,10 +58,16 @@ class Agents(Part):
             rebalancer=self._rebalancer,
         )
         self.port.traffic.of_other_processes = node.view.tunnels_of_other_processes
-        cluster.remotes.on_opened = self.port.traffic.remote_opened
+        self.bandwidths = TenantBandwidths(node.clock, _rates(config))
+        self.port.bandwidth_of = self.bandwidths.of
+        cluster.remotes.on_opened = self._remote_opened
         cluster.remotes.on_closed = self.port.traffic.remote_closed
         node.registry.on_down = cluster.publish_down
         self.listener = make_listener(node, "upstream", config.upstream, self.port, issued)
+
+    def _remote_opened(self, remote: RemoteUpstream) -> None:
+        remote.bandwidth = self.bandwidths.of(remote.key.tenant)
+        self.port.traffic.remote_opened(remote)
 
     def open(self) -> None:
         self.listener.open()
@@ -75,6 +84,7 @@ class Agents(Part):
         def commit() -> None:
             use_certificates()
             self.port.configure(settings)
+            self.bandwidths.configure(_rates(config))
             self._rebalancer.configure(config.upstream.rebalance)
 
         return commit
@@ -123,9 +133,16 @@ def upstream_settings(config: ServerConfig, node_id: str = "") -> UpstreamPortSe
         traffic=config.admin.metrics,
         end_with_token=not upstream.auth.disable_disconnect_on_expiry,
         tenants={TenantId(tenant.id): _tunnel_limits(tenant, config) for tenant in config.tenants},
+        tenant_defaults=_tunnel_limits(Tenant(), config),
     )
 
 
 def _tunnel_limits(tenant: Tenant, config: ServerConfig) -> TunnelLimits:
     auth = tenant.auth if tenant.auth.required else config.upstream.auth
-    return TunnelLimits(tenant.max_tunnels, tenant.max_endpoints, not auth.disable_disconnect_on_expiry)
+    limits = tenant.limits(config.tenant_defaults)
+    return TunnelLimits(limits.max_tunnels, limits.max_endpoints, not auth.disable_disconnect_on_expiry)
+
+
+def _rates(config: ServerConfig) -> Callable[[TenantId], int]:
+    limits_of = tenant_limits(config)
+    return lambda tenant: limits_of(tenant).max_bytes_per_second

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
 
 from pico.access.rules import Rules
-from pico.base.names import EndpointKey, TenantId
+from pico.base.names import EndpointKey
 from pico.config.addresses import parse_public_url
 from pico.config.server import Pages, ServerConfig
 from pico.errors import ConfigError
@@ -83,10 +83,9 @@ class Clients(Part):
         self._agents.public_port = public.port if public else 0
         self._agents.proxy_secure = public.scheme == "https" if public else config.proxy.tls.enabled
         self.port = self._make_port(verifiers, metrics)
-        self._limits = TenantLimits(self.port.errors)
-        self.port.streams.limits = self._limits.tenants
+        self._limits = TenantLimits(self.port.errors, config)
+        self.port.streams.limits_of = self._limits.of
         self.port.domains = make_domains(config)
-        self._limits.configure(request_limits(config))
         self._verifiers = verifiers
         self._logouts = logouts = Logouts(node.facts, node.time_of_day)
         self.port.logout_answered = logouts.agent_answered
@@ -172,7 +171,7 @@ class Clients(Part):
             middleware.append(OAuth(resources, tokens, port.errors))
         if resources or not isinstance(verifiers.clients, AllowAll):
             middleware.append(tokens)
-        if self._limits.tenants:
+        if self._limits.used:
             middleware.append(self._limits)
         if self._has_ended_sessions:
             middleware.append(self._logouts)
@@ -265,7 +264,7 @@ class Clients(Part):
             self.port.configure(settings)
             self.port.streams.configure(config.proxy, settings.access_log)
             self.port.domains = domains
-            self._limits.configure(request_limits(config))
+            self._limits.configure(config)
             # New gates have no cached decision for the last request of each connection. Decisions depend on secrets
             # and trusted proxies too, so the gates are recreated even if the rules are unchanged.
             self._access.use_rules(access)
@@ -356,14 +355,3 @@ def _load_page(name: str, path: str) -> str:
     if len(data) > _MAX_PAGE:
         raise ConfigError(f"proxy.pages.{name}: {path} is too large; must be at most {_MAX_PAGE // 1024} KiB")
     return text
-
-
-def request_limits(config: ServerConfig) -> Mapping[TenantId, tuple[int, int]]:
-    """Return a mapping from each tenant that has request limits to its maximum concurrent requests and requests per
-    second.
-    """
-    limits = {
-        TenantId(tenant.id): (tenant.max_requests_in_flight, tenant.max_requests_per_second)
-        for tenant in config.tenants
-    }
-    return {tenant: each for tenant, each in limits.items() if any(each)}

@@ -92,6 +92,7 @@ class RawClients(Part):
             self.listener = PortListener(node, factory, setting, address, max_unsent=http.max_unsent_bytes)
 
         agents.port.port_for = self._port_for
+        agents.bandwidths.on_drop = self.udp.count_over_limit
         node.endpoint_changed.observers.append(self._endpoint_changed)
         node.others_changed.observers.append(self._others_changed)
 

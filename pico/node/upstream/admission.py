@@ -139,26 +139,32 @@ class TenantTunnels:
     """Counts the tunnels of each tenant by endpoint."""
 
     def __init__(self) -> None:
+        self._totals: Counter[TenantId] = Counter()
         self._tunnels: dict[TenantId, Counter[str]] = {}
 
+    def __contains__(self, tenant: str) -> bool:
+        return tenant in self._tunnels
+
     def add(self, key: EndpointKey) -> None:
+        self._totals[key.tenant] += 1
         self._tunnels.setdefault(key.tenant, Counter())[key.endpoint] += 1
 
     def remove(self, key: EndpointKey) -> None:
         endpoints = self._tunnels[key.tenant]
         endpoints[key.endpoint] -= 1
+        self._totals[key.tenant] -= 1
         if not endpoints[key.endpoint]:
             del endpoints[key.endpoint]
         if not endpoints:
-            del self._tunnels[key.tenant]
+            del self._tunnels[key.tenant], self._totals[key.tenant]
 
     def check(self, key: EndpointKey, limits: TunnelLimits) -> None:
         """Check whether a tenant may open another tunnel.
 
         :raises RemoteProtocolError: with status 429, if the tenant has reached a limit.
         """
-        endpoints = self._tunnels.get(key.tenant, Counter())
-        if limits.max_tunnels and endpoints.total() >= limits.max_tunnels:
+        endpoints = self._tunnels.get(key.tenant, ())
+        if limits.max_tunnels and self._totals[key.tenant] >= limits.max_tunnels:
             raise RemoteProtocolError(429, "too many tunnels of this tenant")
         if limits.max_endpoints and key.endpoint not in endpoints and len(endpoints) >= limits.max_endpoints:
             raise RemoteProtocolError(429, "too many endpoints of this tenant")

@@ -8,6 +8,7 @@ which its agent sends GOAWAY or its session ends. The response lists only capabi
 from __future__ import annotations
 
 import enum
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from ipaddress import IPv6Address
@@ -25,6 +26,7 @@ from pico.base.names import (
     CAPABILITIES_HEADER,
     CLIENTS,
     GO_AWAY,
+    OWNER_DIGITS,
     PROTOCOLS,
     SERVICE_DOWN,
     TLS,
@@ -53,6 +55,7 @@ from pico.node.upstream.metrics import Traffic
 from pico.node.upstream.rebalancer import Rebalancer, close_idle
 from pico.node.upstream.registry import Registry
 from pico.node.upstream.tunnel import StallCheck, TunnelUpstream
+from pico.tunnel.bandwidth import Bandwidth
 from pico.tunnel.errors import describe_disconnect
 from pico.tunnel.handshake import shown
 from pico.tunnel.session import STALL_CHECK_INTERVAL, TunnelSession, TunnelSettings
@@ -92,6 +95,7 @@ class UpstreamPortSettings:
         no tunnel is closed.
     :ivar end_with_token: whether to close a tunnel when its token expires, unless ``tenants`` overrides this.
     :ivar tenants: the limits of each configured tenant.
+    :ivar tenant_defaults: the limits of all other tenants.
     """
 
     server: ServerSettings
@@ -103,6 +107,7 @@ class UpstreamPortSettings:
     traffic: AdminMetrics = AdminMetrics()  # noqa: RUF009 - it cannot be changed
     end_with_token: bool = True
     tenants: Mapping[TenantId, TunnelLimits] = attrs.field(factory=dict)
+    tenant_defaults: TunnelLimits = attrs.field(factory=TunnelLimits)
 
 
 class _Stage(enum.Enum):
@@ -127,6 +132,7 @@ class UpstreamPort(Application):
     :ivar access_lines: returns the header lines that tell an agent how clients reach its endpoint. It raises
         RemoteProtocolError if clients cannot reach the endpoint.
     :ivar on_tunnel: called with a tunnel that has opened or closed, or whose agent has reported its service as down.
+    :ivar bandwidth_of: returns the limit on a tenant's bandwidth.
     :ivar check_without_rules: raises RemoteProtocolError if an agent without access rules cannot be accepted for now.
     """
 
@@ -175,6 +181,7 @@ class UpstreamPort(Application):
         self.public_port = 0
         self.tls_port = 0
         self.access_lines: Callable[[EndpointKey], Sequence[bytes]] = lambda key: ()
+        self.bandwidth_of: Callable[[TenantId], Bandwidth | None] = lambda tenant: None
         self.port_for: Callable[[TunnelUpstream], int] = lambda tunnel: 0
         self.check_without_rules: Callable[[EndpointKey], None] = lambda key: None
         self.on_tunnel: Callable[[TunnelUpstream], None] = lambda tunnel: None
@@ -216,8 +223,13 @@ class UpstreamPort(Application):
         self.traffic.settings = settings.traffic
 
     def max_endpoints(self, tenant: str) -> int:
-        """The maximum number of a tenant's endpoints; 0 for any number."""
-        limits = self._settings.tenants.get(TenantId(tenant))
+        """The maximum number of a tenant's endpoints; 0 for any number.
+
+        :param tenant: may also be the owner of an endpoint without a tenant, which has no limit.
+        """
+        settings = self._settings
+        is_tenant = tenant and (tenant in self._tenants or not re.fullmatch(f"[0-9a-f]{{{OWNER_DIGITS}}}", tenant))
+        limits = settings.tenants.get(TenantId(tenant), settings.tenant_defaults if is_tenant else None)
         return limits.max_endpoints if limits is not None else 0
 
     def take_number(self) -> int:
@@ -325,8 +337,8 @@ class UpstreamPort(Application):
         if self._stage is _Stage.STARTING or (self._stage is _Stage.DRAINING and not is_internal):
             error = "node is starting" if self._stage is _Stage.STARTING else "node is draining"
             raise RemoteProtocolError(503, error, _ELSEWHERE)
-        if key.tenant in settings.tenants:
-            self._tenants.check(key, settings.tenants[key.tenant])
+        if key.tenant:
+            self._tenants.check(key, settings.tenants.get(key.tenant, settings.tenant_defaults))
         if len(self._upstreams) >= settings.max_tunnels:
             raise RemoteProtocolError(503, "too many tunnels", _ELSEWHERE)
 
@@ -445,6 +457,7 @@ class UpstreamPort(Application):
             on_room=upstream.open_waiting,
         )
         upstream.session = session
+        upstream.bandwidth = self.bandwidth_of(key.tenant)
         upstream.stall_check = self._internal.get(server)
         if not agent.is_piko:
             lines = [*lines, *self._lines_for(upstream, access)]

@@ -361,7 +361,7 @@ class SettingsTests(StreamTestCase):
     def test_streams_count_towards_the_limits_of_their_tenant(self) -> None:
         limits = RequestLimits()
         limits.configure(1, 0)
-        self.streams.limits = {TENANT: limits}
+        self.streams.limits_of = lambda tenant, now: limits if tenant == TENANT else None
         agent = self.serve()
         first, _ = self.connect()
         second, _ = self.connect()
