@@ -294,7 +294,11 @@ class EndpointFactory:
                 deadlines=self._runtime.deadlines,
                 node=self._dial.node,
             )
-        return self._dialers[key]
+        if not (config.sticky or config.standby):
+            return self._dialers[key]
+        return [
+            each.for_replica(config.addr, sticky=config.sticky, standby=config.standby) for each in self._dialers[key]
+        ]
 
     @cached_property
     def _private_paths(self) -> Sequence[str]:
@@ -529,6 +533,8 @@ def _parse_service(config: ListenerConfig) -> ServiceAddress:
         )
     if config.compress == "all" and config.protocol != "http":
         raise ConfigError(f"{config.endpoint_id}: compress needs HTTP, but this is a {config.protocol} endpoint")
+    if config.sticky and config.protocol != "http":
+        raise ConfigError(f"{config.endpoint_id}: sticky needs HTTP, but this is a {config.protocol} endpoint")
     if config.routes and config.protocol != "http":
         raise ConfigError(f"{config.endpoint_id}: routes need HTTP, but this is a {config.protocol} endpoint")
     try:

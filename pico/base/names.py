@@ -179,6 +179,15 @@ ACCESS = "access"
 #: because it has only rate limits or a dry run. Such an agent does not count as protected.
 UNPROTECTED = "unprotected"
 
+#: The capability of an agent that keeps its visitors, and the header with which nodes recognize that agent again.
+STICKY = "sticky"
+REPLICA_HEADER = b"x-pico-replica"
+
+#: The capability of an agent that gets requests only while no other agent can serve them. Such an agent also appends
+#: the suffix to the path of its tunnel, so that a node which would ignore the capability refuses the tunnel.
+STANDBY = "standby"
+STANDBY_SUFFIX = "/standby"
+
 #: The beginning of the notice that a node sends to an unprotected agent of a protected endpoint.
 NO_REQUESTS = "this agent gets no requests"
 

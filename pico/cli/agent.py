@@ -153,6 +153,7 @@ _ONLY_HTTP = (
     "host_header",
     "cors",
     "compress",
+    "sticky",
     "limits.",
     "health.path",
     "health.status",

@@ -290,6 +290,10 @@ class ListenerConfig(msgspec.Struct, frozen=True, kw_only=True):
         "Number of tunnels to keep open for this endpoint (0 = use the top-level setting connections).",
         Traits(most=MAX_CONNECTIONS),
     ] = 0
+    sticky: Annotated[
+        Bool, "Keep each visitor on one agent by means of a cookie. Set this on all agents of the endpoint."
+    ] = False
+    standby: Annotated[Bool, "Get requests only while no other healthy agent serves the endpoint."] = False
     access: Annotated[
         tuple[AccessRule, ...],
         Kind.SECTIONS,

@@ -97,6 +97,7 @@ class StreamPool(Backend):
     :ivar pool_hits: requests that were sent over an idle stream.
     :ivar protocol: what the service speaks, one of :data:`pico.base.names.PROTOCOLS`; empty for HTTP, or if the agent
         does not say; :data:`pico.base.names.CLIENTS` for a program with the SDK.
+    :ivar replica: names the sticky or standby agents behind this upstream; empty for other agents.
     :ivar streams_opened: streams opened so far, those of consumers included.
     """
 
@@ -118,6 +119,7 @@ class StreamPool(Backend):
         "number",
         "pool_hits",
         "protocol",
+        "replica",
         "requests",
         "streams_opened",
     )
@@ -149,6 +151,7 @@ class StreamPool(Backend):
         self.number = 0
         self.pool_hits = 0
         self.protocol = ""
+        self.replica = ""
         self.requests = 0
         self.streams_opened = 0
 

@@ -9,7 +9,7 @@ anything else. Raw streams between a node and an agent begin in the same way. Nu
                                rest
     fields     tenant, endpoint, client, request ID: each preceded by its length (2 bytes)
                failed tunnels: their number (1 byte), then 4 bytes each
-               server, preceded by its length (2 bytes); may be missing
+               server and replica, each preceded by its length (2 bytes); may be missing
                anything behind that is from a later version, and ignored
 
     answer     0         1 2 3 4
@@ -122,6 +122,7 @@ class Preamble:
     :ivar failed: the endpoint's tunnels, by the numbers in earlier answers, that recently failed to reach their
         service, so that others are preferred.
     :ivar server: the address and port that the client of a raw stream connected to; empty if unknown.
+    :ivar replica: which of the endpoint's tunnels may serve the stream; see :mod:`pico.node.cluster.replicas`.
     """
 
     key: EndpointKey
@@ -130,6 +131,7 @@ class Preamble:
     request_id: bytes = b""
     failed: tuple[int, ...] = ()
     server: str = ""
+    replica: str = ""
 
 
 @attrs.frozen
@@ -186,8 +188,10 @@ def encode_preamble(preamble: Preamble) -> bytes:
     if len(preamble.failed) > MAX_FAILED:
         raise LocalProtocolError(f"more than {MAX_FAILED} failed tunnels")
     fields += _COUNT.pack(len(preamble.failed)) + struct.pack(f"!{len(preamble.failed)}I", *preamble.failed)
-    if preamble.server:
+    if preamble.server or preamble.replica:
         fields += _encode_field("server", preamble.server.encode(), MAX_CLIENT)
+    if preamble.replica:
+        fields += _encode_field("replica", preamble.replica.encode(), MAX_CLIENT)
     return _HEADER.pack(MAGIC, VERSION, len(fields)) + fields
 
 
@@ -278,10 +282,11 @@ def _decode(fields: bytes) -> Preamble | Malformed:
             return Malformed("too many failed tunnels")
         failed = struct.unpack_from(f"!{count}I", fields, pos + _COUNT.size)
         pos += _COUNT.size + 4 * count
-        server = _decode_field(fields, pos, MAX_CLIENT)[0] if pos < len(fields) else b""
+        server, pos = _decode_field(fields, pos, MAX_CLIENT) if pos < len(fields) else (b"", pos)
+        replica = _decode_field(fields, pos, MAX_CLIENT)[0] if pos < len(fields) else b""
         tenant, endpoint, client, request_id = values
         key = EndpointKey(TenantId(tenant.decode()), endpoint.decode())
-        return Preamble(key, kind, client.decode(), request_id, failed, server.decode())
+        return Preamble(key, kind, client.decode(), request_id, failed, server.decode(), replica.decode())
     except _Invalid as error:
         return Malformed(str(error))
     except UnicodeDecodeError:

@@ -45,7 +45,7 @@ class YAMLTests(SynchronousTestCase):
         self.assertNotIn("hunter2", shown)
         lines = [" ".join(line.split()) if "#" in line else line for line in shown.splitlines()]
         self.assertEqual(
-            lines[:41] + lines[47:50],
+            lines[:43] + lines[49:52],
             [
                 "listeners:",
                 "- endpoint_id: one # f:7",
@@ -62,6 +62,8 @@ class YAMLTests(SynchronousTestCase):
                 "static_site: false # default",
                 "compress: auto # default",
                 "connections: 0 # default",
+                "sticky: false # default",
+                "standby: false # default",
                 "access_dry_run: false # default",
                 "cors: [] # default",
                 "    headers:",

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import copy
 import os
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from functools import cache
+from hashlib import sha256
 from typing import Any, TypeVar, cast, runtime_checkable
 from typing import Protocol as TypingProtocol
 from urllib.parse import quote
@@ -29,7 +31,7 @@ from twisted.python.failure import Failure
 from pico import __version__
 from pico.agent.connect.core import SLOW_NODE_TIMEOUT, NoticeFilter
 from pico.agent.connect.token import RenewingToken
-from pico.base.names import ACCESS, NO_REQUESTS, UDP, UNPROTECTED
+from pico.base.names import ACCESS, NO_REQUESTS, REPLICA_HEADER, STANDBY, STANDBY_SUFFIX, STICKY, UDP, UNPROTECTED
 from pico.base.renamed import accept_former_attributes, accept_former_order, accept_proxy_port
 from pico.config.addresses import UPSTREAM_PORT, NodeURL, parse_node_url
 from pico.config.agent import Connect, NodeConnection
@@ -77,6 +79,8 @@ PATHS = (TUNNEL_PATH, "/pico/v1/upstream/")
 
 #: Seconds without a response from a node after which the next node is tried in parallel.
 ATTEMPT_DELAY = 1.5
+
+_NO_STANDBY = "this node is too old for standby agents, or is a Piko server; update it"
 
 #: The default keep-alive settings. An agent must notice a dead tunnel quickly, because only the agent can reconnect.
 _TUNNEL = TunnelSettings(keepalive_interval=5.0, keepalive_timeout=5.0, pacing=True, bbr=True)
@@ -461,6 +465,22 @@ class Dialer:
         self._notices = notices or NoticeFilter()
         #: The tunnel paths to try, beginning with the path that the node recognized last.
         self._paths = PATHS
+        self._offered = settings.offered
+        self._lines: Sequence[bytes] = ()
+
+    def for_replica(self, service: str, *, sticky: bool, standby: bool) -> Dialer:
+        """Return a copy of this dialer for a sticky or standby listener.
+
+        :param service: the address of the service, which tells several listeners of one agent and endpoint apart.
+        """
+        dialer = copy.copy(self)
+        if standby:
+            dialer._offered |= {STANDBY}
+        if sticky:
+            replica = sha256(f"{_agent_id(os.getpid())} {service}".encode(errors="replace")).hexdigest()[:16]
+            dialer._offered |= {STICKY}
+            dialer._lines = [REPLICA_HEADER + b": " + replica.encode()]
+        return dialer
 
     @property
     def url(self) -> NodeURL:
@@ -490,6 +510,8 @@ class Dialer:
         try:
             tunnel = await self._try(other, endpoint, user)
         except DialError as error:
+            if error.status == 404 and STANDBY in self._offered:
+                raise DialError(f"{not_found}; if the URL is right, {_NO_STANDBY}", 404) from None
             if error.status == 404:
                 raise not_found from None
             self._paths = (other, first)
@@ -501,7 +523,14 @@ class Dialer:
         def start(accepted: Accepted, stream: ByteStream) -> tuple[Tunnel, WebSocketTransport]:
             return self._start_session(accepted, stream, endpoint, user)
 
-        tunnel = await self._client.request(path + quote(endpoint, safe=""), self._settings.offered, start)
+        offered = self._offered
+        target = path + quote(endpoint, safe="") + (STANDBY_SUFFIX if STANDBY in offered else "")
+        tunnel = await self._client.request(target, offered, start, lines=self._lines)
+        if STANDBY in offered - tunnel.capabilities:
+            tunnel.session.close()
+            raise DialError(_NO_STANDBY, 501)
+        if STICKY in offered - tunnel.capabilities and self._notices.is_new(endpoint, STICKY):
+            _log.warn("{endpoint}: this node ignores sticky, because it is too old or a Piko server", endpoint=endpoint)
         if self._settings.protocol == UDP and UDP not in tunnel.capabilities:
             tunnel.session.close()
             raise DialError("this node is too old for UDP endpoints, or is a Piko server; update it", 501)

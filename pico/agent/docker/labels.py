@@ -29,6 +29,8 @@ LABELS: Final = (
     "pico.login",
     "pico.password",
     "pico.host_header",
+    "pico.sticky",
+    "pico.standby",
     "pico.health.path",
     "pico.health.status",
     "pico.health.interval",
@@ -74,6 +76,8 @@ class ServiceLabels:
     port: int
     host_header: str
     health: HealthConfig
+    sticky: bool = False
+    standby: bool = False
 
 
 def own_keys(labels: Mapping[str, str]) -> list[str]:
@@ -124,7 +128,8 @@ def service_of(labels: Mapping[str, str]) -> ServiceLabels:
     if health.status and not health.path:
         raise ValueError("pico.health.status needs a path to request; set pico.health.path, such as /")
     host_header = _read(labels, "pico.host_header", _parse_host, "")
-    return ServiceLabels(_read(labels, "pico.port", _parse_port, 0), host_header, health)
+    sticky, standby = (_read(labels, key, parse_bool, False) for key in ("pico.sticky", "pico.standby"))
+    return ServiceLabels(_read(labels, "pico.port", _parse_port, 0), host_header, health, sticky, standby)
 
 
 def _read(labels: Mapping[str, str], key: str, parse: Callable[[str], _Value], default: _Value) -> _Value:

@@ -195,6 +195,8 @@ class ExposurePlan:
             access=_rules_for(name, access, read_password(name)),
             host_header=service.host_header,
             health=service.health,
+            sticky=service.sticky,
+            standby=service.standby,
         )
 
     def _host_of(self, container: Container, location: EngineLocation) -> str:

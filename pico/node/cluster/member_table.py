@@ -22,6 +22,7 @@ from pico.node.cluster.published import (
     read_period,
     read_served,
 )
+from pico.node.cluster.replicas import Replicas
 from pico.node.facts import FactKey, Period
 from pico.node.gossip.state import BecameReachable, BecameUnreachable, Changed, Event, Joined, Left, Peer, Removed
 from pico.node.gossip.versioned_map import Change
@@ -41,7 +42,7 @@ class EndpointLocation:
     :ivar leaving: the node is about to stop, so others are preferred.
     :ivar machine: the machine on which an agent of the endpoint runs; may be empty.
     :ivar protocol: the service's protocol. See :class:`~pico.node.cluster.published.Served` for this attribute and for
-        ``public_port``, ``owner``, ``rules`` and ``addresses``.
+        ``public_port``, ``owner``, ``rules``, ``addresses`` and ``replicas``.
     """
 
     peer: NodeInstance
@@ -56,6 +57,7 @@ class EndpointLocation:
     owner: str = ""
     rules: bool = False
     addresses: bool = False
+    replicas: Replicas = ()
 
 
 class Members(Protocol):
@@ -96,6 +98,7 @@ class EndpointChanges:
     :ivar tls: the endpoints in ``served`` that are newly known to speak TLS.
     :ivar rules: the endpoints in ``served`` whose agents have access rules.
     :ivar addresses: the endpoints in ``served`` whose agents have no access rules, but need the addresses of clients.
+    :ivar replicas: the endpoints in ``served`` that have sticky or standby agents.
     :ivar nodes: nodes that have joined, or whose status has changed.
     :ivar facts: the facts that nodes have published; see :mod:`pico.node.facts`.
     """
@@ -107,6 +110,7 @@ class EndpointChanges:
     addresses: list[EndpointKey] = attrs.field(factory=list)
     nodes: list[NodeId] = attrs.field(factory=list)
     facts: dict[FactKey, Period] = attrs.field(factory=dict)
+    replicas: list[EndpointKey] = attrs.field(factory=list)
 
 
 @attrs.define(eq=False)
@@ -165,6 +169,7 @@ class Entry:
             served.owner,
             served.rules,
             served.addresses,
+            served.replicas,
         )
 
 
@@ -272,6 +277,7 @@ class MemberTable:
             changes.served.extend(entry.served)
             changes.rules.extend(key for key, served in entry.served.items() if served.rules)
             changes.addresses.extend(key for key, served in entry.served.items() if served.addresses)
+            changes.replicas.extend(key for key, served in entry.served.items() if served.replicas)
         self._forget_locations(entry)
 
     def _change(self, entry: Entry, keys: Iterable[Change], changes: EndpointChanges) -> None:
@@ -323,6 +329,8 @@ class MemberTable:
                     changes.rules.append(key)
                 elif served.addresses:
                     changes.addresses.append(key)
+                if served.replicas:
+                    changes.replicas.append(key)
             elif former is not None:
                 changes.lost.append(key)
         if former == served:

@@ -24,6 +24,7 @@ from pico.node.cluster.member_table import LOCAL_HOST, Entry, MemberTable
 from pico.node.cluster.published import Served
 from pico.node.cluster.relay import LocalUpstreams
 from pico.node.cluster.remote import RemoteUpstreams
+from pico.node.cluster.replicas import is_wanted
 from pico.node.gossip.messages import Address
 from pico.node.gossip.sessions import read_header
 from pico.node.gossip.udp import MAX_DATAGRAM, Gossip
@@ -127,13 +128,13 @@ class NodeUpstreams:
         """The endpoints of the other processes."""
         return [key for entry in self._processes() for key in entry.served]
 
-    def choose(self, key: EndpointKey, tried: Sequence[object]) -> StreamPool | None:
-        own = self._own.choose(key, tried)
+    def choose(self, key: EndpointKey, tried: Sequence[object], replica: str = "") -> StreamPool | None:
+        own = self._own.choose(key, tried, replica)
         if own is not None or self.served(key) is None:
             return own
         processes = {entry.peer.id for entry in self._processes()}
         others = (each for each in self._remotes.of(key) if each.location.peer.id in processes)
-        return next((each for each in others if each not in tried), None)
+        return next((each for each in others if each not in tried and is_wanted(each.replica, replica)), None)
 
     def report_failed(self, key: EndpointKey, numbers: Sequence[int]) -> None:
         self._own.report_failed(key, numbers)

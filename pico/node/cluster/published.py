@@ -16,7 +16,8 @@ key                        value
 ``/`` tenant NUL endpoint  the endpoint's number of tunnels, their load, the machine of an agent, what its
                            service speaks, if that is not HTTP, the port that it got for clients, the owner of an
                            endpoint without a tenant, and ``rules`` if its agents have access rules. If they only need
-                           the addresses of clients, ``rules open``: earlier versions send addresses only for ``rules``
+                           the addresses of clients, ``rules open``: earlier versions send addresses only for ``rules``.
+                           The ninth word lists sticky and standby agents; see :mod:`pico.node.cluster.replicas`
 ``!`` tenant NUL endpoint  ``down`` if an agent of the endpoint keeps a tunnel to say that its service is down
 ``=`` tenant NUL session   when the session was ended and when it would have expired, in seconds since the epoch
 ``#`` tenant NUL endpoint  when the endpoint last had access rules and until when it stays protected
@@ -38,6 +39,7 @@ from collections.abc import Callable, Iterable
 import attrs
 
 from pico.base.names import CLIENTS, MAX_MACHINE, MAX_NAME, OWNER_DIGITS, PROTOCOLS, EndpointKey, TenantId
+from pico.node.cluster.replicas import Replicas, read_replicas, write_replicas
 from pico.node.facts import MAX_AGENT_FACTS, NEVER, FactKey, FactKind, Period
 from pico.node.fair_table import FairTable
 from pico.node.gossip.versioned_map import Change
@@ -124,6 +126,7 @@ class Served:
     :ivar owner: see :attr:`pico.node.interfaces.Identity.owner`; empty if the endpoint has a tenant.
     :ivar rules: whether the endpoint's agents enforce access rules. If so, agents without rules are not counted.
     :ivar addresses: whether an agent without access rules needs the addresses of clients.
+    :ivar replicas: the tunnels by name, if any agent is sticky or a standby.
     """
 
     tunnels: int
@@ -134,6 +137,7 @@ class Served:
     owner: str = ""
     rules: bool = False
     addresses: bool = False
+    replicas: Replicas = ()
 
 
 @attrs.frozen
@@ -191,8 +195,9 @@ def write_served(served: Served) -> bytes:
     """Encode how this node serves an endpoint (tunnels, load, protocol and so on) as a gossip value of space-separated
     fields.
     """
-    port, rules = served.public_port or "", "rules" if served.rules else "rules open" if served.addresses else ""
-    words = [served.tunnels, served.load, served.machine, served.protocol, port, served.owner, rules]
+    rules = "rules " if served.rules else "rules open" if served.addresses else " "  # always two words
+    port, replicas = served.public_port or "", write_replicas(served.replicas)
+    words = [served.tunnels, served.load, served.machine, served.protocol, port, served.owner, rules, replicas]
     return " ".join(map(str, words)).rstrip().encode()
 
 
@@ -202,7 +207,7 @@ def read_served(value: bytes) -> Served:
     :raises UnknownKey: the number of tunnels or the load is invalid.
     """
     # Values are short: gossip limits them.
-    tunnels, load, machine, protocol, port, owner, rules, is_open, *_ = [*value.split(b" "), *[b""] * 7]
+    tunnels, load, machine, protocol, port, owner, rules, is_open, replicas, *_ = [*value.split(b" "), *[b""] * 8]
     if not (tunnels.isdigit() and load.isdigit()) or not 0 < int(tunnels) <= _MAX_NUMBER or int(load) > _MAX_NUMBER:
         raise UnknownKey
     return Served(
@@ -214,6 +219,7 @@ def read_served(value: bytes) -> Served:
         owner.decode("ascii") if _OWNER.fullmatch(owner) else "",
         rules == b"rules" and is_open != b"open",
         rules == b"rules" and is_open == b"open",
+        read_replicas(replicas),
     )
 
 

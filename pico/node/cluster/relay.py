@@ -45,8 +45,8 @@ _NOTHING: Final = Preamble(EndpointKey(DEFAULT_TENANT, ""))
 class LocalUpstreams(Protocol):
     """The tunnels of this node."""
 
-    def choose(self, key: EndpointKey, tried: Sequence[object]) -> StreamPool | None:
-        """Choose a tunnel of an endpoint that was not tried yet."""
+    def choose(self, key: EndpointKey, tried: Sequence[object], replica: str = "") -> StreamPool | None:
+        """Choose a tunnel of an endpoint that was not tried yet, and that matches the replica name."""
 
     def report_failed(self, key: EndpointKey, numbers: Sequence[int]) -> None:
         """Avoid the tunnels with these numbers for a short time, because they failed to serve a request."""
@@ -222,7 +222,8 @@ class Relay(AcceptedStream):
             self._host.notify(NoticeType.STALLED, self.stream.id)
 
     def _try_next(self) -> None:
-        upstream = self._upstreams.choose(self.preamble.key, self._tried) if len(self._tried) < ATTEMPTS else None
+        preamble, tried = self.preamble, self._tried
+        upstream = self._upstreams.choose(preamble.key, tried, preamble.replica) if len(tried) < ATTEMPTS else None
         self._upstream = upstream
         if upstream is None:
             self.refuse(self._verdict)

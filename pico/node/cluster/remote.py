@@ -48,7 +48,7 @@ _LINK: Final = -1
 
 
 class RemoteUpstream(StreamPool):
-    """The upstream for one endpoint at one other node.
+    """The upstream for one endpoint at one other node. Each sticky agent has its own upstream, and so do the standbys.
 
     :ivar last_turn: the selector's sequence number at the time this upstream was last chosen.
     :ivar link: the link to the node.
@@ -199,7 +199,7 @@ class RemoteUpstream(StreamPool):
         return True
 
     def complete(self, preamble: Preamble) -> Preamble:
-        return attrs.evolve(preamble, failed=self._failed_now())
+        return attrs.evolve(preamble, failed=self._failed_now(), replica=self.replica)
 
     def answered(self, answer: Answer) -> None:
         # If the stream was refused, the node has tried its tunnels.
@@ -236,6 +236,16 @@ class RemoteUpstream(StreamPool):
 
 def _session_of(client: HTTPClientProtocol) -> TunnelSession:
     return cast(TunnelSession, cast(TunnelStream, client.transport).session)
+
+
+def _by_replica(locations: Sequence[EndpointLocation]) -> list[tuple[str, EndpointLocation]]:
+    """Split each location into one location for each replica name, with its share of the tunnels and the load."""
+    found = [("", location) for location in locations if not location.replicas]
+    for location in locations:
+        for name, tunnels in location.replicas:
+            part = attrs.evolve(location, tunnels=tunnels, load=location.load * tunnels // location.tunnels)
+            found.insert(len(found) if name else 0, (name, part))
+    return found
 
 
 def _address_of(location: EndpointLocation) -> str:
@@ -293,7 +303,7 @@ class RemoteUpstreams:
         self.on_closed: Callable[[RemoteUpstream], object] = lambda upstream: None
 
     def of(self, key: EndpointKey) -> Sequence[RemoteUpstream]:
-        """Return an endpoint's upstreams at other nodes."""
+        """Return an endpoint's upstreams at other nodes. The upstreams with a replica name come last."""
         locations = self._members.locations(key)
         if not locations and not self._known:
             return ()
@@ -349,11 +359,11 @@ class RemoteUpstreams:
     ) -> Sequence[RemoteUpstream]:
         if self._stopped:
             return ()
-        old = {each.link: each for each in before}
+        old = {(each.link, each.replica): each for each in before}
         upstreams = []
-        for location in locations:
+        for replica, location in _by_replica(locations):
             link = self._link(location)
-            upstream = old.pop(link, None)
+            upstream = old.pop((link, replica), None)
             if upstream is None:
                 upstream = RemoteUpstream(
                     key,
@@ -365,6 +375,7 @@ class RemoteUpstreams:
                     on_answer=self._answered,
                     requests=self._requests_to(location.peer.id),
                 )
+                upstream.replica = replica
                 self.on_opened(upstream)
             else:
                 upstream.renew(location)

@@ -31,7 +31,7 @@ MAX_LOST: Final = 10_000
 REFUSAL_COOLDOWN: Final = 5.0
 
 #: Failures that mean that an upstream no longer serves the endpoint.
-_GONE: Final = frozenset(
+GONE: Final = frozenset(
     {FailureKind.NO_BACKEND, FailureKind.UNREACHABLE, FailureKind.NODE_UNREACHABLE, FailureKind.LOST}
 )
 
@@ -125,7 +125,10 @@ class LostEndpoints:
 
 
 class PendingRequests:
-    """Holds exchanges until an upstream is available or their waiting time has run out."""
+    """Holds exchanges until an upstream is available or their waiting time has run out.
+
+    :ivar take_over: offered each exchange before it is resumed; returns whether it holds the exchange from now on.
+    """
 
     def __init__(
         self,
@@ -152,6 +155,7 @@ class PendingRequests:
         self._pending: FairTable[Pending, FailureKind] = FairTable()
         #: The endpoints that gained an upstream in this reactor iteration.
         self._announced: set[EndpointKey] = set()
+        self.take_over: Callable[[object], bool] = lambda exchange: False
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -181,7 +185,7 @@ class PendingRequests:
         now = self._clock.seconds()
         if refused is None:
             until = self._lost.until(key, now)
-        elif refused in _GONE and not exchange.declined and not self._has_tunnel(key):
+        elif refused in GONE and not exchange.declined and not self._has_tunnel(key):
             until = self._lost.refused(key, now)
         else:
             until = None
@@ -271,6 +275,8 @@ class PendingRequests:
             return False
         self._pending.pop(exchange)
         self._proxy_metrics.waited(outcome)
+        if self.take_over(exchange):
+            return True
         if exchange.tried:
             self._proxy_metrics.retries.value += 1
         exchange.resume(upstream)

@@ -49,6 +49,7 @@ from pico.node.proxy.logout import LOGOUT_TARGET, logout_response, logs_out_at_a
 from pico.node.proxy.metrics import ProxyMetrics
 from pico.node.proxy.middleware import ErrorResponses, Middleware
 from pico.node.proxy.responses import NO_PAGES, ErrorPages, failure_response, failure_to_log
+from pico.node.proxy.sticky import StickyVisitors
 from pico.node.proxy.streams import RawStreams
 from pico.node.proxy.tcp_over_websocket import STREAM_PATHS, WebSocketClient, endpoint_of_path
 from pico.node.proxy.tokens import OTHER_HOST, Tokens, permitted
@@ -99,6 +100,7 @@ class ProxyPort(Gateway):
     :ivar domains: maps hosts to endpoints.
     :ivar authorized: the upgraded connections, which close when their token expires or is revoked.
     :ivar errors: creates error responses. The middleware shares this attribute and ``upgrades``.
+    :ivar sticky: keeps visitors on their agents.
     :ivar on_error: called with each failed request and its path, from which secrets have been removed.
     :ivar with_rules: the endpoints whose agents have access rules, and so need the clients' addresses.
     :ivar is_down: returns whether an agent of an endpoint reports that its service is down.
@@ -136,6 +138,8 @@ class ProxyPort(Gateway):
         self.clients = ClientConnections(deadlines)
         self._idle = self.clients.idle
         self.domains = Domains(())
+        self.sticky = StickyVisitors(streams.pending, deadlines)
+        self._sticky_endpoints = self.sticky.endpoints
         self.on_error: Callable[[Exchange, str], None] | None = None
         self.with_rules: set[EndpointKey] = set()
         self.is_down: Callable[[EndpointKey], bool] = lambda key: False
@@ -433,18 +437,22 @@ class ProxyPort(Gateway):
         tenant = route.tenant or exchange.endpoint.tenant
         for endpoint in route.endpoints:
             key = exchange.endpoint = key_of(tenant, endpoint)
-            upstream = self._selector.choose(key, ())
-            if upstream is None and not self._pending_requests.add(exchange):
-                continue
+            upstream = self.sticky.route(exchange) if self._sticky_endpoints and key in self._sticky_endpoints else None
+            if upstream is None:
+                upstream = self._selector.choose(key, ())
+            if upstream is None:
+                if not self._pending_requests.add(exchange):
+                    continue
+                upstream = Stage.PENDING
             for step in self._middleware:
                 response = step.reached(exchange, route)
                 if response is not None:
-                    if upstream is None:
-                        self._pending_requests.cancel(exchange)
+                    if upstream is Stage.PENDING:
+                        self._stop_waiting(exchange)
                     if response is Stage.PENDING:
                         self._undecided[exchange] = route, iter(())
                     return response
-            return Stage.PENDING if upstream is None else upstream
+            return upstream
         exchange.endpoint = key_of(tenant, route.endpoints[0])
         exchange.failure = FailureKind.NO_BACKEND
         return self.failure_response(exchange, FailureKind.NO_BACKEND)
@@ -456,6 +464,12 @@ class ProxyPort(Gateway):
         connects.
         """
         failed.failed()
+        own = self.sticky.route(exchange, kind)
+        if own is not None:
+            self._proxy_metrics.retries.value += 1
+            return own
+        if kind is FailureKind.TIMEOUT and self.sticky.is_at_own_agent(exchange):
+            return None  # A slow agent still has the visitor's session.
         upstream = self._selector.choose(exchange.endpoint, exchange.tried)
         if kind is FailureKind.TIMEOUT and upstream is not None and upstream.is_avoided(self._clock.seconds()):
             return None  # It may be as slow as the first.
@@ -470,6 +484,9 @@ class ProxyPort(Gateway):
                 step.pending_received(exchange)
 
     def pending_timed_out(self, exchange: Exchange) -> None:
+        if exchange in self.sticky.waiting:
+            self.sticky.timed_out(exchange)
+            return
         if exchange not in self._undecided:
             self._pending_requests.timed_out(exchange)
             return
@@ -480,6 +497,10 @@ class ProxyPort(Gateway):
 
     def pending_cancelled(self, exchange: Exchange) -> None:
         if self._undecided.pop(exchange, None) is None:
+            self._stop_waiting(exchange)
+
+    def _stop_waiting(self, exchange: Exchange) -> None:
+        if self.sticky.waiting.pop(exchange, None) is None:
             self._pending_requests.cancel(exchange)
 
     def rewrite_request(self, exchange: Exchange) -> tuple[bytes, list[bytes]]:
@@ -527,6 +548,8 @@ class ProxyPort(Gateway):
                 if isinstance(found, Response):
                     return found
                 lines = found
+        if self._sticky_endpoints and lines is not None and (head.status >= 200 or head.status == 101):
+            return self.sticky.response_lines(exchange, lines, secure=self._secure)
         return lines
 
     def failure_response(self, exchange: Exchange, kind: FailureKind) -> Response:

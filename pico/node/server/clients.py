@@ -83,6 +83,7 @@ class Clients(Part):
         self._agents.public_port = public.port if public else 0
         self._agents.proxy_secure = public.scheme == "https" if public else config.proxy.tls.enabled
         self.port = self._make_port(verifiers, metrics)
+        self.port.sticky.choose = cluster.selector.choose_agent
         self._limits = TenantLimits(self.port.errors, config)
         self.port.streams.limits_of = self._limits.of
         self.port.domains = make_domains(config)
@@ -138,7 +139,7 @@ class Clients(Part):
         node.metrics.gauge(
             "pico_proxy_waiting_requests",
             "Requests waiting because their endpoint recently lost its last upstream.",
-            lambda: len(self.pending),
+            lambda: len(self.pending) + len(port.sticky.waiting),
         )
         node.metrics.gauge(
             "pico_proxy_connections", "Clients connected to the proxy port.", lambda: port.clients.connections
@@ -238,13 +239,22 @@ class Clients(Part):
             self._others_changed(EndpointChanges(lost=[key]))
         else:
             rules, addresses = [key] if served.rules else [], [key] if served.addresses else []
-            self._others_changed(EndpointChanges([key], rules=rules, addresses=addresses))
+            replicas = [key] if served.replicas else []
+            self._others_changed(EndpointChanges([key], rules=rules, addresses=addresses, replicas=replicas))
 
     def _others_changed(self, changes: EndpointChanges) -> None:
         self._protection.update(changes)
         self._sharing_notices.check([*changes.served, *changes.lost])
+        self._update_sticky(changes)
         self.pending.served(changes.served)
         self.pending.lost(changes.lost)
+
+    def _update_sticky(self, changes: EndpointChanges) -> None:
+        node, sticky = self._node, self.port.sticky
+        known = [key for key in (*changes.served, *changes.lost) if key in sticky.endpoints] if sticky.endpoints else []
+        for key in {*changes.replicas, *known}:
+            elsewhere = [name for location in node.members.locations(key) for name, _ in location.replicas]
+            sticky.update(key, [*(tunnel.replica for tunnel in node.registry.tunnels(key)), *elsewhere])
 
     # Part
 
@@ -298,6 +308,7 @@ class Clients(Part):
     async def close(self) -> None:
         self._closing.cancel()
         self._protection.stop()
+        self.port.sticky.stop()
 
 
 #: The maximum size of a custom error page in bytes. The page is sent for every failed request of a browser.

@@ -13,6 +13,10 @@ from pico.base.names import (
     CAPABILITIES_HEADER,
     MAX_MACHINE,
     MAX_NAME,
+    REPLICA_HEADER,
+    STANDBY,
+    STANDBY_SUFFIX,
+    STICKY,
     TUNNEL_PATHS,
     UNPROTECTED,
     EndpointKey,
@@ -20,6 +24,7 @@ from pico.base.names import (
 )
 from pico.errors import RemoteProtocolError
 from pico.net.http.headers import header_value
+from pico.node.cluster.replicas import replica_name
 from pico.node.interfaces import Identity
 from pico.wire.http1.events import RequestHead
 
@@ -45,6 +50,7 @@ class Agent:
     :ivar host: the host name of the agent's machine. Like ``system`` and ``boot``, it is empty if the agent sends none.
     :ivar system: the operating system and the processor, such as ``linux-arm64``.
     :ivar boot: an ID that all processes on one running machine share, but a copy of its disk does not.
+    :ivar replica: the name of a sticky or standby agent; see :mod:`pico.node.cluster.replicas`.
     """
 
     address: str
@@ -59,6 +65,7 @@ class Agent:
     host: str = ""
     system: str = ""
     boot: str = ""
+    replica: str = ""
 
     @property
     def has_rules(self) -> bool:
@@ -74,6 +81,8 @@ def endpoint_of(head: RequestHead) -> str:
     """
     path = head.path.partition(b"?")[0]
     name = next((path[len(prefix) :] for prefix in TUNNEL_PATHS if path.startswith(prefix)), b"")
+    if STANDBY in _offered(head):
+        name = name.removesuffix(STANDBY_SUFFIX.encode())
     if not name or b"/" in name:
         raise RemoteProtocolError(
             404,
@@ -96,8 +105,8 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
 
     :param known: the capabilities that this node supports.
     """
-    values = [header.value.decode("latin-1") for header in head.headers if header.name == CAPABILITIES_HEADER]
-    offered = {name.strip() for value in values for name in value.split(",")}
+    offered = _offered(head)
+    sticky_id = header_value(head.headers, REPLICA_HEADER) if STICKY in offered else b""
     version = header_value(head.headers, b"x-pico-version")[:MAX_VERSION].decode("latin-1")
     machine = header_value(head.headers, b"x-pico-machine")
     return Agent(
@@ -106,7 +115,7 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
         # Gossip carries it as one word.
         machine.decode("ascii") if re.fullmatch(rb"[!-~]{1,%d}" % MAX_MACHINE, machine) else "",
         tuple(sorted(offered & known)),
-        is_piko=not values,
+        is_piko=not offered,
         may_get_port=identity.ports,
         owner=identity.owner,
         id=header_value(head.headers, b"x-pico-agent")[:MAX_AGENT_ID].decode("latin-1"),
@@ -114,7 +123,14 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
         host=_description(head, b"x-pico-host"),
         system=_description(head, b"x-pico-system"),
         boot=_description(head, b"x-pico-boot"),
+        replica=replica_name(sticky_id, standby=STANDBY in offered),
     )
+
+
+def _offered(head: RequestHead) -> set[str]:
+    """Return the capabilities that an agent offers. The result is empty only if the header is missing."""
+    values = [header.value.decode("latin-1") for header in head.headers if header.name == CAPABILITIES_HEADER]
+    return {name.strip() for value in values for name in value.split(",")}
 
 
 def _description(head: RequestHead, name: bytes) -> str:

@@ -29,6 +29,8 @@ from pico.base.names import (
     OWNER_DIGITS,
     PROTOCOLS,
     SERVICE_DOWN,
+    STANDBY,
+    STICKY,
     TLS,
     UNPROTECTED,
     EndpointKey,
@@ -69,7 +71,7 @@ from pico.wire.yamux.session import Role
 from pico.wire.yamux.stream import GoAwayCode
 
 #: The capabilities that this node implements.
-CAPABILITIES = frozenset({ACCESS, UNPROTECTED, GO_AWAY, RENEW, CLIENTS, *PROTOCOLS})
+CAPABILITIES = frozenset({ACCESS, UNPROTECTED, GO_AWAY, RENEW, CLIENTS, STICKY, STANDBY, *PROTOCOLS})
 
 #: A notice from an agent is truncated to this many bytes.
 MAX_NOTICE = 300

@@ -14,6 +14,7 @@ from pico.base.names import ACCESS, GO_AWAY, EndpointKey
 from pico.node.cluster.member_table import EndpointLocation
 from pico.node.cluster.published import Served
 from pico.node.cluster.remote import RemoteUpstream, RemoteUpstreams
+from pico.node.cluster.replicas import STANDBY_MARK, count_replicas, is_wanted, sticky_agent_of
 from pico.node.interfaces import ISelector
 from pico.node.upstream.tunnel import TunnelUpstream
 from pico.tunnel.stream_pool import StreamPool
@@ -118,6 +119,7 @@ class Registry:
 
     :ivar protected: the endpoints that agents without access rules must not serve, because an agent with rules is or
         recently was connected to some node. See :class:`~pico.node.upstream.protection.Protection`.
+    :ivar with_replicas: for each endpoint with sticky or standby agents, the number of their tunnels.
     :ivar guards: for each endpoint, the number of tunnels from agents with access rules, including tunnels that get no
         requests because they are leaving or their service is down.
     :ivar on_unguarded: called when an endpoint's last tunnel from an agent with access rules has closed.
@@ -132,6 +134,7 @@ class Registry:
         self._on_change = on_change
         self._count = 0
         self.protected: set[EndpointKey] = set()
+        self.with_replicas: dict[EndpointKey, int] = {}
         self.guards: Counter[EndpointKey] = Counter()
         self.on_unguarded: Callable[[EndpointKey], object] = lambda key: None
         self.down: Counter[EndpointKey] = Counter()
@@ -156,6 +159,8 @@ class Registry:
             self.guards[upstream.key] += 1
             self.protected.add(upstream.key)
             group.protect()
+        if upstream.replica:
+            self.with_replicas[upstream.key] = self.with_replicas.get(upstream.key, 0) + 1
         self._count += 1
         self._on_change(upstream.key)
 
@@ -166,6 +171,10 @@ class Registry:
             return
         if not group.upstreams and not group.without_rules:
             del self._groups[upstream.key]
+        if upstream.replica:
+            self.with_replicas[upstream.key] -= 1
+            if not self.with_replicas[upstream.key]:
+                del self.with_replicas[upstream.key]
         self._count -= 1
         self._on_change(upstream.key)
 
@@ -223,11 +232,19 @@ class Registry:
             upstream.close_when_unused()
         return True
 
-    def choose(self, key: EndpointKey, tried: Sequence[object]) -> TunnelUpstream | None:
-        """Choose the endpoint's tunnel with the fewest requests in flight, except for the tunnels in ``tried``."""
+    def choose(self, key: EndpointKey, tried: Sequence[object], replica: str = "") -> TunnelUpstream | None:
+        """Choose the endpoint's tunnel with the fewest requests in flight, except for the tunnels in ``tried``.
+
+        :param replica: which tunnels qualify; see :mod:`pico.node.cluster.replicas`. By default, all but standbys do.
+        """
         group = self._groups.get(key)
         if group is None:
             return None
+        if replica or (self.with_replicas and key in self.with_replicas):
+            wanted = [each for each in group.upstreams if is_wanted(each.replica, replica)]
+            if len(wanted) == 1:
+                return None if wanted[0] in tried else wanted[0]  # without taking the turn of new visitors
+            tried = [*tried, *[each for each in group.upstreams if each not in wanted]]
         if len(group.upstreams) == 1:
             only = group.upstreams[0]
             return None if only in tried else only
@@ -282,6 +299,7 @@ class Registry:
             owner="" if key.tenant else oldest.owner,
             rules=oldest.has_rules,
             addresses=not oldest.has_rules and self.needs_addresses(key),
+            replicas=count_replicas([each.replica for each in tunnels]) if key in self.with_replicas else (),
         )
 
     def load(self, key: EndpointKey) -> int:
@@ -317,8 +335,30 @@ class Selector:
         self._turn = 0
 
     def choose(self, key: EndpointKey, tried: Sequence[object]) -> StreamPool | None:
-        local = self._registry.choose(key, tried)
-        remotes = self._remotes.of(key)
+        remotes, named = self._remotes.of(key), self._registry.with_replicas
+        if (remotes and remotes[-1].replica) or (named and key in named):
+            return self.choose_agent(key, tried, "")
+        return self._choose(key, tried, remotes, "") if remotes else self._registry.choose(key, tried)
+
+    def choose_agent(self, key: EndpointKey, tried: Sequence[object], agent: str) -> StreamPool | None:
+        """Choose an upstream of one sticky agent, or of any agent if ``agent`` is empty.
+
+        A standby qualifies only if all other agents are missing, were tried, or have just failed.
+        """
+        remotes, now = self._remotes.of(key), self._clock.seconds()
+        found = self._choose(key, tried, remotes, agent)
+        if found is not None and not found.is_avoided(now):
+            return found
+        standby = self._choose(key, tried, remotes, STANDBY_MARK + agent)
+        if standby is None:
+            return found
+        other = self._choose(key, tried, remotes, "") if agent else found
+        return standby if other is None or (other.is_avoided(now) and not standby.is_avoided(now)) else found
+
+    def _choose(
+        self, key: EndpointKey, tried: Sequence[object], remotes: Sequence[RemoteUpstream], replica: str
+    ) -> StreamPool | None:
+        local = self._registry.choose(key, tried, replica)
         if not remotes:
             return local
         # An agent without access rules would let everyone in.
@@ -327,13 +367,16 @@ class Selector:
                 return local
         elif not self._registry.has_rules(key):
             local = None
+        if replica or remotes[-1].replica:
+            remotes = [each for each in remotes if is_wanted(each.replica, replica)]
         if local is None and not tried and len(remotes) == 1:
             return remotes[0]
         now = self._clock.seconds()
         remote = self._least(remotes, tried, now)
         if remote is None or (local is not None and not self._is_better(remote, local, now)):
             return local
-        self._turn = remote.last_turn = self._turn + 1
+        if not sticky_agent_of(replica):
+            self._turn = remote.last_turn = self._turn + 1
         return remote
 
     def protocol(self, key: EndpointKey) -> str | None:

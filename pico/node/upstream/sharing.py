@@ -48,7 +48,7 @@ class SharingNotices:
             machines = [*here, *(node.machine for node in self._members.locations(key))]
             for tunnel in tunnels:
                 other = next((machine for machine in machines if machine not in ("", tunnel.machine)), "")
-                if other and not tunnel.notified:
+                if other and not tunnel.notified and not tunnel.replica:
                     tunnel.notified = True
                     tunnel.notify(f"another agent serves this endpoint, too: {other}")
 

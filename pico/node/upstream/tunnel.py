@@ -81,6 +81,7 @@ class TunnelUpstream(StreamPool):
         # Behind an agent for TCP, each stream holds a connection to the service.
         self.keeps_streams = GO_AWAY in agent.capabilities and self.protocol in ("", CLIENTS)
         self.problem = ""
+        self.replica = agent.replica
         self.session: TunnelSession | None = None
         self.stall_check: StallCheck | None = None
         self.stalled = False
