@@ -443,6 +443,16 @@ class NodeConnection(msgspec.Struct, frozen=True, kw_only=True):
 class Connect(NodeConnection, frozen=True, kw_only=True):
     """The connection to a node."""
 
+    invitation: Annotated[
+        Token, "Invitation from pico fleet invite. The agent joins the fleet at its first start, as with pico join."
+    ] = ""
+    identity: Annotated[
+        File,
+        "File in which the agent keeps its key and token after joining a fleet. The default is identity.json in the "
+        "user's state directory.",
+    ] = ""
+    #: Whether ``url`` comes from the identity, and so changes when the fleet moves. This is no setting.
+    follows_fleet: bool = False
     keepalive_interval: Annotated[Duration, "Probe the node after this much inactivity (0 = never)."] = 5.0
     keepalive_timeout: Annotated[
         Duration, "Reconnect if the node does not answer a probe within this time.", Traits(least=0.001)
