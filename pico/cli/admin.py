@@ -163,10 +163,24 @@ class Reply:
     now: float | None = None
 
 
-def fetch(url: AdminURL, path: str, timeout: float, method: str = "GET") -> Reply:
+class Refused(PicoError):
+    """A node has responded with an error.
+
+    :ivar answer: the response's JSON object; empty if it has none.
+    """
+
+    def __init__(self, where: str, status: int, value: object) -> None:
+        self.status = status
+        self.answer: Mapping[str, object] = value if isinstance(value, Mapping) else {}
+        self.reason = _refusal(status, self.answer)
+        super().__init__(f"{where}: {self.reason}")
+
+
+def fetch(url: AdminURL, path: str, timeout: float, method: str = "GET", content: object = None) -> Reply:
     """Request JSON, or the text of the metrics, from an admin port.
 
     :param timeout: the timeout for connecting and for each read, in seconds.
+    :param content: is sent as JSON, unless it is ``None``.
     :raises PicoError: the request failed.
     """
     connection = (
@@ -178,7 +192,9 @@ def fetch(url: AdminURL, path: str, timeout: float, method: str = "GET") -> Repl
         headers = {"Accept": "application/json", "Connection": "close"}
         if url.token:
             headers["Authorization"] = f"Bearer {url.token}"
-        connection.request(method, url.path + path, headers=headers)
+        if content is not None:
+            headers["Content-Type"] = "application/json"
+        connection.request(method, url.path + path, None if content is None else json.dumps(content), headers)
         with connection.getresponse() as response:
             body = response.read(MAX_ANSWER + 1)
             if response.length and len(body) <= MAX_ANSWER:
@@ -199,8 +215,8 @@ def fetch(url: AdminURL, path: str, timeout: float, method: str = "GET") -> Repl
         if response.status == 200:
             raise PicoError(f"{url}{path}: the response is not JSON; {_IS_IT}") from None
         value = None
-    if response.status != 200:
-        raise PicoError(f"{url}{path}: {_refusal(response.status, value)}")
+    if response.status not in (200, 201):
+        raise Refused(f"{url}{path}", response.status, value)
     return Reply(value, _date(response.getheader("Date", "")))
 
 
@@ -234,16 +250,15 @@ def _tls_problem(error: ssl.SSLError, context: ssl.SSLContext | None) -> str:
     return ""
 
 
-def _refusal(status: int, value: object) -> str:
-    """Describe a response whose status is not 200, using the node's error message if there is one."""
-    found = value if isinstance(value, Mapping) else {}
+def _refusal(status: int, found: Mapping[str, object]) -> str:
+    """Describe a response with an error status, using the node's error message if there is one."""
     if status == 503 and found.get("status") == "not ready":
         if "endpoints" in found:
             return "not ready: the agent is stopping, or not all endpoints are connected; its log gives the reason"
         return "not ready: the node is starting, draining or stopping; its log gives the reason"
     error, detail = found.get("error"), found.get("detail")
     text = printable(": ".join(each[:_MAX_ERROR] for each in (error, detail) if isinstance(each, str)))
-    if status == 400 and "needs TLS" in text:
+    if status == 400 and ("needs TLS" in text or error == "invalid request"):
         return text
     if status in (401, 403, 404, 409, 502, 503, 504) and isinstance(detail, str):
         return text

@@ -46,6 +46,8 @@ _GROUPS = {
     "Run a node": {
         "server": "Run a node.",
         "token": "Create keys and tokens, and explain why a token is refused.",
+        "fleet": "Invite, list and remove the agents of a fleet.",
+        "database": "Back up, restore or move the fleet's database.",
         "status": "Show the status of a node or cluster.",
         "drain": "Drain a node.",
         "undrain": "Cancel a drain.",

@@ -36,7 +36,7 @@ from pico.errors import PicoError, RemoteProtocolError
 if TYPE_CHECKING:
     from pico.node.tokens.verify import Token
 
-_RIGHTS = ("serve", "ports", "connect", "status", "operate")
+_RIGHTS = ("serve", "ports", "connect", "status", "operate", "fleet")
 _SETTINGS = {"RS256": "rsa_public_key_file", "HS256": "hmac_secret_key_file"}
 
 
@@ -112,7 +112,7 @@ def keys(name: str, algorithm: str, output: str) -> None:
     type=click.Choice(_RIGHTS),
     multiple=True,
     help="What the token allows: serve (agents), ports (agents may be assigned a TCP port), connect (clients), "
-    "status or operate (operators). [default: serve and connect]",
+    "status or operate (operators), fleet (invite, change and remove agents). [default: serve and connect]",
 )
 @option(
     "--expires",

@@ -13,6 +13,7 @@ import msgspec
 
 from pico.cli.admin import TIMEOUT, AdminCommand, AdminURL, fetch, route
 from pico.cli.command import argument, is_terminal, option, output_flag, printable
+from pico.cli.fleet_client import print_json
 from pico.cli.options import warn
 from pico.config.text import format_duration
 from pico.errors import PicoError
@@ -102,7 +103,7 @@ def list_tokens(url: AdminURL, output: str) -> None:
     known = sorted(each for listing in listings.values() for each in listing.revocations)
     revocations = list({(each.tenant, each.subject): each for each in known}.values())
     if output == "json":
-        _print_json({"tokens": tokens, "revocations": revocations, "missing": missing})
+        print_json({"tokens": tokens, "revocations": revocations, "missing": missing})
         return
     click.echo(_table(tokens) if tokens else "no node has seen a token since it started")
     for each in revocations:
@@ -138,7 +139,7 @@ def revoke(subject: str, tenant: str, url: AdminURL, output: str) -> None:
     suggestions = [printable(_suggestion(result, each)) for each in similar]
     has_missed = result.matched_tokens == 0 and bool(similar)
     if output == "json":
-        _print_json({**msgspec.structs.asdict(result), "suggestions": suggestions})
+        print_json({**msgspec.structs.asdict(result), "suggestions": suggestions})
     elif not has_missed:
         click.echo(
             f"revoked {_describe(result)}; {_matched(result)}confirmed by {printable(', '.join(result.confirmed))}"
@@ -214,12 +215,6 @@ def _request(url: AdminURL, path: str, content: type[_T], method: str = "GET") -
         return msgspec.convert(fetch(url, path, TIMEOUT, method).value, content)
     except msgspec.ValidationError:
         raise PicoError(f"{url}{path}: unexpected response; is this the admin port of a node?") from None
-
-
-def _print_json(value: object) -> None:
-    from pico.cli.status_forms import as_json
-
-    click.echo(as_json(msgspec.to_builtins(value)).rstrip())
 
 
 def _describe(revocation: _Revocation) -> str:

@@ -75,7 +75,9 @@ class Caller:
     def check(self, endpoints: Iterable[str], ports: bool) -> None:
         """Refuse a request about an agent or invitation that has permissions which the token lacks."""
         if not self.covers((), ports):
-            raise RemoteProtocolError(403, "not permitted", "this concerns public ports; add the right ports to the token")
+            raise RemoteProtocolError(
+                403, "not permitted", "this concerns public ports; add the right ports to the token"
+            )
         if not self.covers(endpoints, ports):
             detail = "this concerns endpoints that pico.endpoints of the token does not contain"
             raise RemoteProtocolError(403, "not permitted", detail)

@@ -88,7 +88,7 @@ class Connection:
     FOR_UPDATE: ClassVar[str] = ""
 
     def __init__(self, errors: tuple[type[Exception], ...]) -> None:
-        self._errors = (*errors, OSError)
+        self._errors: tuple[type[Exception], ...] = (*errors, OSError)
         self._driver: Any = None
 
     @contextmanager

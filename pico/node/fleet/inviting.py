@@ -38,7 +38,8 @@ EndpointList = Annotated[
     ),
 ]
 LabelName = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}\Z")]
-Labels = Annotated[dict[LabelName, Annotated[str, msgspec.Meta(max_length=255)]], msgspec.Meta(max_length=20)]
+LabelValue = Annotated[str, msgspec.Meta(max_length=255)]
+MAX_LABELS: Final = 20
 
 #: The default and the maximum number of seconds for which an invitation is open.
 DEFAULT_LIFETIME: Final = 7 * 86_400
@@ -60,7 +61,7 @@ class Terms(NamedTuple):
     explanation: str
 
 
-class InvitationRequest(Arguments):
+class InvitationRequest(Arguments, frozen=True):
     """An invitation to create."""
 
     endpoints: EndpointList
@@ -69,7 +70,7 @@ class InvitationRequest(Arguments):
         msgspec.Meta(description="By default, the machine's host name. Unless used once, it gets a random suffix."),
     ] = None
     tenant: TenantName = ""
-    labels: Labels = {}
+    labels: Annotated[dict[LabelName, LabelValue], msgspec.Meta(max_length=MAX_LABELS)] = {}
     ports: Annotated[bool, msgspec.Meta(description="Whether the agent may get public TCP and UDP ports.")] = False
     uses: Annotated[int, msgspec.Meta(ge=1, le=1_000_000, description="How many agents may join.")] = 1
     expires_in: Annotated[int, msgspec.Meta(ge=1, le=_MAX_LIFETIME, description="In seconds.")] = DEFAULT_LIFETIME
@@ -118,13 +119,13 @@ class InvitationPage(msgspec.Struct):
     next: Annotated[str | None, msgspec.Meta(description="The value of `after` for the next page, if there is one.")]
 
 
-class InvitationFilter(Arguments):
+class InvitationFilter(Arguments, frozen=True):
     tenant: TenantName = ""
     after: Annotated[str, msgspec.Meta(pattern=r"^[a-z0-9]{0,32}\Z")] = ""
     limit: Limit = 100
 
 
-class InvitationID(Arguments):
+class InvitationID(Arguments, frozen=True):
     id: Annotated[str, msgspec.Meta(pattern=r"^[a-z0-9]{1,32}\Z")]
 
 

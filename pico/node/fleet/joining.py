@@ -1,8 +1,8 @@
 """The routes on the port for agents through which agents join and renew their tokens.
 
 Anyone can reach them, so the work that they cause is bounded in steps. A request reaches the database only if it names
-the database's ID, which only invitations and identities contain, and if it is signed. Such requests wait in a queue that
-all addresses share fairly, and one transaction at a time answers a batch of them.
+the database's ID, which only invitations and identities contain, and if it is signed. Such requests wait in a queue
+that all addresses share fairly, and one transaction at a time answers a batch of them.
 """
 
 from __future__ import annotations
@@ -39,7 +39,18 @@ from pico.node.fleet.records import AgentRecord, select_agents, update_agent
 from pico.node.fleet.removals import Removals
 from pico.node.fleet.tokens import MemberTokens
 from pico.node.tokens.audit import log_joining, log_refusal
-from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH, MAX_SIZE, TOKEN_PATH, Challenge, Grant, Proof, encode, signed_text
+from pico.wire.fleet import (
+    CHALLENGE_PATH,
+    JOIN_PATH,
+    MAX_SIZE,
+    TOKEN_PATH,
+    UNKNOWN_AGENT,
+    Challenge,
+    Grant,
+    Proof,
+    encode,
+    signed_text,
+)
 from pico.wire.jwt import decode_segment
 
 _log: Final = Logger(namespace="fleet")
@@ -247,7 +258,9 @@ def _check_signature(proof: Proof) -> None:
         signature = decode_segment(proof.signature.encode())
         Ed25519PublicKey.from_public_bytes(key).verify(signature, signed_text(proof.database, proof.challenge))
     except ValueError:
-        raise RemoteProtocolError(400, "invalid request", "key and signature must be Ed25519 values in Base64") from None
+        raise RemoteProtocolError(
+            400, "invalid request", "key and signature must be Ed25519 values in Base64"
+        ) from None
     except InvalidSignature:
         raise RemoteProtocolError(401, "invalid signature", "sign the challenge with the agent's key") from None
 
@@ -255,7 +268,7 @@ def _check_signature(proof: Proof) -> None:
 def _renew(transaction: Transaction, proof: Proof) -> AgentRecord:
     agent = next(iter(select_agents(transaction, "key = ?", proof.key)), None)
     if agent is None:
-        raise RemoteProtocolError(410, "unknown agent", _UNKNOWN)
+        raise RemoteProtocolError(410, UNKNOWN_AGENT, _UNKNOWN)
     said = {"host": proof.host, "system": proof.system, "version": proof.version}
     if agent.removed is None and (agent.ephemeral or any(getattr(agent, name) != said[name] for name in said)):
         return update_agent(transaction, agent, renewed=transaction.now, **said)

@@ -37,13 +37,13 @@ class AgentPage(msgspec.Struct):
     next: Annotated[str | None, msgspec.Meta(description="The value of `after` for the next page, if there is one.")]
 
 
-class AgentFilter(Arguments):
+class AgentFilter(Arguments, frozen=True):
     tenant: TenantName = ""
     after: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9_.@/-]{0,127}\Z")] = ""
     limit: Limit = 100
 
 
-class NamedAgent(Arguments):
+class NamedAgent(Arguments, frozen=True):
     name: AgentName
     tenant: TenantName = ""
 

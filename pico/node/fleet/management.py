@@ -14,7 +14,7 @@ from pico.node.fleet.callers import Caller
 from pico.node.fleet.connection import Transaction
 from pico.node.fleet.database import TIMEOUT
 from pico.node.fleet.invitations import NAME, check_pattern
-from pico.node.fleet.inviting import EndpointList, Labels
+from pico.node.fleet.inviting import MAX_LABELS, EndpointList, LabelName, LabelValue
 from pico.node.fleet.ledger import Health, Ledger
 from pico.node.fleet.listing import Agent, NamedAgent, describe_agent, get_agent
 from pico.node.fleet.records import AgentRecord, remove_agent, update_agent
@@ -26,11 +26,11 @@ from pico.node.tokens.verify import Endpoints
 REMOVAL_TIMEOUT: Final = 0.75
 
 
-class AgentChange(Arguments):
-    """New values for some of an agent's fields. `labels` replaces all labels."""
+class AgentChange(Arguments, frozen=True):
+    """New values for some of an agent's fields. Labels that are not named stay, and `null` removes a label."""
 
     endpoints: EndpointList | UnsetType = UNSET
-    labels: Labels | UnsetType = UNSET
+    labels: Annotated[dict[LabelName, LabelValue | None], msgspec.Meta(max_length=2 * MAX_LABELS)] = {}
     ports: bool | UnsetType = UNSET
 
 
@@ -106,6 +106,10 @@ class Management:
             transaction.lock()
             agent = get_agent(transaction, tenant, named.name)
             caller.check(agent.endpoints, agent.ports)
+            labels = {name: value for name, value in {**agent.labels, **change.labels}.items() if value is not None}
+            if len(labels) > MAX_LABELS:
+                raise RemoteProtocolError(409, "too many labels", f"an agent can have at most {MAX_LABELS} labels")
+            fields["labels"] = labels
             changed = msgspec.structs.replace(agent, **fields)
             if changed == agent:
                 return agent, False

@@ -153,13 +153,16 @@ def describe(routes: Sequence[Route]) -> object:
     content = {kind: {"application/json": {"schema": each}} for kind, each in zip(types, references, strict=True)}
     paths: dict[str, dict[str, object]] = {}
     for route in routes:
-        errors = {str(status): {"description": text, "content": content[Problem]} for status, text in _ERRORS.items()}
+        responses = {route.status: ("Success.", route.result), **{each: (_ERRORS[each], Problem) for each in _ERRORS}}
         paths.setdefault(route.path, {})[route.method.lower()] = {
             "operationId": route.handle.__name__,
             "summary": " ".join((route.handle.__doc__ or "").partition("\n\n")[0].split()),
             "parameters": _parameters(route),
             **({"requestBody": {"required": True, "content": content[route.body]}} if route.body else {}),
-            "responses": {str(route.status): {"description": "Success.", "content": content[route.result]}, **errors},
+            "responses": {
+                str(status): {"description": text, "content": content[kind]}
+                for status, (text, kind) in responses.items()
+            },
         }
     description = {
         "openapi": "3.1.0",

@@ -143,7 +143,7 @@ class Operators(Part):
 
     def open(self) -> None:
         self.listener.open()
-        self._callers.port = self.listener.host.port if self.listener.host is not None else 0
+        self._callers.port = getattr(self.listener.host, "port", 0)
         self._view.admin_addr = self.listener.advertised
         self._cluster.publish(Fact.ADMIN_ADDR, self._view.admin_addr)
         self._reports.start()

@@ -272,7 +272,9 @@ def make_port_verifiers(
         config, lambda section, auth, right, tenant: make(section, auth, right, tenant=tenant)[0]
     )
     agents = agents if with_keys is None else with_keys(agents)
-    return PortVerifiers(config, agents, clients, status, operate, resources, sources, access, with_members(agents), fleet)
+    return PortVerifiers(
+        config, agents, clients, status, operate, resources, sources, access, with_members(agents), fleet
+    )
 
 
 def _make_resources(
