@@ -18,6 +18,7 @@ import attrs
 
 from pico import __version__
 from pico.agent.connect.core import SLOW_NODE_TIMEOUT, TOKEN_TIMEOUT, TokenPlan
+from pico.agent.connect.post import NodeRequest
 from pico.base.names import HALF_CLOSE
 from pico.config.addresses import NodeURL
 from pico.config.sections import ClientTLS
@@ -153,6 +154,10 @@ class NodeClient:
         self._tls: ssl.SSLContext | None = None
         self.token = TokenSource(settings.token, settings.token_interval)
 
+    async def watch(self, renewed: Callable[[], None]) -> None:
+        """Keep the token up to date, and call ``renewed`` each time it has changed."""
+        await self.token.watch(renewed)
+
     async def request(
         self,
         path: str,
@@ -160,33 +165,66 @@ class NodeClient:
         start: Callable[[Accepted, NodeURL], _Opened],
         *,
         with_detail: bool = False,
+        lines: Sequence[bytes] = (),
     ) -> _Opened:
         """Open a WebSocket to the first node that accepts it.
 
         :param offered: the capabilities to offer to the node.
         :param start: called after the upgrade; returns the protocol that takes over the connection.
         :param with_detail: see :class:`~pico.tunnel.handshake.Upgrade`.
+        :param lines: further header lines.
         :raises DialError: all nodes failed; the error is the last node's.
         :raises ConfigError: a setting cannot be used.
         """
+        return await self._upgrade(await self.token.get(), path, offered, start, with_detail, lines)
+
+    async def _upgrade(
+        self,
+        token: str,
+        path: str,
+        offered: frozenset[str],
+        start: Callable[[Accepted, NodeURL], _Opened],
+        with_detail: bool,
+        lines: Sequence[bytes],
+    ) -> _Opened:
+        tenant = self.settings.tenant
+        if not is_valid_header_value(tenant):
+            raise ConfigError(f"the tenant {NOT_IN_HEADER}")
+
+        async def attempt(url: NodeURL) -> _Opened:
+            head = head_lines(url, offered, token=token, tenant=tenant, version=__version__, machine=machine_name())
+            key = make_key(os.urandom(KEY_SIZE))
+            upgrade = Upgrade(url.target(path), [*head, *lines], key, self._cache, offered, with_detail=with_detail)
+            outcome, transport = await self.exchange(url, upgrade)
+            if isinstance(outcome, Refused):
+                transport.close()
+                raise outcome.error(url)
+            opened = start(outcome, url)
+            transport.set_protocol(opened)
+            opened.connection_made(transport)
+            leftover = upgrade.take_leftover()
+            if leftover:
+                opened.data_received(leftover)
+            transport.resume_reading()
+            return opened
+
+        return await self.try_each(attempt)
+
+    async def try_each(self, attempt: Callable[[NodeURL], Awaitable[_Message]]) -> _Message:
+        """Make an attempt with one node after the other, and return the first result.
+
+        :raises DialError: all nodes failed; the error is the last node's.
+        """
         settings = self.settings
         urls = settings.urls
-        token = await self.token.get()
-        if not is_valid_header_value(settings.tenant):
-            raise ConfigError(f"the tenant {NOT_IN_HEADER}")
         error: DialError | None = None
         for left in reversed(range(len(urls))):
             url = urls[self._next % len(urls)]
             self._next += 1
             timeout = min(settings.timeout, SLOW_NODE_TIMEOUT) if left else settings.timeout
-            lines = head_lines(
-                url, offered, token=token, tenant=settings.tenant, version=__version__, machine=machine_name()
-            )
-            key = make_key(os.urandom(KEY_SIZE))
-            upgrade = Upgrade(url.target(path), lines, key, self._cache, offered, with_detail=with_detail)
             try:
                 async with asyncio.timeout(timeout):
-                    return await self._try(url, upgrade, start)
+                    return await attempt(url)
             except DialError as failed:
                 error = failed
             except TimeoutError:
@@ -197,11 +235,12 @@ class NodeClient:
                 error = DialError(f"cannot connect to {url.text}: {reason}{advice}")
         raise error or DialError("there is no node to connect to")
 
-    async def _try(self, url: NodeURL, upgrade: Upgrade, start: Callable[[Accepted, NodeURL], _Opened]) -> _Opened:
-        """Connect to one node, through an HTTP proxy and TLS if needed, and do the WebSocket handshake. Return the
-        protocol that ``start`` creates for the upgraded connection.
+    async def exchange(
+        self, url: NodeURL, request: NodeRequest[_Message]
+    ) -> tuple[_Message | Refused, asyncio.Transport]:
+        """Connect to one node, through an HTTP proxy and TLS if needed, and send a request.
 
-        :raises DialError: the node refuses the handshake.
+        :return: the outcome, and the paused transport, which the caller must hand over or close.
         """
         if url.secure and self._tls is None:
             self._tls = self.settings.tls()
@@ -209,7 +248,7 @@ class NodeClient:
         server_name = url.host if url.secure else None
         loop = asyncio.get_running_loop()
         proxy = self.settings.find_proxy(url)
-        reply: _Reply[Accepted | Refused] = _Reply(upgrade.receive_data)
+        reply: _Reply[_Message | Refused] = _Reply(request.receive_data)
         if proxy is None:
             transport, _ = await loop.create_connection(
                 lambda: reply, url.host, url.port, ssl=tls, server_hostname=server_name, happy_eyeballs_delay=0.25
@@ -221,18 +260,7 @@ class NodeClient:
                 secure = await loop.start_tls(transport, reply, tls, server_hostname=server_name)
                 transport = cast(asyncio.Transport, secure)
             reply.connection_made(transport)
-        outcome = await reply.ask(upgrade.request) or upgrade.receive_eof()
-        if isinstance(outcome, Refused):
-            transport.close()
-            raise outcome.error(url)
-        opened = start(outcome, url)
-        transport.set_protocol(opened)
-        opened.connection_made(transport)
-        leftover = upgrade.take_leftover()
-        if leftover:
-            opened.data_received(leftover)
-        transport.resume_reading()
-        return opened
+        return await reply.ask(request.request) or request.receive_eof(), transport
 
 
 async def _through_proxy(proxy: Proxy, url: NodeURL) -> asyncio.Transport:

@@ -12,6 +12,7 @@ from typing import Self
 from urllib.parse import quote
 
 from pico.agent.connect.core import OVERLAP, PROTECTED, PROTECTED_GRACE, NoticeFilter, Serving, State, TunnelPlan
+from pico.agent.connect.machine import machine_lines
 from pico.aio.dialer import DialSettings, NodeClient, describe
 from pico.aio.transport import StreamTransport
 from pico.aio.tunnel import Tunnel
@@ -79,7 +80,7 @@ class Listener:
         :raises pico.errors.ConfigError: a setting cannot be used.
         """
         self._connected = asyncio.get_running_loop().create_future()
-        self._renewing = asyncio.create_task(self._client.token.watch(self._token_renewed))
+        self._renewing = asyncio.create_task(self._client.watch(self._token_renewed))
         self._plan.start()
         self._follow_plan()
         try:
@@ -206,8 +207,9 @@ class Listener:
         self._follow_plan()
 
     async def _dial(self) -> None:
+        path = TUNNEL_PATH + quote(self.endpoint, safe="")
         try:
-            tunnel = await self._client.request(TUNNEL_PATH + quote(self.endpoint, safe=""), _OFFERED, self._open)
+            tunnel = await self._client.request(path, _OFFERED, self._open, lines=machine_lines())
         except Exception as error:
             self._attempt = None
             self._failed(error)

@@ -50,7 +50,12 @@ def listen(
     from pico.aio.settings import agent_settings
 
     given = token if isinstance(token, str) else ""
-    settings = agent_settings(load_agent(server=server, token=given, tenant=tenant, profile=profile))
+    loaded = load_agent(server=server, token=given, tenant=tenant, profile=profile, identity=token is given)
+    if loaded.config.connect.identity and token is given:
+        from pico.aio.fleet import FleetListener
+
+        return FleetListener(endpoint, loaded.config.connect, grace=grace)
+    settings = agent_settings(loaded)
     return Listener(endpoint, settings if token is given else attrs.evolve(settings, token=token), grace=grace)
 
 

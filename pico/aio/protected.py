@@ -96,7 +96,9 @@ class ProtectedListener(Listener):
         super().__init__(endpoint, DialSettings((), token), grace=grace)  # the agent connects to nodes
         self._closing: asyncio.Task[None] | None = None
         given = token if isinstance(token, str) else ""
-        self._config = load_service("http://localhost", endpoint, grace, "", rules, token=given, **settings)
+        self._config = load_service(
+            "http://localhost", endpoint, grace, "", rules, token is given, token=given, **settings
+        )
         self._connecting: set[asyncio.Task[None]] = set()
         self._starting: asyncio.Future[None] | None = None
         self._thread = ExitStack()

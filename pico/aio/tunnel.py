@@ -36,6 +36,7 @@ class Tunnel(asyncio.Protocol, StreamHost):
     :ivar closed: set once the connection is gone.
     :ivar is_protected: whether the node has said that only agents with access rules may serve the endpoint.
     :ivar on_protected: called when the node reports that the endpoint is protected.
+    :ivar handlers: the function to call for each notice that is not meant for the log.
     :ivar url: the URL of the node.
     """
 
@@ -67,6 +68,7 @@ class Tunnel(asyncio.Protocol, StreamHost):
         self.closed = asyncio.Event()
         self.core = YamuxSession(Role.CLIENT, pacing=pacing)
         self.ended = asyncio.Event()
+        self.handlers: dict[str, Callable[[], None]] = {}
         self.is_protected = False
         self.leaving = asyncio.Event()
         self.loop = asyncio.get_running_loop()
@@ -93,6 +95,11 @@ class Tunnel(asyncio.Protocol, StreamHost):
         """Tell the node to open no more streams."""
         self.core.go_away(refuse=refuse, confirm=True)
         self.flush_soon()
+
+    def notify(self, text: bytes) -> None:
+        """Send a short text message to the node."""
+        if self.lost is None:
+            self._transport.write(self._websocket.notify(text))
 
     def close(self) -> None:
         """Send what is queued, then close. Open streams are lost."""
@@ -126,6 +133,8 @@ class Tunnel(asyncio.Protocol, StreamHost):
                 if notice.startswith(NO_REQUESTS):
                     self.is_protected = True
                     self.on_protected()
+                elif notice in self.handlers:
+                    self.handlers[notice]()
                 elif self._notices.is_new("", notice):
                     _log.info("the node says: %s", shown(notice))
             else:

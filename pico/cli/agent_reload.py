@@ -119,9 +119,13 @@ def _check_copies(loaded: Loaded[AgentConfig]) -> None:
 
 def _changed_settings(before: AgentConfig, loaded: Loaded[AgentConfig]) -> Iterator[str]:
     """Yield the changed settings that a running agent cannot apply."""
+    # The agent reads its token file again, and follows its fleet to a new address, by itself.
+    followed = {
+        "connect.token": "connect.token_file" in loaded.files,
+        "connect.url": before.connect.follows_fleet and loaded.config.connect.follows_fleet,
+    }
     for leaf in keys_of(AgentConfig).leaves:
-        # The agent reads its token file again by itself.
-        is_followed = leaf.dotted == "connect.token" and "connect.token_file" in loaded.files
+        is_followed = followed.get(leaf.dotted, False)
         is_fixed = leaf.setting.kind is not Kind.LISTENERS and not is_followed and not leaf.dotted.endswith("_file")
         if is_fixed and leaf.value_in(before) != leaf.value_in(loaded.config):
             yield leaf.dotted

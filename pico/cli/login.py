@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 import yaml
 
-from pico.agent.connect.settings import MAX_CONFIG, MAX_SECRET, profiles_path, read_secret, read_text
+from pico.agent.connect.settings import MAX_CONFIG, MAX_SECRET, identity_path, profiles_path, read_secret, read_text
 from pico.cli.command import Command, argument, printable
 from pico.config.addresses import PROXY_PORT, parse_node_url
 from pico.config.agent import AgentConfig, Connect
@@ -76,7 +76,9 @@ def login(url: str | None, profile: str, root_cas: str | None) -> None:
         raise PicoError(f"cannot use {path}: {error}") from None
     _check(load(AgentConfig, profiles=Profiles(path, text, profile), read_secret=read_secret).config.connect)
     _write(Path(path), text)
-    named = "" if profile == DEFAULT else f" --{PROFILE.dotted} {profile}"
+    # The identity from pico join takes precedence over a profile that is not named.
+    is_implied = profile == DEFAULT and not os.path.exists(identity_path(os.environ))
+    named = "" if is_implied else f" --{PROFILE.dotted} {profile}"
     click.echo(f"saved in {path}; now run: pico agent {_example_arguments(token)}{named}")
 
 

@@ -35,6 +35,7 @@ _GROUPS = {
     "Expose and reach services": {
         "agent": "Expose local services through a node.",
         "run": "Run a Python web application on an endpoint.",
+        "join": "Join a fleet with an invitation.",
         "login": "Save the address and token of a node.",
         "logout": "Remove a saved token.",
         "requests": "Show the latest requests of a running agent.",

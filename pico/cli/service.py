@@ -47,7 +47,7 @@ def service() -> None:
 )
 @option(*FILE_FLAGS, "file", metavar="FILE", default="", help="Run the agent or the node that this file configures.")
 def install(arguments: Sequence[str], file: str) -> None:
-    """Install and start a service that runs as you, with your saved login and state.
+    """Install and start a service that runs as you, with your identity from pico join, saved login and state.
 
     With sudo, this installs a system service, and otherwise a user service. Run the command again to change the
     service.

@@ -24,6 +24,7 @@ from pico.errors import ConfigError
 from pico.tools.service.units import ServiceCommand
 
 _IN_FILE: Final = "put it into a configuration file that only you can read"
+_INSTEAD: Final = {"connect.token": "save it with pico login", "connect.invitation": "run pico join first"}
 
 #: Matches a relative folder or Unix socket in an address, also in the values of ``--route`` and ``--endpoints``.
 _RELATIVE: Final = re.compile(r"(?:^|[=/,])\s*\.\.?(?:[/,]|\s*$)|unix:(?![/0-9])")
@@ -114,6 +115,7 @@ def examine(arguments: Sequence[str], root: click.Context, environment: Mapping[
         reloads=parsed.name == "server" or (bool(file) and parsed.name in ("agent", "start")),
         ends_itself=bool(config and (config.ttl or config.start_timeout)),
         uses_docker=parsed.name == "docker",
+        identity=config.connect.identity if config else "",
     )
 
 
@@ -162,7 +164,7 @@ def _pinned_name(parsed: _Parsed) -> Sequence[str]:
 def _refuse_secrets(parsed: _Parsed, arguments: Sequence[str]) -> None:
     """Refuse flags with secrets, because all users can read a unit file and the arguments of a process."""
     problems = {
-        word: "save it with pico login" if option.leaf.dotted == "connect.token" else _IN_FILE
+        word: _INSTEAD.get(option.leaf.dotted, _IN_FILE)
         for context in parsed.contexts
         for option in context.command.params
         # The arguments are searched because the parser keeps only the last value of a repeated flag.

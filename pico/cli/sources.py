@@ -6,12 +6,20 @@ import os
 import shlex
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from typing import TypeVar
+from typing import TypeVar, cast
 
 import attrs
 import msgspec
 
-from pico.agent.connect.settings import MAX_CONFIG, find_file, keep_private, read_profiles, read_secret, read_text
+from pico.agent.connect.settings import (
+    MAX_CONFIG,
+    find_file,
+    keep_private,
+    read_profiles,
+    read_secret,
+    read_text,
+    with_identity,
+)
 from pico.config.addresses import parse_service_of
 from pico.config.agent import AgentConfig, ForwardConfig
 from pico.config.fields import Tree
@@ -56,6 +64,7 @@ class Sources:
 
     def _load(self, tree: type[Config]) -> Loaded[Config]:
         find = partial(find_file, copies=self.environment.get("CREDENTIALS_DIRECTORY", ""))
+        profiles = read_profiles(self.profile, self.environment) if tree in ADDRESSES else None
         loaded = load(
             tree,
             yaml_text=self.text,
@@ -64,7 +73,7 @@ class Sources:
             environment=self.environment,
             flags=self.flags,
             read_secret=lambda path: read_secret(find(path)),
-            profiles=read_profiles(self.profile, self.environment) if tree in ADDRESSES else None,
+            profiles=profiles,
             checks=_checks(tree),
             find_file=find,
             exists=os.path.exists,
@@ -73,7 +82,10 @@ class Sources:
         loaded.warnings.extend(_access_warnings(loaded))
         if isinstance(loaded.config, AgentConfig):
             loaded.warnings.extend(_listener_warnings(loaded.config))
-        elif isinstance(loaded.config, ServerConfig) and self.text is not None and not strip_around(self.text):
+            return cast(
+                "Loaded[Config]", with_identity(cast("Loaded[AgentConfig]", loaded), profiles, self.environment)
+            )
+        if isinstance(loaded.config, ServerConfig) and self.text is not None and not strip_around(self.text):
             loaded.warnings.append(f"{self.path} is empty, so it sets no access rules; if you intend that, write {{}}")
         return loaded
 

@@ -166,15 +166,23 @@ class ServedFactory(ServedService):
 
 
 def load_service(
-    target: str, name: str, grace: float, health: str, rules: Mapping[str, str], **settings: str
+    target: str,
+    name: str,
+    grace: float,
+    health: str,
+    rules: Mapping[str, str],
+    identity: bool = True,
+    /,
+    **settings: str,
 ) -> tuple[Loaded[AgentConfig], ListenerConfig]:
     """Return the configuration of an embedded agent, and the settings of its one listener, which forwards the endpoint
     ``name`` to the address ``target``. See :func:`forward` for the other arguments.
 
     :param rules: the values of ``allow``, ``password`` and ``login``, which say who may use the endpoint.
+    :param identity: see :func:`pico.agent.connect.settings.load_agent`.
     :raises ConfigError: a setting is invalid.
     """
-    loaded = load_agent(**settings)
+    loaded = load_agent(identity=identity, **settings)
     try:
         access = simple_rules(*(rules.get(name, "") for name in ("allow", "password", "login")))
         checks = HealthConfig(path=str(Kind.CHECKED_PATH.parse(health)))

@@ -212,37 +212,83 @@ def state_directory() -> str:
     return directories.state_directory(os.environ, os.path.exists)[0]
 
 
+#: The identity of root. Its usual state directory belongs to the user of a node, who must not get an agent's key.
+SYSTEM_IDENTITY = "/var/lib/pico-identity/identity.json"
+
+#: The name under which systemd passes an identity to a service.
+IDENTITY_CREDENTIAL = "identity"
+
+
+def identity_path(environment: Mapping[str, str]) -> str:
+    """Return the default path of the user's identity file; empty if the user has no home directory."""
+    directory, variable = directories.state_directory(environment, os.path.exists)
+    if (directory, variable) == ("/var/lib/pico", "HOME"):
+        return SYSTEM_IDENTITY
+    return os.path.join(directory, "identity.json") if directory else ""
+
+
+def with_identity(
+    loaded: Loaded[AgentConfig], profiles: Profiles | None, environment: Mapping[str, str]
+) -> Loaded[AgentConfig]:
+    """Add the identity from ``pico join`` to a configuration, if it applies; see :mod:`pico.agent.connect.identity`.
+
+    :raises ConfigError: the identity or the invitation cannot be used.
+    """
+    connect, copies = loaded.config.connect, environment.get("CREDENTIALS_DIRECTORY", "")
+    path = os.path.abspath(connect.identity) if connect.identity else identity_path(environment)
+    keep_private(filter(None, [path]))
+    credential = os.path.join(copies, IDENTITY_CREDENTIAL)
+    # A unit passes a line break if there is no identity.
+    is_passed = bool(copies) and os.path.isfile(credential) and os.path.getsize(credential) > 1
+    if not (connect.identity or connect.invitation or is_passed or os.path.exists(path)):
+        return loaded
+    from pico.agent.connect.identity import own_copy, use_identity  # loads Twisted
+
+    if is_passed and not (connect.identity or connect.invitation or os.path.exists(path)):
+        path = own_copy(credential, os.path.dirname(path))
+    default = f"{profiles.path}:" if profiles is not None and not profiles.name else None
+    saved = [name for name, origin in loaded.origins.items() if default and origin.startswith(default)]
+    return use_identity(loaded, path, saved)
+
+
 _Config = TypeVar("_Config", AgentConfig, ForwardConfig)
 
 
-def load_agent(*, server: str = "", token: str = "", tenant: str = "", profile: str = "") -> Loaded[AgentConfig]:
+def load_agent(
+    *, server: str = "", token: str = "", tenant: str = "", profile: str = "", identity: bool = True
+) -> Loaded[AgentConfig]:
     """Load the settings of a program that serves an endpoint. Empty arguments fall back to the environment and profile.
 
     :param server: address of a node: host, host:port or URL.
     :param token: the token with which the program authenticates to the node.
     :param profile: the name of a profile that ``pico login`` has saved.
+    :param identity: whether the identity from ``pico join`` may be used; false if a function supplies the tokens.
     :raises pico.errors.ConfigError: a setting cannot be used.
     """
-    return _load(AgentConfig, UPSTREAM_PORT, server, token, tenant, profile)
+    loaded, profiles = _load(AgentConfig, UPSTREAM_PORT, server, token, tenant, profile)
+    return with_identity(loaded, profiles, os.environ) if identity else loaded
 
 
 def load_forward(*, server: str = "", token: str = "", tenant: str = "", profile: str = "") -> Loaded[ForwardConfig]:
     """Like :func:`load_agent`, but for a program that connects to an endpoint through a node's proxy port."""
-    return _load(ForwardConfig, PROXY_PORT, server, token, tenant, profile)
+    return _load(ForwardConfig, PROXY_PORT, server, token, tenant, profile)[0]
 
 
-def _load(tree: type[_Config], port: int, server: str, token: str, tenant: str, profile: str) -> Loaded[_Config]:
+def _load(
+    tree: type[_Config], port: int, server: str, token: str, tenant: str, profile: str
+) -> tuple[Loaded[_Config], Profiles | None]:
     environment = dict(os.environ)
+    profiles = read_profiles(profile or environment.get("PICO_PROFILE", ""), environment)
     given = {"connect.url": server, "connect.token": token, "connect.tenant_id": tenant}
     find = partial(find_file, copies=environment.get("CREDENTIALS_DIRECTORY", ""))
     loaded = load(
         tree,
         environment=environment,
         flags={path: text for path, text in given.items() if text},
-        profiles=read_profiles(profile or environment.get("PICO_PROFILE", ""), environment),
+        profiles=profiles,
         read_secret=lambda path: read_secret(find(path)),
         checks={"connect.url": partial(parse_node_url, usual_port=port)},
         find_file=find,
     )
     keep_private(loaded.paths)
-    return loaded
+    return loaded, profiles

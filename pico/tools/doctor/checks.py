@@ -14,6 +14,7 @@ from pico.config.server import GOSSIP_PORT, ServerConfig
 from pico.net.congestion import algorithm_for_tunnels
 from pico.net.process import max_open_files
 from pico.tools.doctor.finding import Check, Finding, Level, ok, warn
+from pico.tools.doctor.identity import IdentityChecks
 from pico.tools.doctor.machine import (
     check_supervisor,
     files_of_node,
@@ -110,13 +111,17 @@ def checks_of_agent(config: AgentConfig, limit: float) -> tuple[Sequence[Check],
     """
     nodes = nodes_of(config.connect)
     step = limit / 3
-    endpoints = list(dict.fromkeys(listener.endpoint_id for listener in config.listeners)) or [_NO_ENDPOINT]
+    identity = IdentityChecks(config.connect, step) if config.connect.identity else None
+    any_endpoint = identity.permitted_endpoint(_NO_ENDPOINT) if identity is not None else _NO_ENDPOINT
+    endpoints = list(dict.fromkeys(listener.endpoint_id for listener in config.listeners)) or [any_endpoint]
+    check = identity.check_endpoint if identity is not None else partial(check_endpoint, limit=step)
     own = [Port("server", parse_address(config.server.bind_addr), announced=False)] if config.server.enabled else []
     nothing = warn("listeners", "no endpoints configured", "add them to listeners, or use --endpoints")
     cert = config.connect.tls.cert
     own_certificate = [CertificateFile("connect.tls.cert", cert, named=False)] if cert else []
     first = [
         *(Check("node", partial(check_node, node, step)) for node in nodes),
+        *([Check("identity", identity.check_renewal)] if identity is not None else []),
         *(
             Check(f"service of {each.endpoint_id}", partial(check_service, each, step))
             for listener in config.listeners
@@ -127,11 +132,7 @@ def checks_of_agent(config: AgentConfig, limit: float) -> tuple[Sequence[Check],
         *([Check("certificates", partial(check_certificates, own_certificate))] if own_certificate else []),
         *_checks_of_machine(files_of_agent(config), bbr=config.connect.bbr),
     ]
-    second = [
-        Check(f"endpoint {endpoint}", partial(check_endpoint, node, endpoint, step))
-        for node in nodes
-        for endpoint in endpoints
-    ]
+    second = [Check(f"endpoint {endpoint}", partial(check, node, endpoint)) for node in nodes for endpoint in endpoints]
     return first, second
 
 

@@ -10,6 +10,7 @@ from typing import Final
 
 import attrs
 
+from pico.agent.connect.settings import identity_path
 from pico.base.state_files import FORMAT_FILE
 from pico.config.directories import configuration_directory
 from pico.errors import PicoError
@@ -92,7 +93,15 @@ def make_plan(command: ServiceCommand, caller: Caller, manager: Manager) -> Serv
         private_file=str(manager.private_file(UNIT_NAMES[program])),
         user=caller.name if manager.is_system else "",
         system_state=program == "server" and manager.is_system and _uses_system_state(caller),
+        passed_identity=_identity_of_root(command, caller, manager),
     )
+
+
+def _identity_of_root(command: ServiceCommand, caller: Caller, manager: Manager) -> str:
+    """Return the identity file from ``sudo pico join``, if an agent that runs as another user needs it."""
+    path = identity_path(os.environ)
+    is_needed = command.arguments[0] == "agent" and manager.is_system and not caller.is_root and not command.identity
+    return path if is_needed and os.path.exists(path) else ""
 
 
 def warnings_about(plan: ServicePlan) -> Iterator[str]:

@@ -8,6 +8,7 @@ from typing import Final
 
 import attrs
 
+from pico.agent.connect.settings import IDENTITY_CREDENTIAL
 from pico.errors import PicoError
 
 #: The first line of every generated unit. Files without it are never replaced or removed.
@@ -43,6 +44,7 @@ class ServiceCommand:
     :ivar needs_directory: whether the arguments may contain relative paths.
     :ivar reloads: whether the program has a configuration that ``systemctl reload`` can apply.
     :ivar ends_itself: whether a setting such as ``ttl`` ends the program on purpose.
+    :ivar identity: the identity file that an agent finds as the service's user; empty if it finds none.
     """
 
     arguments: Sequence[str]
@@ -52,6 +54,7 @@ class ServiceCommand:
     reloads: bool = False
     ends_itself: bool = False
     uses_docker: bool = False
+    identity: str = ""
 
 
 @attrs.frozen(kw_only=True)
@@ -64,6 +67,7 @@ class ServicePlan:
     :ivar private_file: where those variables and the private arguments are stored.
     :ivar user: the user of a system service; empty for a service of the user's own service manager.
     :ivar system_state: whether a node keeps its state in ``/var/lib/pico`` instead of the user's home directory.
+    :ivar passed_identity: an identity file that only root can read, of which systemd gives the agent a copy.
     """
 
     pico: Sequence[str]
@@ -74,6 +78,7 @@ class ServicePlan:
     private_file: str = ""
     user: str = ""
     system_state: bool = False
+    passed_identity: str = ""
 
     @property
     def program(self) -> str:
@@ -112,6 +117,7 @@ def render(plan: ServicePlan) -> str:
         *(f"Environment={_quote(f'{name}={value}')}" for name, value in {**environment, **plan.environment}.items()),
         *([f"EnvironmentFile={_escape(plan.private_file)}"] if render_private(plan) else []),
         *([f"User={_escape(plan.user)}"] if plan.user else []),
+        *([f"LoadCredential={IDENTITY_CREDENTIAL}:{_escape(plan.passed_identity)}"] if plan.passed_identity else []),
         *(["AmbientCapabilities=CAP_NET_BIND_SERVICE"] if is_node and plan.user else []),
         *(["StateDirectory=pico", "StateDirectoryMode=0700"] if plan.system_state else []),
         f"Restart={'no' if command.ends_itself else 'on-failure'}",

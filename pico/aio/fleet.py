@@ -1,0 +1,150 @@
+"""The asyncio listener of a program that has joined a fleet, and the requests with which any command joins one."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import TypeVar
+
+from pico.agent.connect.member import Member, Reports, explain_refusal
+from pico.agent.connect.post import Post
+from pico.aio.dialer import NodeClient
+from pico.aio.endpoint import Listener
+from pico.aio.settings import dial_settings
+from pico.aio.tunnel import Tunnel
+from pico.config.addresses import NodeURL
+from pico.config.agent import Connect
+from pico.tunnel.handshake import Accepted, DialError, Refused
+from pico.wire.fleet import RENEW, RENEW_NOW, token_notices
+
+_log = logging.getLogger("pico")
+
+_Opened = TypeVar("_Opened", bound=asyncio.Protocol)
+
+
+async def send(connect: Connect, path: str, body: bytes) -> bytes:
+    """Implement :data:`pico.agent.connect.member.Send`."""
+    client = NodeClient(dial_settings(connect))
+
+    async def post(url: NodeURL) -> bytes:
+        outcome, transport = await client.exchange(url, Post(url, path, body))
+        transport.abort()
+        if isinstance(outcome, Refused):
+            raise outcome.error(url)
+        return outcome.body
+
+    return await client.try_each(post)
+
+
+def make_member(connect: Connect, reports: Reports | None = None) -> Member:
+    """Return the membership of an agent, for use on asyncio."""
+    return Member(connect, send, time.monotonic, reports)
+
+
+class FleetClient(NodeClient):
+    """Opens connections with the token of a member, at the fleet's current address."""
+
+    def __init__(self, member: Member) -> None:
+        super().__init__(dial_settings(member.connect))
+        self._connect = member.connect
+        self._member = member
+        self._planned = asyncio.Event()
+        self._renewed = asyncio.Event()
+        self._is_renewing = False
+
+    def renew_now(self) -> None:
+        """Renew the token, because a node has asked for that."""
+        self._member.plan.renew_now(time.monotonic())
+        self._planned.set()
+
+    async def watch(self, renewed: Callable[[], None]) -> None:
+        """Make all renewals. Tunnels only wait for this task, so a cancelled attempt does not cancel a renewal."""
+        member, told = self._member, self._member.identity.token
+        while True:
+            self._planned.clear()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(member.plan.deadline - time.monotonic()):
+                    await self._planned.wait()
+            if time.monotonic() >= member.plan.deadline:
+                self._is_renewing = True
+                await member.refresh()
+                self._is_renewing = False
+                done, self._renewed = self._renewed, asyncio.Event()
+                done.set()
+                if member.identity.token != told:
+                    told = member.identity.token
+                    renewed()
+
+    async def request(
+        self,
+        path: str,
+        offered: frozenset[str],
+        start: Callable[[Accepted, NodeURL], _Opened],
+        *,
+        with_detail: bool = False,
+        lines: Sequence[bytes] = (),
+    ) -> _Opened:
+        token = await self._token()
+        try:
+            return await self._upgrade(token, path, offered | {RENEW}, start, with_detail, lines)
+        except DialError as error:
+            if error.status != 401:
+                raise
+            try:
+                newer = await self._token(token)
+            except DialError as failure:
+                raise explain_refusal(error, failure) from None
+            if newer == token:
+                raise
+        return await self._upgrade(newer, path, offered | {RENEW}, start, with_detail, lines)
+
+    async def _token(self, refused: str = "") -> str:
+        member = self._member
+        must_renew = member.must_renew(refused)
+        self._planned.set()
+        if must_renew or (self._is_renewing and member.identity.token in ("", refused)):
+            await self._renewed.wait()
+        if member.connect is not self._connect:
+            self._connect, self.settings, self._tls = member.connect, dial_settings(member.connect), None
+        return member.token(refused)
+
+
+class FleetListener(Listener):
+    """A listener that sends each new token over its open tunnels, instead of replacing them."""
+
+    def __init__(self, endpoint: str, connect: Connect, *, grace: float) -> None:
+        """:raises pico.errors.ConfigError: the identity cannot be used."""
+        super().__init__(endpoint, dial_settings(connect), grace=grace)
+        self._member = make_member(connect, Reports(_log.info, _log.warning))
+        self._member.check_invitation()
+        self._client = self._fleet = FleetClient(self._member)
+        self._moves = 0
+        #: Whether the token has changed since the last attempt to connect began.
+        self._is_outdated = False
+
+    def _token_renewed(self) -> None:
+        self._is_outdated = True
+        for tunnel in (*self._draining, *filter(None, [self._tunnel])):
+            self._extend(tunnel)
+        has_moved, self._moves = self._moves != self._member.moves, self._member.moves
+        if has_moved or (self._tunnel is None and self._attempt is None):
+            super()._token_renewed()
+
+    async def _dial(self) -> None:
+        self._is_outdated = False
+        await super()._dial()
+        if self._is_outdated and self._tunnel is not None:
+            self._extend(self._tunnel)
+
+    def _extend(self, tunnel: Tunnel) -> None:
+        if RENEW in tunnel.accepted.capabilities:
+            for notice in token_notices(self._member.identity.token):
+                tunnel.notify(notice)
+
+    def _open(self, accepted: Accepted, url: NodeURL) -> Tunnel:
+        tunnel = super()._open(accepted, url)
+        tunnel.handlers[RENEW_NOW] = self._fleet.renew_now
+        return tunnel

@@ -1,0 +1,60 @@
+"""Checks the identity of an agent that has joined a fleet."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+
+import attrs
+from msgspec.structs import replace
+
+from pico.agent.connect.dialer import DialSettings
+from pico.aio.fleet import make_member
+from pico.config.agent import Connect
+from pico.errors import PicoError
+from pico.tools.doctor.finding import Finding, fail, ok, warn
+from pico.tools.doctor.remote import check_endpoint
+from pico.tunnel.handshake import DialError
+from pico.wire.backoff import is_permanent
+
+_SUBJECT = "identity"
+
+
+class IdentityChecks:
+    """Renews an agent's token, and tries the agent's endpoints with the new token. An invitation is never used."""
+
+    def __init__(self, connect: Connect, limit: float) -> None:
+        """:param limit: the timeout for each request, in seconds.
+        :raises pico.errors.ConfigError: the identity cannot be used.
+        """
+        self._limit = limit
+        self._member = make_member(connect)
+        self._member.check_invitation()
+        if self._member.identity.id:
+            self._member = make_member(replace(connect, invitation="", timeout=limit))
+
+    def permitted_endpoint(self, word: str) -> str:
+        """Return the name of an endpoint that the agent may serve, with ``word`` in place of a wildcard."""
+        return next(iter(self._member.identity.endpoints), "*").replace("*", word)
+
+    def check_renewal(self) -> Iterator[Finding]:
+        member = self._member
+        if not member.identity.id:
+            yield warn(_SUBJECT, "the agent has not joined yet", "start the agent, or run pico join")
+            return
+        try:
+            asyncio.run(member.renew())
+        except PicoError as error:
+            text = f"{member.identity.full_name} cannot renew its token: {error}"
+            if isinstance(error, DialError) and is_permanent(error.status):
+                yield fail(_SUBJECT, text, "ask the node's operator for a new invitation, and run pico join")
+            else:
+                yield warn(_SUBJECT, text, "the agent keeps trying, and uses its stored token until that expires")
+            return
+        yield ok(_SUBJECT, f"{member.identity.full_name} can renew its token")
+        if member.unsaved:
+            yield warn(_SUBJECT, member.unsaved, "make it writable, so that the agent can start without a renewal")
+
+    def check_endpoint(self, node: DialSettings, endpoint: str) -> Iterator[Finding]:
+        if token := self._member.identity.token:
+            yield from check_endpoint(attrs.evolve(node, token=token), endpoint, self._limit)
