@@ -24,10 +24,18 @@ from twisted.python.failure import Failure
 from pico.access.filter import Filter
 from pico.agent.backend import ServiceBackend
 from pico.agent.compression import Compression
-from pico.agent.connect.dialer import Dialer, LocalNode, RoundRobinDialer, Tunnel, TunnelDialer, make_dialers
+from pico.agent.connect.dialer import (
+    Dialer,
+    LocalNode,
+    RoundRobinDialer,
+    Tunnel,
+    TunnelDialer,
+    make_agent_token,
+    make_dialers,
+)
 from pico.agent.connect.listener import Listener
 from pico.agent.connect.settings import keep_private
-from pico.agent.connect.token import RenewingToken, make_token
+from pico.agent.connect.token import RenewingToken
 from pico.agent.connector import ServiceConnector, make_service_endpoint
 from pico.agent.endpoint_set import Endpoint, EndpointSet, LocalService, StreamServer
 from pico.agent.endpoints import AccessRequested, AgentEvent, EndpointStatus
@@ -232,8 +240,13 @@ class EndpointFactory:
         self._runtime = runtime
         self._state = state
         self._wait_for_folders = wait_for_folders
-        self._token = dial.token or make_token(
-            config.connect, dial.token_file, clock=runtime.clock, time_of_day=runtime.time_of_day
+        self._token = dial.token or make_agent_token(
+            config.connect,
+            dial.token_file,
+            dial.environment,
+            reactor=runtime.reactor,
+            clock=runtime.clock,
+            time_of_day=runtime.time_of_day,
         )
 
     def make(self, config: ListenerConfig, local: LocalService | None = None) -> Endpoint:

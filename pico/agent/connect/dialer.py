@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import os
+import time
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from functools import cache
 from hashlib import sha256
@@ -30,7 +31,10 @@ from twisted.python.failure import Failure
 
 from pico import __version__
 from pico.agent.connect.core import SLOW_NODE_TIMEOUT, NoticeFilter
-from pico.agent.connect.token import RenewingToken
+from pico.agent.connect.machine import machine_lines
+from pico.agent.connect.member import Member, Reports, explain_refusal
+from pico.agent.connect.post import NodeRequest, Post
+from pico.agent.connect.token import FleetToken, RenewingToken, make_token
 from pico.base.names import ACCESS, NO_REQUESTS, REPLICA_HEADER, STANDBY, STANDBY_SUFFIX, STICKY, UDP, UNPROTECTED
 from pico.base.renamed import accept_former_attributes, accept_former_order, accept_proxy_port
 from pico.config.addresses import UPSTREAM_PORT, NodeURL, parse_node_url
@@ -41,7 +45,7 @@ from pico.net.congestion import prefer_bbr
 from pico.net.deadlines import Deadlines
 from pico.net.find_proxy import Proxy, find_proxy
 from pico.net.first_message import FirstReply
-from pico.net.http.transport import hand_over
+from pico.net.http.transport import IStreamTransport, hand_over
 from pico.net.ports import Race, make_client_endpoint
 from pico.net.proxy import ProxyEndpoint
 from pico.net.tls_advice import with_advice
@@ -65,6 +69,7 @@ from pico.tunnel.handshake import (
 )
 from pico.tunnel.session import TunnelSession, TunnelSettings
 from pico.tunnel.stream import TunnelStream
+from pico.wire.fleet import RENEW, RENEW_NOW
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.websocket.connection import ByteStream, Side, no_masks
 from pico.wire.websocket.handshake import KEY_SIZE, make_key
@@ -127,7 +132,8 @@ class DialSettings:
     def offered(self) -> frozenset[str]:
         """The capabilities that are offered to the node."""
         access = {ACCESS, UNPROTECTED} if self.unprotected else {ACCESS}
-        return OFFERED | ({self.protocol} - {""}) | (access if self.access else frozenset())
+        renew = RENEW if isinstance(self.token, FleetToken) else ""
+        return OFFERED | ({self.protocol, renew} - {""}) | (access if self.access else frozenset())
 
 
 @cache
@@ -307,22 +313,42 @@ class NodeClient:
         :param endpoint: a Twisted client endpoint to use instead of connecting to the node's URL.
         """
         self.settings = settings
+        self._reactor = reactor
         self._clock = clock
         self._random_bytes = random_bytes
         self._cache = HeaderCache(size=64)
-        url = settings.url
-        if endpoint is not None:
-            self._endpoint = endpoint
-            return
+        self._endpoint = endpoint if endpoint is not None else self._make_endpoint()
+
+    def _make_endpoint(self) -> IStreamClientEndpoint:
+        settings, url, reactor, clock = self.settings, self.settings.url, self._reactor, self._clock
+        endpoint: IStreamClientEndpoint
         if settings.proxy is None:
-            endpoint = make_client_endpoint(reactor, url.host, url.port, settings.timeout, random_bytes)
+            endpoint = make_client_endpoint(reactor, url.host, url.port, settings.timeout, self._random_bytes)
         else:
             endpoint = ProxyEndpoint(settings.proxy, url.host, url.port, reactor, clock, settings.timeout)
         if url.secure and settings.tls is not None:
             endpoint = wrapClientTLS(settings.tls, endpoint)
         elif url.secure:
             endpoint = TLSEndpoint(endpoint, url.host, clock, settings.timeout, settings.trust or system_trust())
-        self._endpoint = endpoint
+        return endpoint
+
+    def _follow(self, token: FleetToken) -> None:
+        """Use the address and the CAs that a fleet has now."""
+        settings, connect = self.settings, token.member.connect
+        url = parse_node_url(connect.url[0]) if connect.follows_fleet else settings.url
+        if url != settings.url or (settings.trust is not None and settings.trust.tls != connect.tls):
+            proxy = find_proxy(url, connect.proxy_url, token.environment)
+            self.settings = attrs.evolve(settings, url=url, proxy=proxy, trust=make_trust(connect.tls, "connect.tls"))
+            self._endpoint = self._make_endpoint()
+
+    async def post(self, path: str, body: bytes) -> bytes:
+        """Send a JSON request without a token, and return the body of the response.
+
+        :raises DialError: see :class:`~pico.agent.connect.post.Post`.
+        """
+        answer, transport = await self._exchange(Post(self.settings.url, path, body))
+        transport.loseConnection()
+        return answer.body
 
     async def request(
         self,
@@ -365,7 +391,10 @@ class NodeClient:
         except DialError as error:
             if error.status != 401:
                 raise
-            newer = await self._token(token)
+            try:
+                newer = await self._token(token)
+            except DialError as failure:
+                raise explain_refusal(error, failure) from None
             if newer == token:
                 raise
         return await attempt(newer)
@@ -375,16 +404,18 @@ class NodeClient:
         if isinstance(token, str):
             return token
         try:
-            return await token.get(refused)
+            text = await token.get(refused)
+            if isinstance(token, FleetToken):
+                self._follow(token)
         except PicoError as error:
-            raise DialError(str(error)) from None
+            raise error if isinstance(error, DialError) else DialError(str(error)) from None
+        return text
 
-    async def _try(
-        self, upgrade: Upgrade, start: Callable[[Accepted, ByteStream], tuple[_T, WebSocketTransport]]
-    ) -> _T:
+    async def _exchange(self, request: NodeRequest[_T]) -> tuple[_T, IStreamTransport]:
+        """Connect, send a request, and return its result and the transport, which must be handed over or closed."""
         settings, clock = self.settings, self._clock
         deadline = clock.seconds() + settings.timeout
-        reply: FirstReply[Accepted | Refused] = FirstReply(upgrade, upgrade.request)
+        reply: FirstReply[_T | Refused] = FirstReply(request, request.request)
         connecting = self._endpoint.connect(SingleProtocolFactory(cast(IProtocol, reply)))
         try:
             await connecting.addTimeout(settings.timeout, clock)
@@ -396,9 +427,9 @@ class NodeClient:
         try:
             outcome = await reply.received
         except DeferredTimeout:
-            outcome = upgrade.give_up()
+            outcome = request.give_up()
         except (ConnectionDone, ConnectionLost):
-            outcome = upgrade.receive_eof()
+            outcome = request.receive_eof()
         except CancelledError:
             raise
         except Exception as error:
@@ -406,15 +437,22 @@ class NodeClient:
         if isinstance(outcome, Refused):
             reply.transport.loseConnection()
             raise outcome.error(settings.url)
+        return outcome, reply.transport
+
+    async def _try(
+        self, upgrade: Upgrade, start: Callable[[Accepted, ByteStream], tuple[_T, WebSocketTransport]]
+    ) -> _T:
+        settings = self.settings
+        outcome, transport = await self._exchange(upgrade)
         masks = no_masks if settings.url.is_private else self._random_bytes
         try:
             result, carrier = start(outcome, ByteStream(Side.CLIENT, masks=masks))
         except Exception:
-            reply.transport.abortConnection()
+            transport.abortConnection()
             raise
         if settings.tunnel.bbr:
-            prefer_bbr(socket_of(reply.transport))
-        hand_over(reply.transport, carrier)
+            prefer_bbr(socket_of(transport))
+        hand_over(transport, carrier)
         return result
 
     def _explain(self, error: Exception) -> str:
@@ -466,7 +504,7 @@ class Dialer:
         #: The tunnel paths to try, beginning with the path that the node recognized last.
         self._paths = PATHS
         self._offered = settings.offered
-        self._lines: Sequence[bytes] = ()
+        self._lines = machine_lines() if node is None else ()
 
     def for_replica(self, service: str, *, sticky: bool, standby: bool) -> Dialer:
         """Return a copy of this dialer for a sticky or standby listener.
@@ -479,13 +517,13 @@ class Dialer:
         if sticky:
             replica = sha256(f"{_agent_id(os.getpid())} {service}".encode(errors="replace")).hexdigest()[:16]
             dialer._offered |= {STICKY}
-            dialer._lines = [REPLICA_HEADER + b": " + replica.encode()]
+            dialer._lines = [*self._lines, REPLICA_HEADER + b": " + replica.encode()]
         return dialer
 
     @property
     def url(self) -> NodeURL:
         """The node's URL."""
-        return self._settings.url
+        return self._client.settings.url
 
     def dial(self, endpoint: str, user: TunnelUser) -> Deferred[Tunnel]:
         """Connect a tunnel.
@@ -554,7 +592,7 @@ class Dialer:
             session,
             accepted.node,
             accepted.capabilities,
-            self._settings.url.text,
+            self.url.text,
             accepted.proxy,
             carrier.notify,
         )
@@ -563,11 +601,41 @@ class Dialer:
             notice = text.decode("utf-8", "replace")
             if notice.startswith(NO_REQUESTS) and isinstance(user, ProtectionObserver):
                 user.endpoint_protected()
+            elif notice == RENEW_NOW and isinstance(self._settings.token, FleetToken):
+                self._settings.token.renew_now()
             elif self._notices.is_new(endpoint, notice):
                 self._report(endpoint, shown(notice))
 
         carrier.on_notice = report_notice
         return tunnel, carrier
+
+
+def make_agent_token(
+    connect: Connect,
+    file: str,
+    environment: Mapping[str, str],
+    *,
+    reactor: IReactorTCP,
+    clock: IReactorTime,
+    time_of_day: Callable[[], float] = time.time,
+) -> str | RenewingToken:
+    """Make the token of an agent, which comes from its fleet if it has an identity.
+
+    :param file: see :func:`pico.agent.connect.token.make_token`.
+    :param environment: see :func:`make_dial_settings`.
+    :raises ConfigError: the identity or the command for tokens cannot be used.
+    """
+    if not connect.identity:
+        return make_token(connect, file, clock=clock, time_of_day=time_of_day)
+
+    async def send(node: Connect, path: str, body: bytes) -> bytes:
+        [settings] = make_dial_settings(node, "", environment)
+        return await NodeClient(settings, reactor=reactor, clock=clock).post(path, body)
+
+    reports = Reports(lambda text: _log.info("{text}", text=text), lambda text: _log.warn("{text}", text=text))
+    member = Member(connect, send, clock.seconds, reports)
+    member.check_invitation()
+    return FleetToken(member, clock, environment)
 
 
 def make_dialers(

@@ -103,6 +103,9 @@ class DialerTests(SynchronousTestCase):
         headers = {header.name: header.value for header in head.headers}
         self.assertEqual(len(headers.pop(b"sec-websocket-key")), 24)
         self.assertEqual(len(headers.pop(b"x-pico-agent")), 16)
+        self.assertEqual(len(headers.pop(b"x-pico-boot")), 16)
+        self.assertRegex(headers.pop(b"x-pico-system"), rb"^\w+-\w+$")
+        self.assertRegex(headers.pop(b"x-pico-host"), rb"^[\w.%~-]+$")
         self.assertEqual(
             headers,
             {
