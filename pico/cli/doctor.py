@@ -50,9 +50,9 @@ class _Doctor(SettingsCommand, Group):
 def doctor(timeout: str | None, output: str | None, show_all: bool, **values: object) -> None:
     """Diagnose problems with a node or agent, and suggest solutions. If there are no problems, print one line.
 
-    Unless you add "server" or "agent", the command infers from the configuration file or the environment variables
-    whether to check a node or an agent. Running programs are not disturbed. The exit status is 1 if something will not
-    work.
+    Unless you add "server" or "agent", the command infers from the configuration file, the environment variables or an
+    identity from pico join whether to check a node or an agent. Running programs are not disturbed. The exit status is
+    1 if something will not work.
 
     \b
     Examples:
@@ -63,10 +63,13 @@ def doctor(timeout: str | None, output: str | None, show_all: bool, **values: ob
     flags = settings_in(values)
     ctx.obj = flags, timeout, output, show_all
     if ctx.invoked_subcommand is None:
+        from pico.agent.connect.settings import identity_path
         from pico.cli.sources import gather
 
         try:
-            program = gather(flags).detect_program()
+            sources = gather(flags)
+            has_joined = sources.text is None and os.path.exists(identity_path(os.environ))
+            program = sources.detect_program(["listeners"] if has_joined else [])
         except ConfigError:
             program = SERVER  # its check reports the error
         ctx.invoke(agent if program is AGENT else server)

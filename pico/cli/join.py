@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import sys
 from collections.abc import Sequence
@@ -96,7 +97,7 @@ def _hide_arguments(words: Sequence[str]) -> None:
 def _read_invitation(words: Sequence[str], flags: dict[str, str]) -> str:
     """Return the invitation from the arguments or standard input; empty if the settings may have one."""
     from pico.config.text import bare, decode_secret
-    from pico.wire.fleet import MAX_SIZE, Invitation
+    from pico.wire.fleet import INVITATION_PREFIX, MAX_SIZE, Invitation
 
     variables = {"PICO_CONNECT__INVITATION", "PICO_CONNECT__INVITATION_FILE", FILE_LEAVES[0].variable}
     if not words and (FILE_LEAVES[0].dotted in flags or not variables.isdisjoint(os.environ)):
@@ -107,6 +108,9 @@ def _read_invitation(words: Sequence[str], flags: dict[str, str]) -> str:
         text = str(click.prompt("Invitation", hide_input=True, err=True))
     else:
         text = decode_secret(sys.stdin.buffer.read(4 * MAX_SIZE))
+    # People also paste the whole command, or the whole output of pico fleet invite.
+    if found := re.search(rf"pico\s*join\s*({INVITATION_PREFIX}.*?)(?:\n\s*\n|\Z)", text, re.DOTALL):
+        text = found[1]
     try:
         return Invitation.parse(bare(text)).format() if text.strip() else ""
     except ValueError as error:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import TypeVar, cast
 
@@ -95,9 +95,11 @@ class Sources:
         lines = map(strip_around, (self.text or "").splitlines())
         return self.text is not None and all(line.strip("-. \t")[:1] in ("", "#") for line in lines)
 
-    def detect_program(self) -> Program:
+    def detect_program(self, otherwise: Iterable[str] = ()) -> Program:
         """Detect which program the configuration is for: from the flags, then the file, then the environment, which may
         contain variables for other programs.
+
+        :param otherwise: top-level keys that decide if none of those sources does.
         """
         from pico.config.yaml import read
 
@@ -109,6 +111,7 @@ class Sources:
                 for name in self.environment
                 if name.startswith("PICO_")
             ],
+            otherwise,
         )
 
 

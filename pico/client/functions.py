@@ -28,7 +28,7 @@ from twisted.logger import Logger
 from zope.interface import implementer
 
 from pico.agent.connect.core import PROTECTED
-from pico.agent.connect.dialer import NodeClient, RoundRobinDialer, make_dial_settings, make_dialers
+from pico.agent.connect.dialer import NodeClient, RoundRobinDialer, make_agent_token, make_dial_settings, make_dialers
 from pico.agent.connect.listener import Listener
 from pico.agent.connect.settings import TOKEN_FILE, load_agent, load_forward
 from pico.agent.connect.token import make_token
@@ -171,7 +171,7 @@ class EndpointPort(ServedEndpoint):
         clock = IReactorTime(endpoint.reactor)
         dialers = make_dialers(
             endpoint.connect,
-            make_token(endpoint.connect, endpoint.token_file, clock=clock, time_of_day=time.time),
+            make_agent_token(endpoint.connect, endpoint.token_file, os.environ, reactor=endpoint.reactor, clock=clock),
             os.environ,
             protocol=CLIENTS,
             machine=machine_name(),
@@ -258,7 +258,7 @@ def connect(
 
 def server_endpoint(reactor: IReactorTCP, name: str, grace: float, **settings: str) -> ServerEndpoint:
     """Create the Twisted server endpoint that :func:`listen` uses, from the same settings."""
-    loaded = load_agent(**settings)
+    loaded = load_agent(identity=True, **settings)
     return ServerEndpoint(reactor, name, loaded.config.connect, grace, loaded.files.get(TOKEN_FILE, ""))
 
 

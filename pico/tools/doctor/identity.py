@@ -28,6 +28,7 @@ class IdentityChecks:
         :raises pico.errors.ConfigError: the identity cannot be used.
         """
         self._limit = limit
+        self._is_refused = False
         self._member = make_member(connect)
         self._member.check_invitation()
         if self._member.identity.id:
@@ -47,6 +48,7 @@ class IdentityChecks:
         except PicoError as error:
             text = f"{member.identity.full_name} cannot renew its token: {error}"
             if isinstance(error, DialError) and is_permanent(error.status):
+                self._is_refused = True
                 yield fail(_SUBJECT, text, "ask the node's operator for a new invitation, and run pico join")
             else:
                 yield warn(_SUBJECT, text, "the agent keeps trying, and uses its stored token until that expires")
@@ -56,5 +58,5 @@ class IdentityChecks:
             yield warn(_SUBJECT, member.unsaved, "make it writable, so that the agent can start without a renewal")
 
     def check_endpoint(self, node: DialSettings, endpoint: str) -> Iterator[Finding]:
-        if token := self._member.identity.token:
+        if (token := self._member.identity.token) and not self._is_refused:
             yield from check_endpoint(attrs.evolve(node, token=token), endpoint, self._limit)
