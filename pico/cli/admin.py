@@ -111,7 +111,11 @@ class AdminCommand(SettingsCommand, Command):
 
     def __init__(self, *args: object, **kwargs: object) -> None:
         super().__init__(*args, **kwargs)  # type: ignore[arg-type]  # passed on to click
-        self.params += connection_options()
+        own = {flag for param in self.params for flag in param.opts}
+        for param in connection_options():
+            # A command's own flag, such as --url of "pico fleet invite", takes the place of a short alias.
+            param.opts = [flag for flag in param.opts if flag not in own]
+            self.params.append(param)
 
     def invoke(self, ctx: click.Context) -> object:
         ctx.params["url"] = find_admin_port({**(ctx.obj or {}), **settings_in(ctx.params)})

@@ -7,7 +7,8 @@ By default, the tests start a cluster in namespaces of their own (:mod:`tests.ku
   coredns, helm and traefik. conda-forge has all of them.
 - From Debian: containerd, runc, containernetworking-plugins, iptables and conntrack. ``CNI_PATH`` names the directory
   of the network plugins if it is not ``/usr/lib/cni``.
-- In ``GATEWAY_API_CRDS``: the Gateway API's directory ``config/crd/standard``, in a version that Traefik supports.
+- In ``GATEWAY_API_CRDS``: the Gateway API's directory ``config/crd/standard``, in the version that Traefik was
+  built with (1.5 for Traefik 3.7). With an older version, Traefik serves no routes.
 
 To use another cluster, name its context and an image that it can run. The tests create and delete two namespaces there,
 and skip what needs access to the cluster's machine. They never use the current context unless it is named::

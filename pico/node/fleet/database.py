@@ -10,7 +10,7 @@ from threading import Thread
 from typing import Any, Final, NamedTuple, NoReturn, TypeVar
 
 from twisted.internet.defer import Deferred, fail
-from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.internet.interfaces import IDelayedCall, IReactorFromThreads, IReactorTime
 from twisted.python.failure import Failure
 
 from pico.node.fleet.connection import Connection, DatabaseUnavailable, Transaction
@@ -39,7 +39,8 @@ class Database:
         """:param clock: normally the reactor. A simulated clock has no threads, so transactions then run at once."""
         self._connection = connection
         self._clock = clock
-        self._call_from_thread: Callable[..., None] | None = getattr(clock, "callFromThread", None)
+        threads = IReactorFromThreads(clock, None)
+        self._call_from_thread: Callable[..., None] | None = threads.callFromThread if threads is not None else None
         self._waiting: deque[_Job] = deque()
         self._running: _Job | None = None
         self._watchdog: IDelayedCall | None = None

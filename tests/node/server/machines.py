@@ -88,7 +88,7 @@ class Machine(DatagramProtocol):
         self.processes: list[Process] = []
         self._net = net
         self._host = net.host(name)
-        self._config = config
+        self.config = config
         self._starts = 0
 
     def datagramReceived(self, datagram: bytes, address: tuple[str, int]) -> None:
@@ -125,14 +125,14 @@ class Machine(DatagramProtocol):
 
     def reload(self, **changes: object) -> None:
         """Change settings in all processes that still run."""
-        self._config = replace(self._config, **changes)
+        self.config = replace(self.config, **changes)
         for process in self.processes:
             process.service.reloader.apply(replace(process.config, **changes))
 
     def _spawn(self, previous_port: str) -> Process:
         self._starts += 1
         process, node_id = Process(self._host), f"{self.name}{self._starts}"
-        process.config = replace(self._config, cluster=replace(self._config.cluster, node_id=node_id))
+        process.config = replace(self.config, cluster=replace(self.config.cluster, node_id=node_id))
         process.service = make_server(
             process.config,
             process,

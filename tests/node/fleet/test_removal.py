@@ -1,0 +1,186 @@
+"""Removing and restricting agents, and what a restored or separate database can and cannot undo."""
+
+from __future__ import annotations
+
+import shutil
+
+from pico.config.fleet import DatabaseSettings
+from pico.node.fleet.ledger import CHECK_INTERVAL, MARK_FILE
+from tests.node.fleet.support import DAY, Device, FleetTestCase, admin_token, json_of
+
+
+class RemovalTests(FleetTestCase):
+    def setUp(self):
+        self.fleet = self.make_fleet("ab")
+        self.device, self.token = self.fleet.member()
+        self.tunnels = [self.fleet.tunnel(self.token, node=node) for node in "ab"]
+
+    def assert_gone(self):
+        self.assertEqual([bool(each.lost) for each in self.tunnels], [True, True])
+        for node in "ab":
+            self.assert_refused(self.fleet.tunnel(self.token, node=node), 401, "agent removed")
+
+    def test_removal_closes_tunnels_on_all_nodes_and_frees_the_name(self):
+        _, neighbour = self.fleet.member(tenant="other")
+        began = self.fleet.clock.seconds()
+        removal = json_of(self.fleet.api("DELETE", "/fleet/agents/hq"))
+        self.fleet.advance(began + 2 - self.fleet.clock.seconds())
+        self.assertEqual((len(removal["confirmed"]), removal["unconfirmed"]), (2, []))
+        self.assert_gone()
+        self.assert_refused(self.fleet.renew(self.device), 410, "agent removed")
+        self.assert_refused(self.fleet.join(self.device), 410, "agent removed")
+        self.assert_refused(self.fleet.api("DELETE", "/fleet/agents/hq"), 404, "no such agent")
+        _, successor = self.fleet.member()
+        self.assertEqual([self.fleet.tunnel(each, node="b").status for each in (neighbour, successor)], [101, 101])
+        self.assert_gone()
+
+    def test_removal_without_the_database_lasts_through_restarts_and_is_recorded_later(self):
+        self.fleet.set_database(works=False)
+        self.assertIsNone(json_of(self.fleet.api("DELETE", "/fleet/agents/hq"))["id"])
+        self.fleet.advance(2)
+        for node in "ab":
+            self.fleet.machines[node].crash()
+        for node in "ab":
+            self.fleet.machines[node].start()
+        self.assert_gone()
+        for _ in range(100):
+            self.fleet.skip(5 * DAY)
+        self.fleet.set_database(works=True)
+        self.assertEqual(self.fleet.names(), [])
+        self.assert_refused(self.fleet.renew(self.device, node="b"), 410, "agent removed")
+
+    def test_token_that_a_node_issues_before_it_learns_of_the_removal_is_refused(self):
+        self.fleet.set_link(works=False)
+        self.fleet.set_database(works=False)
+        self.assertEqual(self.fleet.api("DELETE", "/fleet/agents/hq").status, 200)
+        self.fleet.machines["a"].crash()
+        self.fleet.set_database(works=True)
+        self.fleet.advance(60)
+        self.token = json_of(self.fleet.renew(self.device, node="b"))["token"]
+        self.fleet.set_link(works=True)
+        self.fleet.machines["a"].start()
+        self.fleet.advance(2 * CHECK_INTERVAL + 1)
+        self.assert_gone()
+
+    def test_node_that_is_cut_off_learns_of_a_removal_from_the_database(self):
+        self.fleet.set_link(works=False)
+        removal = json_of(self.fleet.api("DELETE", "/fleet/agents/hq"))
+        self.assertEqual(len(removal["unconfirmed"]), 1)
+        self.fleet.advance(CHECK_INTERVAL + 2)
+        self.assert_gone()
+
+    def test_token_with_bounds_cannot_remove_without_the_database(self):
+        self.fleet.set_database(works=False)
+        response = self.fleet.api("DELETE", "/fleet/agents/hq", token=admin_token("fleet", endpoints=("x",)))
+        self.assert_refused(response, 503, "database unavailable")
+        self.assertEqual(self.fleet.tunnel(self.token).status, 101)
+
+    def test_restriction_outdates_old_tokens_and_keeps_the_tunnels_that_are_still_allowed(self):
+        self.fleet.power_on("kept", self.fleet.invite("kept"))
+        self.fleet.power_on("lost", self.fleet.invite("lost"))
+        for name in ("hq", "kept", "lost"):
+            self.assertEqual(self.fleet.api("PATCH", f"/fleet/agents/{name}", {"endpoints": ["kept"]}).status, 200)
+        answers = []
+        for _ in range(20):
+            self.fleet.advance(0.5)
+            answers.append(self.fleet.get(endpoint="kept", node="b").status)
+        self.assertEqual(set(answers), {200})
+        self.assertEqual(self.fleet.get(endpoint="lost", node="b").status, 502)
+        self.assertEqual([bool(each.lost) for each in self.tunnels], [True, True])
+        self.assertEqual(self.fleet.tunnel(self.token, node="b").status, 401)
+        self.assertEqual(json_of(self.fleet.renew(self.device))["endpoints"], ["kept"])
+
+
+class RestoreTests(FleetTestCase):
+    def setUp(self):
+        self.fleet = fleet = self.make_fleet("ab")
+        (self.kept, self.kept_token), (self.removed, _) = fleet.member("kept"), fleet.member("removed")
+        self.invitation = fleet.invite("late")
+        self.backup = fleet.back_up()
+        fleet.join(Device(self.invitation))
+        fleet.api("DELETE", "/fleet/agents/removed")
+        fleet.advance(CHECK_INTERVAL)
+
+    def assert_distrusted(self, node="a"):
+        self.assert_refused(self.fleet.renew(self.kept, node=node), 503, "database restored")
+        self.assert_refused(self.fleet.join(Device(self.invitation), node=node), 503, "database restored")
+
+    def test_old_backup_stops_joining_and_renewal_until_it_is_accepted(self):
+        self.fleet.restore(self.backup)
+        self.assert_distrusted()
+        self.fleet.advance(CHECK_INTERVAL)
+        self.assertIn(b"\npico_database_complete 0", self.fleet.api("GET", "/metrics").body)
+        self.assertIn("pico database accept", json_of(self.fleet.api("GET", "/fleet/database"))["problem"])
+        self.assertEqual(self.fleet.tunnel(self.kept_token).status, 101)
+        accepted = json_of(self.fleet.api("POST", "/fleet/database/accept"))
+        self.assertEqual(accepted, {"lost_changes": 2, "withdrawn_invitations": 1, "removed_agents": ["removed"]})
+        self.assertEqual(self.fleet.renew(self.kept, node="b").status, 200)
+        self.assert_refused(self.fleet.renew(self.removed), 410, "agent removed")
+        self.assert_refused(self.fleet.join(Device(self.invitation)), 403, "invitation withdrawn")
+        self.assert_refused(self.fleet.api("POST", "/fleet/database/accept"), 409, "nothing to accept")
+
+    def test_restore_is_noticed_after_all_nodes_were_down_and_one_has_lost_its_state(self):
+        for machine in self.fleet.machines.values():
+            machine.crash()
+        self.fleet.restore(self.backup)
+        shutil.rmtree(self.fleet.directory / "b")
+        for machine in self.fleet.machines.values():
+            machine.start()
+        for node in "ba":
+            self.assert_distrusted(node)
+
+    def test_damaged_count_opens_nothing(self):
+        for name, machine in self.fleet.machines.items():
+            machine.crash()
+            (self.fleet.directory / name / MARK_FILE).write_text("{")
+        self.fleet.restore(self.backup)
+        for machine in self.fleet.machines.values():
+            machine.start()
+        self.fleet.advance(CHECK_INTERVAL)
+        self.assertEqual(self.fleet.renew(self.kept).status, 503)
+        self.assertEqual(self.fleet.api("POST", "/fleet/database/accept").status, 200)
+        self.fleet.advance(2 * CHECK_INTERVAL)
+        for node in "ab":
+            self.assertEqual(
+                [self.fleet.renew(each, node=node).status for each in (self.kept, self.removed)], [200, 410]
+            )
+
+    def test_current_backup_needs_no_acceptance(self):
+        self.fleet.restore(self.fleet.back_up())
+        self.assertEqual(self.fleet.renew(self.kept).status, 200)
+
+    def test_deleted_database_is_not_replaced_by_an_empty_one(self):
+        for path in self.fleet.directory.glob("working/*"):
+            path.unlink()
+        self.fleet.restart()
+        self.assert_distrusted()
+        self.assertEqual(list(self.fleet.directory.glob("working/*.db")), [])
+        self.fleet.restore(self.backup)
+        self.assertEqual(self.fleet.api("POST", "/fleet/database/accept").status, 200)
+        self.assertEqual(self.fleet.renew(self.kept).status, 200)
+
+
+class DefaultDatabaseTests(FleetTestCase):
+    def test_single_node_creates_its_file_with_the_first_invitation(self):
+        fleet = self.make_fleet(database=DatabaseSettings())
+        self.assertEqual((fleet.names(), list(fleet.directory.glob("a/**/*.db"))), ([], []))
+        self.assertNotIn(b"\npico_database_up", fleet.api("GET", "/metrics").body)
+        device, _ = fleet.member()
+        fleet.restart()
+        self.assertEqual(fleet.renew(device).status, 200)
+        self.assertEqual({path.stat().st_mode & 0o077 for path in fleet.directory.glob("a/fleet/*")}, {0})
+
+    def test_cluster_without_a_shared_database_refuses_and_says_what_to_set(self):
+        fleet = self.make_fleet("ab", database=DatabaseSettings())
+        for method, path, body in [
+            ("POST", "/fleet/invitations", {"endpoints": ["*"]}),
+            ("DELETE", "/fleet/agents/x", None),
+        ]:
+            response = fleet.api(method, path, body)
+            self.assert_refused(response, 409, "no shared database")
+            self.assertIn("database.url", json_of(response)["detail"])
+        self.assertEqual(list(fleet.directory.glob("*/fleet/*")), [])
+
+    def test_node_without_a_state_directory_serves_as_before(self):
+        fleet = self.make_fleet(database=DatabaseSettings(), state_dir="")
+        self.assert_refused(fleet.api("POST", "/fleet/invitations", {"endpoints": ["*"]}), 409, "no database")
