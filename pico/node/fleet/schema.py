@@ -10,6 +10,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from pico.node.fleet.history_schema import HISTORY
+
 _RECORDS: Final = (
     # The only row has the database's ID, its last migration, and the number of changes that a restore must not undo.
     # "replaces" is the ID of a lost database, which an operator has given up for this one.
@@ -36,7 +38,7 @@ _RECORDS: Final = (
 )
 
 #: The statements of each migration. A database's version is the number of migrations that it has had.
-MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (_RECORDS,)
+MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (_RECORDS, HISTORY)
 
 #: The names of all tables, in the order of their creation.
 TABLES: Final = tuple(name for each in MIGRATIONS for name in re.findall(r"CREATE TABLE (\w+)", " ".join(each)))
