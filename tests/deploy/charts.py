@@ -46,15 +46,17 @@ class Rendering:
     """A chart rendered with certain values.
 
     :ivar full: whether with the values in ``values``, or with the defaults.
+    :ivar variant: the suffix of another file in ``values``, for features that exclude others.
     """
 
     chart: str
     full: bool
+    variant: str = ""
 
     @property
     def name(self) -> str:
         """Name of its files."""
-        return f"{self.chart}-{'full' if self.full else 'default'}"
+        return f"{self.chart}-{self.variant or ('full' if self.full else 'default')}"
 
     @property
     def path(self) -> Path:
@@ -65,7 +67,10 @@ class Rendering:
         return _read(self.path)
 
 
-RENDERINGS: Final = tuple(Rendering(chart, full) for chart in CHARTS for full in (False, True))
+RENDERINGS: Final = (
+    *(Rendering(chart, full) for chart in CHARTS for full in (False, True)),
+    *(Rendering(chart, False, "fleet") for chart in CHARTS),
+)
 
 
 def digest() -> str:
@@ -85,7 +90,8 @@ DIGEST: Final = HERE / "rendered" / "digest"
 
 def rendered(helm: str, rendering: Rendering) -> str:
     """Lint and render a chart."""
-    values = [f"--values={HERE / 'values' / rendering.chart}.yaml"] if rendering.full else []
+    name = rendering.name if rendering.variant else rendering.chart
+    values = [f"--values={HERE / 'values' / name}.yaml"] if rendering.full or rendering.variant else []
     chart = str(HELM / rendering.chart)
     subprocess.run([helm, "lint", "--strict", chart, "--kube-version=1.31.0", *values], check=True, capture_output=True)
     command = [helm, "template", rendering.chart, chart, f"--namespace={NAMESPACE}", "--kube-version=1.31.0", *values]

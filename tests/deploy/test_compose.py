@@ -133,6 +133,15 @@ class SettingsTests(ComposeTestCase):
             self.assertEqual(tuple(map(str, node.cluster.join)), NODES)
             self.assertEqual(len(node.cluster.secret_keys), 1)
 
+    def test_fleet_connects_every_node_to_the_database_service(self) -> None:
+        added = mapping(read("fleet.yaml")["services"])
+        database = environment(mapping(added["postgres"]))
+        for name in NODES:
+            variables = {**self.environment(name), **environment(mapping(added[name]))}
+            node = _loaded(load(ServerConfig, environment=variables))
+            url = "postgresql://{POSTGRES_USER}:{POSTGRES_PASSWORD}@postgres/{POSTGRES_USER}".format(**database)
+            self.assertEqual((node.database.url, node.fleet.url), (url, "http://localhost:8001"))
+
     def test_stop_timeouts_exceed_the_grace_period(self) -> None:
         for name in NODES:
             node = self.node(name)

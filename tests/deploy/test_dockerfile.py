@@ -55,6 +55,7 @@ class DockerfileTests(SynchronousTestCase):
             name = re.split(r"[\[ >]", line.strip())[0]
             if name not in ("", "#"):
                 self.assertIn(_normal(name), runtime)
+        self.assertLessEqual({"psycopg", "psycopg-binary"}, runtime.keys())
         for name in ("mypy", "mypy-zope", "setuptools", "wheel"):
             self.assertIn(name, build)
         self.assertEqual(

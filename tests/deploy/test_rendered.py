@@ -19,8 +19,8 @@ from pico.config.text import parse_duration
 from tests.deploy.charts import CHARTS, DIGEST, HELM, KEY, NAMESPACE, RENDERINGS, Rendering, digest
 from tests.deploy.pods import Pod, check_pod, of_kind, part, parts, pods
 
-_NODES = [each for each in RENDERINGS if each.chart == "pico"]
-_AGENTS = [each for each in RENDERINGS if each.chart == "pico-agent"]
+_NODES = [each for each in RENDERINGS if each.chart == "pico" and not each.variant]
+_AGENTS = [each for each in RENDERINGS if each.chart == "pico-agent" and not each.variant]
 
 
 def _pod(rendering: Rendering) -> Pod:
@@ -180,6 +180,25 @@ class AgentTests(SynchronousTestCase):
             self.assertGreaterEqual(
                 _seconds(part(pod.spec, "terminationGracePeriodSeconds")), parse_duration(takes[1]) + 10
             )
+
+
+class FleetTests(SynchronousTestCase):
+    def test_nodes_get_postgresql_from_a_secret_and_otherwise_no_database_on_a_temporary_volume(self) -> None:
+        for variant, url in (("", "none"), ("fleet", KEY)):
+            pod = _pod(Rendering("pico", False, variant))
+            config = load(ServerConfig, environment=pod.environment, read_secret=_reader(pod)).config
+            self.assertEqual(config.database.url, url)
+
+    def test_agent_with_an_invitation_uses_its_address_and_keeps_the_identity_on_a_volume(self) -> None:
+        manifests = Rendering("pico-agent", False, "fleet").manifests()
+        (pod,), (claim,) = pods(manifests), of_kind(manifests, "PersistentVolumeClaim")
+        text = pod.files["/etc/pico/agent.yaml"]
+        loaded = load(AgentConfig, yaml_text=text, environment=pod.environment, read_secret=_reader(pod))
+        self.assertEqual((loaded.config.connect.invitation, loaded.origins.get("connect.url")), (KEY, None))
+        volume = {"name": "state", "persistentVolumeClaim": {"claimName": part(claim, "metadata", "name")}}
+        self.assertIn(volume, parts(pod.spec, "volumes"))
+        mount = {"name": "state", "mountPath": pod.environment["STATE_DIRECTORY"]}
+        self.assertIn(mount, parts(pod.container, "volumeMounts"))
 
 
 class CheckTests(SynchronousTestCase):

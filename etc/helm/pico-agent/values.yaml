@@ -15,12 +15,25 @@ nameOverride: ""
 fullnameOverride: ""
 
 connect:
-  # URL of the nodes' upstream port, or a list of URLs. The default is the service of the chart pico in this namespace.
-  url: http://pico-upstream:8001
+  # URL of the nodes' upstream port, or a list of URLs. The default is the address in the invitation, or else
+  # http://pico-upstream:8001, the service of the chart pico in this namespace.
+  url: ""
+  # Secret with an invitation from `pico fleet invite`. The agent joins at its first start, and renews its own tokens.
+  invitationSecret:
+    name: ""
+    key: invitation
   # Secret with a token, if the proxy in front of the nodes requires one.
   tokenSecret:
     name: ""
     key: token
+
+# The volume for the identity of an agent with an invitation. It needs `replicas: 1`. Without it, each pod joins as a new
+# agent, so use an invitation made with --ephemeral and --uses.
+persistence:
+  enabled: true
+  size: 1Gi
+  # Defaults to the cluster's default storage class.
+  storageClassName: ""
 
 # Tunnels per agent and endpoint, to different nodes if possible.
 connections: 2

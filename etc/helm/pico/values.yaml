@@ -12,6 +12,14 @@ persistence:
   # Defaults to the cluster's default storage class.
   storageClassName: ""
 
+# The database for agents that join with an invitation. Without one, invitations work only with `replicas: 1` and
+# `persistence`, in an SQLite file on that volume.
+database:
+  # Secret with the address of a PostgreSQL database: postgresql://USER:PASSWORD@HOST/DATABASE.
+  urlSecret:
+    name: ""
+    key: url
+
 image:
   repository: pico
   # Defaults to the chart's appVersion.

@@ -279,6 +279,8 @@ spec:
             # Unlike PICO_STATE_DIR, this does not override state_dir in the configuration.
             - name: STATE_DIRECTORY
               value: /var/lib/pico
+            - name: PICO_DATABASE__URL
+              value: none
             - name: PICO_DRAIN_DELAY
               value: 10s
             - name: PICO_GRACE_PERIOD
@@ -439,6 +441,8 @@ spec:
             # Unlike PICO_STATE_DIR, this does not override state_dir in the configuration.
             - name: STATE_DIRECTORY
               value: /var/lib/pico
+            - name: PICO_DATABASE__URL
+              value: none
             - name: PICO_DRAIN_DELAY
               value: 10s
             - name: PICO_GRACE_PERIOD

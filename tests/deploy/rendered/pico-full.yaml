@@ -312,6 +312,8 @@ spec:
             # Unlike PICO_STATE_DIR, this does not override state_dir in the configuration.
             - name: STATE_DIRECTORY
               value: /var/lib/pico
+            - name: PICO_DATABASE__URL
+              value: none
             - name: PICO_DRAIN_DELAY
               value: 15s
             - name: PICO_GRACE_PERIOD
@@ -696,6 +698,8 @@ spec:
             # Unlike PICO_STATE_DIR, this does not override state_dir in the configuration.
             - name: STATE_DIRECTORY
               value: /var/lib/pico
+            - name: PICO_DATABASE__URL
+              value: none
             - name: PICO_DRAIN_DELAY
               value: 15s
             - name: PICO_GRACE_PERIOD

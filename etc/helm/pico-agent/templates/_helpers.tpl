@@ -29,15 +29,43 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
 {{- end -}}
 
+{{/* Name of the Secret with the invitation; empty if there is none. The defaults are for --reuse-values. */}}
+{{- define "pico-agent.invitation" -}}
+{{- dig "invitationSecret" "name" "" .Values.connect -}}
+{{- end -}}
+
+{{/* Not empty if the agent's identity is on a persistent volume. */}}
+{{- define "pico-agent.keepsIdentity" -}}
+{{- if and (include "pico-agent.invitation" .) (dig "enabled" true (.Values.persistence | default dict)) -}}true{{- end -}}
+{{- end -}}
+
+{{/* The mounts and the Secret's volume for an agent with an invitation. Each pod defines the volume "state" itself. */}}
+{{- define "pico-agent.invitationMounts" -}}
+- {name: invitation, mountPath: /etc/pico/invitation, readOnly: true}
+- {name: state, mountPath: /var/lib/pico}
+{{- end -}}
+
+{{- define "pico-agent.invitationVolume" -}}
+- name: invitation
+  secret:
+    secretName: {{ include "pico-agent.invitation" . }}
+    defaultMode: 0440
+    items:
+      - {key: {{ dig "invitationSecret" "key" "invitation" .Values.connect }}, path: invitation}
+{{- end -}}
+
 {{/* The agent's configuration. Dedicated values override `config`. */}}
 {{- define "pico-agent.config" -}}
+{{- $url := .Values.connect.url | default (ternary "http://pico-upstream:8001" "" (empty (include "pico-agent.invitation" .))) -}}
 {{- $ours := dict
-  "connect" (dict "url" .Values.connect.url)
   "connections" (int .Values.connections)
   "listeners" .Values.listeners
   "server" (dict "enabled" true "bind_addr" ":5000")
   "grace_period" (printf "%ds" (int .Values.gracePeriod))
 -}}
+{{- if $url -}}
+{{- $_ := set $ours "connect" (dict "url" $url) -}}
+{{- end -}}
 {{- mergeOverwrite (deepCopy .Values.config) $ours | toYaml -}}
 {{- end -}}
 
@@ -54,6 +82,12 @@ the configuration of another revision.
 {{- if .Values.connect.tokenSecret.name }}
 - name: PICO_CONNECT__TOKEN_FILE
   value: /etc/pico/token/token
+{{- end }}
+{{- if include "pico-agent.invitation" . }}
+- name: PICO_CONNECT__INVITATION_FILE
+  value: /etc/pico/invitation/invitation
+- name: STATE_DIRECTORY
+  value: /var/lib/pico
 {{- end }}
 {{- with .Values.extraEnv }}
 {{ toYaml . }}

@@ -86,6 +86,9 @@ spec:
               drop: [ALL]
           volumeMounts:
             - {name: config, mountPath: /etc/pico/agent.yaml, subPath: agent.yaml, readOnly: true}
+            {{- if include "pico-agent.invitation" . }}
+            {{- include "pico-agent.invitationMounts" . | nindent 12 }}
+            {{- end }}
             {{- if .Values.connect.tokenSecret.name }}
             - {name: token, mountPath: /etc/pico/token, readOnly: true}
             {{- end }}
@@ -97,6 +100,11 @@ spec:
           secret:
             secretName: {{ $name }}
             defaultMode: 0440
+        {{- if include "pico-agent.invitation" . }}
+        {{- include "pico-agent.invitationVolume" . | nindent 8 }}
+        - name: state
+          emptyDir: {}
+        {{- end }}
         {{- with .Values.connect.tokenSecret }}
         {{- if .name }}
         - name: token

@@ -9,12 +9,18 @@ spec:
   replicas: {{ .Values.replicas }}
   selector:
     matchLabels: {{- include "pico-agent.selector" . | nindent 6 }}
+  {{- if include "pico-agent.keepsIdentity" . }}
+  # Only one machine at a time can mount the volume.
+  strategy:
+    type: Recreate
+  {{- else }}
   # Start a new agent, and wait until its tunnels are connected, before stopping an old one.
   strategy:
     type: RollingUpdate
     rollingUpdate:
       maxSurge: 1
       maxUnavailable: 0
+  {{- end }}
   template:
     metadata:
       labels:
@@ -37,6 +43,10 @@ spec:
         runAsGroup: 10001
         # Lets the process read secrets, whose mode is 0440.
         fsGroup: 10001
+        {{- if include "pico-agent.keepsIdentity" . }}
+        # Keeps the identity private when the volume is mounted again.
+        fsGroupChangePolicy: OnRootMismatch
+        {{- end }}
         seccompProfile:
           type: RuntimeDefault
       {{- with .Values.imagePullSecrets }}
@@ -79,6 +89,9 @@ spec:
               drop: [ALL]
           volumeMounts:
             - {name: config, mountPath: /etc/pico/agent.yaml, subPath: agent.yaml, readOnly: true}
+            {{- if include "pico-agent.invitation" . }}
+            {{- include "pico-agent.invitationMounts" . | nindent 12 }}
+            {{- end }}
             {{- if .Values.connect.tokenSecret.name }}
             - {name: token, mountPath: /etc/pico/token, readOnly: true}
             {{- end }}
@@ -89,6 +102,16 @@ spec:
         - name: config
           configMap:
             name: {{ include "pico-agent.configMap" . }}
+        {{- if include "pico-agent.invitation" . }}
+        {{- include "pico-agent.invitationVolume" . | nindent 8 }}
+        - name: state
+          {{- if include "pico-agent.keepsIdentity" . }}
+          persistentVolumeClaim:
+            claimName: {{ $fullname }}
+          {{- else }}
+          emptyDir: {}
+          {{- end }}
+        {{- end }}
         {{- with .Values.connect.tokenSecret }}
         {{- if .name }}
         - name: token

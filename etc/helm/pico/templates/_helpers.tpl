@@ -33,6 +33,42 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- default (printf "%s-cluster" (include "pico.fullname" .)) .Values.cluster.secret.existingSecret -}}
 {{- end -}}
 
+{{/* Name of the Secret with the database's address; empty if there is none. The defaults are for --reuse-values. */}}
+{{- define "pico.databaseSecret" -}}
+{{- dig "urlSecret" "name" "" (.Values.database | default dict) -}}
+{{- end -}}
+
+{{- define "pico.databaseVolume" -}}
+- name: database
+  secret:
+    secretName: {{ include "pico.databaseSecret" . }}
+    defaultMode: 0440
+    items:
+      - {key: {{ dig "urlSecret" "key" "url" .Values.database }}, path: url}
+{{- end -}}
+
+{{/* The variable that selects the database. An SQLite file must not be on a volume that is lost with the pod. */}}
+{{- define "pico.databaseVariable" -}}
+{{- $url := dig "database" "url" "" .Values.config | toString -}}
+{{- $isSet := or $url (dig "database" "url_file" "" .Values.config) -}}
+{{- range .Values.extraEnv -}}
+{{- if hasPrefix "PICO_DATABASE__URL" .name -}}
+{{- $isSet = true -}}
+{{- $url = .value | default "" -}}
+{{- end -}}
+{{- end -}}
+{{- if include "pico.databaseSecret" . -}}
+- name: PICO_DATABASE__URL_FILE
+  value: /etc/pico/database/url
+{{- else if .Values.persistence.enabled -}}
+{{- else if hasPrefix "sqlite:" $url -}}
+{{- fail "an SQLite database would be lost with the pod: set persistence.enabled, or database.urlSecret for PostgreSQL" -}}
+{{- else if not $isSet -}}
+- name: PICO_DATABASE__URL
+  value: none
+{{- end -}}
+{{- end -}}
+
 {{/* HTTPS if the admin port has a certificate, for probes and Prometheus. */}}
 {{- define "pico.adminScheme" -}}
 {{- ternary "HTTPS" "HTTP" (not (empty (dig "admin" "tls" "cert" "" .Values.config))) -}}
@@ -71,6 +107,9 @@ the configuration of another revision.
 # Unlike PICO_STATE_DIR, this does not override state_dir in the configuration.
 - name: STATE_DIRECTORY
   value: /var/lib/pico
+{{- with include "pico.databaseVariable" . }}
+{{ . }}
+{{- end }}
 - name: PICO_DRAIN_DELAY
   value: {{ .Values.drain.delay }}s
 - name: PICO_GRACE_PERIOD

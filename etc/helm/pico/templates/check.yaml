@@ -92,6 +92,9 @@ spec:
             - {name: config, mountPath: /etc/pico/pico.yaml, subPath: pico.yaml, readOnly: true}
             - {name: cluster-secret, mountPath: /etc/pico/cluster, readOnly: true}
             - {name: state, mountPath: /var/lib/pico}
+            {{- if include "pico.databaseSecret" . }}
+            - {name: database, mountPath: /etc/pico/database, readOnly: true}
+            {{- end }}
             {{- range .Values.secretFiles }}
             - {name: secret-{{ .name }}, mountPath: /etc/pico/secrets/{{ .name }}, readOnly: true}
             {{- end }}
@@ -108,6 +111,9 @@ spec:
             defaultMode: 0440
             items:
               - {key: {{ .Values.cluster.secret.key }}, path: keys}
+        {{- if include "pico.databaseSecret" . }}
+        {{- include "pico.databaseVolume" . | nindent 8 }}
+        {{- end }}
         {{- range .Values.secretFiles }}
         - name: secret-{{ .name }}
           secret:

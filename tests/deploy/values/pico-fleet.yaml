@@ -1,0 +1,3 @@
+# Nodes that keep a fleet in PostgreSQL.
+database:
+  urlSecret: {name: my-database, key: uri}
