@@ -1,0 +1,144 @@
+"""The fleet's events: how they are recorded, and how they are read from a cursor.
+
+Events are numbered under the database's lock, so they become visible in the order of their numbers, and a reader that
+continues after the last number that it has seen misses none.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+from hashlib import sha256
+from typing import Annotated, Final, NamedTuple
+
+import msgspec
+
+from pico.node.fleet.absences import Change
+from pico.node.fleet.connection import Transaction
+from pico.node.fleet.records import AgentRecord
+from pico.node.fleet.routes import Time, time_of
+
+#: The types of events.
+TYPES: Final = (
+    "agent.joined",
+    "agent.removed",
+    "agent.offline",
+    "agent.online",
+    "service.down",
+    "service.up",
+    "certificate.failed",
+)
+
+#: Seconds for which events are kept.
+RETENTION: Final = 90 * 86_400
+
+#: The maximum number of events that are deleted in one transaction.
+_MAX_FORGOTTEN: Final = 20_000
+
+
+class EventData(msgspec.Struct, omit_defaults=True):
+    """The details of an event. Events about an agent or its services have `agent_id`, `tenant`, `name` and `labels`."""
+
+    agent_id: str | None = None
+    tenant: str | None = None
+    name: str | None = None
+    labels: dict[str, str] | None = None
+    offline_since: Annotated[Time, msgspec.Meta(description="For `agent.online`, when the agent left.")] | None = None
+    endpoint: str | None = None
+    problem: str | None = None
+    certificate: str | None = None
+    expires: str | None = None
+
+
+class Event(msgspec.Struct):
+    """An event, which is also the body of a webhook."""
+
+    id: Annotated[str, msgspec.Meta(description="The same for each delivery of the event.")]
+    cursor: Annotated[int, msgspec.Meta(description="The value of `after` for reading the events that follow.")]
+    type: Annotated[str, msgspec.Meta(description=f"One of {', '.join(TYPES)}. Later versions may add types.")]
+    timestamp: Annotated[Time, msgspec.Meta(description="When it happened, such as when the last tunnel closed.")]
+    data: EventData
+
+
+class NewEvent(NamedTuple):
+    """An event that has no number yet."""
+
+    id: str
+    type: str
+    time: float
+    data: EventData
+
+
+def make_id() -> str:
+    return f"evt_{secrets.token_hex(12)}"
+
+
+def agent_event(agent: AgentRecord, change: Change) -> NewEvent:
+    """Describe a change of an agent or of one of its services."""
+    data = EventData(
+        agent.id,
+        agent.tenant,
+        agent.name,
+        agent.labels,
+        offline_since=None if change.since is None else time_of(change.since),
+        endpoint=change.endpoint or None,
+        problem=change.problem or None,
+    )
+    return NewEvent(make_id(), change.type, change.time, data)
+
+
+def record_events(transaction: Transaction, events: Sequence[NewEvent]) -> None:
+    """Number events, and store them."""
+    if not events:
+        return
+    transaction.lock()
+    ((last,),) = transaction.execute("UPDATE history SET last_event = last_event + ? RETURNING last_event", len(events))
+    transaction.execute_many(
+        "INSERT INTO events VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
+        [
+            (
+                *(number, each.id, each.type, each.data.tenant or "", each.data.agent_id or ""),
+                *(each.time, transaction.now, msgspec.json.encode(each.data).decode()),
+            )
+            for number, each in enumerate(events, last - len(events) + 1)
+        ],
+    )
+
+
+def record_membership(transaction: Transaction, agent: AgentRecord) -> None:
+    """Record that an agent has joined or was removed; see :data:`pico.node.fleet.records.Observer`."""
+    if not agent.ephemeral:
+        change = Change("agent.joined" if agent.removed is None else "agent.removed", transaction.now)
+        record_events(transaction, [agent_event(agent, change)])
+
+
+def record_failed_renewal(transaction: Transaction, name: str, expires: str, problem: str) -> None:
+    """Record that a certificate cannot be renewed, unless a node has already done so for this certificate."""
+    event_id = "evt_" + sha256(f"{name} {expires}".encode()).hexdigest()[:24]
+    transaction.lock()
+    if not transaction.execute("SELECT 1 FROM events WHERE id = ?", event_id):
+        data = EventData(certificate=name, expires=expires, problem=problem)
+        record_events(transaction, [NewEvent(event_id, "certificate.failed", transaction.now, data)])
+
+
+def select_events(transaction: Transaction, condition: str, *values: object) -> list[Event]:
+    """Return the events that an SQL condition selects."""
+    rows = transaction.execute(f"SELECT id, number, type, happened, data FROM events WHERE {condition}", *values)
+    return [
+        Event(event_id, number, kind, time_of(happened), msgspec.json.decode(data, type=EventData))
+        for event_id, number, kind, happened, data in rows
+    ]
+
+
+def last_event(transaction: Transaction) -> int:
+    """Return the number of the newest event; 0 if there has been none."""
+    return int(transaction.execute("SELECT last_event FROM history")[0][0])
+
+
+def forget_old_events(transaction: Transaction) -> bool:
+    """Delete some of the events whose retention has ended, and return whether there may be more."""
+    old = f"SELECT number FROM events WHERE recorded < ? LIMIT {_MAX_FORGOTTEN}"
+    deleted = transaction.execute(
+        f"DELETE FROM events WHERE number IN ({old}) RETURNING 1", transaction.now - RETENTION
+    )
+    return len(deleted) == _MAX_FORGOTTEN

@@ -1,0 +1,312 @@
+"""Tells the database which agents are connected to this process, and judges the agents of the whole cluster.
+
+Each process writes the visits that have changed and its own heartbeat in one transaction, so a heartbeat says up to
+when the process has reported everything. In the same transaction, and under the database's lock, the process judges the
+agents that are due (see :mod:`pico.node.fleet.absences`) and records their events. So there is no leader, and each
+event is recorded once.
+
+A process whose heartbeat has stopped is dead only if gossip agrees. Otherwise it has merely lost the database, and may
+still hold tunnels.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from twisted.internet.interfaces import IReactorTime
+
+from pico.errors import RemoteProtocolError
+from pico.node.fleet.absences import AgentState, Change, Times, Visit
+from pico.node.fleet.connection import Transaction
+from pico.node.fleet.events import agent_event, record_events
+from pico.node.fleet.ledger import Ledger
+from pico.node.fleet.records import AgentRecord, select_agents, to_column
+from pico.node.fleet.sightings import Sighting, Sightings, TunnelDetails
+
+#: The maximum seconds between two heartbeats.
+HEARTBEAT: Final = 5.0
+
+#: Seconds without a heartbeat after which a process that gossip has lost too is dead.
+DEAD_AFTER: Final = 3 * HEARTBEAT
+
+#: Seconds for which no agent is declared offline while a running node does not report, and may hold its tunnels.
+MAX_HOLD: Final = 300.0
+
+#: The maximum number of agents that one transaction judges.
+_MAX_JUDGED: Final = 2500
+
+#: Seconds to wait for a report, which may have the visits of thousands of agents.
+_TIMEOUT: Final = 15.0
+
+_TUNNELS: Final = msgspec.json.Decoder(list[TunnelDetails])
+
+
+class _Report(NamedTuple):
+    """What a process has to say. Its times are on the process's own clock.
+
+    :ivar previous: the number of reports that the database must already have from this process; 0 for a complete
+        report.
+    :ivar peers: the other processes that gossip knows as running, by node ID, each with the time since when.
+    :ivar connected: since when this process has reached the database without a failure.
+    :ivar unobserved: when a peer vanished while this process could not reach the database; ``None`` if none has.
+    """
+
+    reporter: str
+    node: str
+    time: float
+    previous: int
+    sightings: Sequence[Sighting]
+    peers: Mapping[str, float]
+    connected: float
+    unobserved: float | None
+    offline_after: float
+    is_first: bool
+    is_last: bool
+
+
+class Presence:
+    """Reports the visits of agents to this process.
+
+    :ivar offline_after: the setting ``fleet.offline_after``.
+    """
+
+    def __init__(
+        self,
+        ledger: Ledger,
+        sightings: Sightings[Any],
+        node: str,
+        peers: Callable[[], Collection[str]],
+        clock: IReactorTime,
+        offline_after: float,
+    ) -> None:
+        """:param peers: returns the IDs of the other nodes and processes that gossip knows as running."""
+        self._sightings = sightings
+        self.offline_after = offline_after
+        self._ledger = ledger
+        self._node = node
+        self._find_peers = peers
+        self._clock = clock
+        self._id = secrets.token_hex(8)
+        self._peers: dict[str, float] = {}
+        self._reports = 0
+        self._is_first = True
+        self._connected: float | None = None
+        self._unobserved: float | None = None
+
+    async def report(self, *, is_last: bool = False) -> bool:
+        """Write one report. Calls must not overlap.
+
+        :param is_last: whether the process is stopping.
+        :return: whether another report should follow at once.
+        :raises RemoteProtocolError: the database cannot be used. Nothing is lost.
+        """
+        report = self._make_report(is_last)
+        self._reports = 0
+        try:
+            has_more = await self._ledger.run(partial(_write, report, self._clock.seconds), timeout=_TIMEOUT)
+        except RemoteProtocolError:
+            self._connected = None
+            raise
+        if has_more is None:
+            return True
+        self._sightings.written(list(report.sightings))
+        self._reports, self._connected = report.previous + 1, report.connected
+        self._is_first, self._unobserved = False, None
+        return has_more
+
+    def _make_report(self, is_last: bool) -> _Report:
+        now = self._clock.seconds()
+        peers = {peer: self._peers.get(peer, now) for peer in self._find_peers()}
+        if self._connected is None and self._peers.keys() - peers.keys():
+            self._unobserved = now
+        self._peers = peers
+        if is_last:
+            self._sightings.close_all(now)
+        return _Report(
+            self._id,
+            self._node,
+            now,
+            self._reports,
+            self._sightings.report(now, complete=not self._reports),
+            peers,
+            now if self._connected is None else self._connected,
+            self._unobserved,
+            self.offline_after,
+            self._is_first,
+            is_last,
+        )
+
+
+def _write(report: _Report, own_clock: Callable[[], float], transaction: Transaction) -> bool | None:
+    """Store a report, and judge agents.
+
+    :return: whether more agents are due; ``None`` if the database lacks earlier reports, so that nothing was stored.
+    """
+    offset = transaction.now - own_clock()
+    transaction.lock()
+    known = transaction.execute("SELECT reports FROM reporters WHERE id = ?", report.reporter)
+    if report.previous and known != [(report.previous,)]:
+        return None
+    if not report.previous:
+        _close_visits(transaction, report.reporter)
+    _store_visits(transaction, report, offset)
+    if report.is_last:
+        transaction.execute("DELETE FROM reporters WHERE id = ?", report.reporter)
+        return False
+    transaction.execute(
+        """INSERT INTO reporters VALUES (?, ?, ?, ?)
+        ON CONFLICT (id) DO UPDATE SET heartbeat = excluded.heartbeat, reports = excluded.reports""",
+        *(report.reporter, report.node, report.time + offset, report.previous + 1),
+    )
+    return _judge(transaction, _check_reporters(transaction, report, offset))
+
+
+def _close_visits(transaction: Transaction, reporter: str) -> None:
+    """End the visits of a process now, which is the latest time at which they may really have ended."""
+    condition = "reporter = ? AND closed IS NULL"
+    transaction.execute(
+        f"UPDATE presence SET due = 0 WHERE agent IN (SELECT agent FROM visits WHERE {condition})", reporter
+    )
+    transaction.execute(f"UPDATE visits SET closed = ? WHERE {condition}", transaction.now, reporter)
+
+
+def _store_visits(transaction: Transaction, report: _Report, offset: float) -> None:
+    if not report.sightings:
+        return
+    transaction.execute_many(
+        """INSERT INTO visits VALUES (?, ?, ?, ?, ?, ?)
+        ON CONFLICT (reporter, number) DO UPDATE SET closed = excluded.closed, tunnels = excluded.tunnels""",
+        [
+            (
+                *(report.reporter, each.number, each.who.id, each.opened + offset),
+                None if each.closed is None else each.closed + offset,
+                to_column(each.tunnels),
+            )
+            for each in report.sightings
+        ],
+    )
+    transaction.execute_many(
+        """INSERT INTO presence (agent, joined, tenant, name, due) VALUES (?, ?, ?, ?, 0)
+        ON CONFLICT (agent) DO UPDATE SET due = 0""",
+        [(who.id, int(who.joined), who.tenant, who.name) for who in {each.who for each in report.sightings}],
+    )
+
+
+def _check_reporters(transaction: Transaction, report: _Report, offset: float) -> Times:
+    """Delete the processes that have died, and find out up to when all others have reported."""
+    now = transaction.now
+    ((stored,),) = transaction.execute("SELECT resumed FROM history")
+    resumed = stored if report.unobserved is None else max(stored, report.unobserved + offset)
+    rows = transaction.execute("SELECT id, node, heartbeat FROM reporters ORDER BY heartbeat")
+    latest = {node: reporter for reporter, node, _ in rows}
+    if report.is_first and all(each[0] == report.reporter or each[2] < now - DEAD_AFTER for each in rows):
+        resumed = now
+    # A node that has never reported may have had tunnels since it appeared.
+    heartbeats = [since + offset for node, since in report.peers.items() if node not in latest]
+    for reporter, node, heartbeat in rows:
+        is_running = reporter == report.reporter or (node in report.peers and latest[node] == reporter)
+        if is_running or heartbeat >= now - DEAD_AFTER:
+            heartbeats.append(heartbeat)
+            continue
+        _close_visits(transaction, reporter)
+        transaction.execute("DELETE FROM reporters WHERE id = ?", reporter)
+        if heartbeat < now - 2 * DEAD_AFTER:
+            resumed = now  # It may have had visits that it could not report.
+    if resumed != stored:
+        transaction.execute("UPDATE history SET resumed = ?", resumed)
+    awaited = [each for each in heartbeats if max(each, report.connected + offset) > now - MAX_HOLD]
+    return Times(now, min(awaited, default=now), resumed, report.offline_after)
+
+
+class _StoredVisit(NamedTuple):
+    key: tuple[str, int]
+    times: Visit
+    tunnels: list[TunnelDetails]
+
+
+def _judge(transaction: Transaction, times: Times) -> bool:
+    """Judge the agents that are due, and return whether there are more."""
+    due = f"SELECT agent FROM presence WHERE due <= ? ORDER BY due, agent LIMIT {_MAX_JUDGED}"
+    rows = transaction.execute(f"SELECT agent, state FROM presence WHERE agent IN ({due})", times.horizon)
+    if not rows:
+        return False
+    records = {
+        each.id: each for each in select_agents(transaction, f"removed IS NULL AND id IN ({due})", times.horizon)
+    }
+    visits: dict[str, list[_StoredVisit]] = {agent: [] for agent, _ in rows}
+    for agent, reporter, number, opened, closed, tunnels in transaction.execute(
+        f"SELECT agent, reporter, number, opened, closed, tunnels FROM visits WHERE agent IN ({due}) ORDER BY opened",
+        times.horizon,
+    ):
+        visits[agent].append(_StoredVisit((reporter, number), Visit(opened, closed), _TUNNELS.decode(tunnels)))
+    batch = _Judgement(times)
+    for agent, state in rows:
+        batch.add(agent, records.get(agent), msgspec.json.decode(state, type=AgentState), visits[agent])
+    batch.store(transaction)
+    return len(rows) == _MAX_JUDGED
+
+
+class _Judgement:
+    """Collects the results for many agents, so that they are stored with a few statements."""
+
+    def __init__(self, times: Times) -> None:
+        self._times = times
+        self._states: list[tuple[object, ...]] = []
+        self._details: list[tuple[object, ...]] = []
+        self._forgotten: list[tuple[str]] = []
+        self._used_visits: list[tuple[str, int]] = []
+        self._changes: list[tuple[AgentRecord, Change]] = []
+
+    def add(self, agent: str, record: AgentRecord | None, state: AgentState, visits: Sequence[_StoredVisit]) -> None:
+        tunnels = [tunnel for visit in visits if visit.times.closed is None for tunnel in visit.tunnels]
+        if record is None and not tunnels:
+            self._forgotten.append((agent,))
+            self._used_visits += [visit.key for visit in visits]
+            return
+        changes = state.judge([visit.times for visit in visits], self._times)
+        if record is not None and not record.ephemeral:
+            problems: dict[str, list[str | None]] = {}
+            for tunnel in tunnels:
+                problems.setdefault(tunnel.endpoint, []).append(tunnel.problem)
+            if state.due is None:
+                changes += state.judge_services(problems, self._times.now)
+            self._changes += [(record, change) for change in changes]
+        self._used_visits += [visit.key for visit in visits if not state.needs(visit.times)]
+        self._states.append((int(state.online), state.since, msgspec.json.encode(state).decode(), state.due, agent))
+        machines = len({tunnel.boot for tunnel in tunnels})
+        serves = sorted({tunnel.endpoint for tunnel in tunnels})
+        last = (tunnels or [tunnel for visit in visits for tunnel in visit.tunnels])[-1:]
+        for each in last:
+            details = (each.address, each.host, each.system, each.version, machines)
+            self._details.append((*details, to_column(serves) if serves else None, to_column([each.endpoint]), agent))
+
+    def store(self, transaction: Transaction) -> None:
+        transaction.execute_many(
+            "UPDATE presence SET online = ?, since = ?, state = ?, due = ? WHERE agent = ?", self._states
+        )
+        transaction.execute_many(
+            """UPDATE presence SET address = ?, host = ?, system = ?, version = ?, machines = ?,
+            serves = coalesce(?, nullif(serves, '[]'), ?) WHERE agent = ?""",
+            self._details,
+        )
+        transaction.execute_many("DELETE FROM presence WHERE agent = ?", self._forgotten)
+        transaction.execute_many("DELETE FROM visits WHERE reporter = ? AND number = ?", self._used_visits)
+        record_events(transaction, [agent_event(record, change) for record, change in self._changes])
+
+
+def open_tunnels(transaction: Transaction, agent: str) -> list[TunnelDetails]:
+    """Return an agent's tunnels to all nodes."""
+    rows = transaction.execute("SELECT tunnels FROM visits WHERE agent = ? AND closed IS NULL", agent)
+    tunnels = [tunnel for (text,) in rows for tunnel in _TUNNELS.decode(text)]
+    return sorted(tunnels, key=lambda each: (each.endpoint, each.node))
+
+
+def forget_former_agents(transaction: Transaction) -> None:
+    """Delete the presence of the agents that were removed or forgotten while they were offline."""
+    current = "SELECT 1 FROM agents WHERE agents.id = presence.agent AND removed IS NULL"
+    settled = "joined = 1 AND due IS NULL AND online = 0"
+    transaction.execute(f"DELETE FROM presence WHERE {settled} AND NOT EXISTS ({current})")

@@ -1,0 +1,60 @@
+"""Describes events and states in words, for chats, the terminal and the dashboard. Pure, and quick to import."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Final
+
+#: The type of the event that ``pico fleet notify --test`` sends. It is not recorded.
+TEST: Final = "notify.test"
+
+_SENTENCES: Final = {
+    "agent.joined": "Agent {agent} has joined.",
+    "agent.removed": "Agent {agent} was removed.",
+    "agent.offline": "Agent {agent} has been offline since {time}.",
+    "agent.online": "Agent {agent} is back online after {absence}.",
+    "service.down": "The service {endpoint} of agent {agent} is down: {problem}",
+    "service.up": "The service {endpoint} of agent {agent} is up again.",
+    "certificate.failed": "The certificate for {certificate} cannot be renewed, and expires on {expires}: {problem}",
+    TEST: "This is a test of Pico's notifications.",
+}
+
+
+def describe_event(kind: str, time: datetime, data: Mapping[str, object]) -> str:
+    """Return a sentence of plain text, without control characters.
+
+    :param data: the event's details as they appear in JSON.
+    """
+    texts = {name: str(data.get(name, "")) for name in ("tenant", "name", "endpoint", "problem", "certificate")}
+    since = data.get("offline_since")
+    sentence = _SENTENCES.get(kind, "{kind} {agent}").format(
+        kind=kind,
+        agent="/".join(filter(None, (texts["tenant"], texts["name"]))),
+        time=f"{time:%Y-%m-%d %H:%M:%S} UTC",
+        absence=duration((time - datetime.fromisoformat(str(since))).total_seconds()) if since else "",
+        expires=str(data.get("expires", ""))[:10],
+        **texts,
+    )
+    return "".join(char if char.isprintable() else " " for char in sentence)
+
+
+def describe_state(state: str, since: datetime | None, now: float) -> str:
+    """Return a text such as ``offline for 3 h``."""
+    return "never connected" if since is None else f"{state} for {duration(now - since.timestamp())}"
+
+
+def duration(seconds: float) -> str:
+    """Format a duration in its largest unit of which it has at least two."""
+    for unit, size in (("d", 86_400), ("h", 3600), ("min", 60)):
+        if seconds >= 2 * size:
+            return f"{int(seconds // size)} {unit}"
+    return f"{max(0, int(seconds))} s"
+
+
+def format_bytes(count: int) -> str:
+    """Format a number of bytes with a decimal unit."""
+    for unit, size in (("TB", 10**12), ("GB", 10**9), ("MB", 10**6), ("kB", 10**3)):
+        if count >= size:
+            return f"{count / size:,.1f} {unit}"
+    return f"{count} B"
