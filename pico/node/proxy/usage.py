@@ -1,4 +1,4 @@
-"""Counts what each endpoint's clients use. ``docs/fleet.md`` defines the amounts.
+"""Counts what each endpoint's clients use. ``docs/fleet-events.md`` defines the amounts.
 
 Only the node to which a client is connected counts, so a request that crosses two nodes is counted once. A request or
 connection is added when it ends. What is still in progress is measured at each collection, and subtracted from the next
