@@ -7,7 +7,7 @@ the viewer's token, so that each node checks the token. Viewers with the same to
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
 
@@ -24,7 +24,7 @@ from pico.net.pages.site import EventStream, PageRequest, file_response
 from pico.net.waiters import background
 from pico.node.admin import page
 from pico.node.admin.forward import ARGUMENT
-from pico.node.admin.overview import Overview, Report, attention, combine
+from pico.node.admin.overview import Overview, Problem, Report, attention, combine
 from pico.node.admin.page import Frame, Selection
 from pico.node.admin.sessions import EVENTS, PAGE, DashboardSessions, cookies_of, detail_of, html_page, redirect
 from pico.node.interfaces import IGossipView, INodeView
@@ -81,9 +81,11 @@ class Dashboard:
         url_of: Callable[[str, str], str],
         forward: Forward,
         clock: IReactorTime,
+        fleet_problems: Callable[[str], Awaitable[Sequence[Problem]]] = lambda tenant: succeed(()),
     ) -> None:
         """:param report: builds this node's report for a tenant, or for all tenants if the argument is empty.
         :param url_of: returns the URL of an endpoint for a client that has connected to an address of this node.
+        :param fleet_problems: finds the problems of a tenant's agents, or of all agents.
         """
         self._view = view
         self._gossip = gossip
@@ -91,6 +93,7 @@ class Dashboard:
         self._report = report
         self._url_of = url_of
         self._forward = forward
+        self._fleet_problems = fleet_problems
         self._clock = clock
         self._shared: dict[str, _Shared] = {}
         self._slots = DeferredSemaphore(_MAX_CONCURRENT_REPORTS)
@@ -199,13 +202,14 @@ class Dashboard:
         own = self._report(tenant)
         others = [str(node.id) for node in self._view.nodes()[1:] if node.status in ("active", "leaving")]
         asking = [self._slots.run(self._ask, shared.request, node) for node in others]
+        fleet_problems = await self._fleet_problems(tenant)
         reports = dict(zip(others, await gatherResults(asking), strict=True))
         silent = {
             str(member.id): member.since
             for member in (self._gossip.members() if self._gossip is not None else ())
             if member.since is not None
         }
-        shared.overview = combine(
+        overview = combine(
             self._view.nodes(),
             {own.id: own, **reports},
             silent,
@@ -213,6 +217,7 @@ class Dashboard:
             ready=bool(self._view.ready),
             tenant=tenant,
         )
+        shared.overview = attrs.evolve(overview, fleet_problems=fleet_problems)
         shared.number += 1
         shared.loaded = self._clock.seconds()
         return shared.overview

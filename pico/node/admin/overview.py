@@ -186,6 +186,7 @@ class Overview:
 
     :ivar node: the ID of the node that serves the dashboard.
     :ivar now: when the overview was created, in seconds since the epoch.
+    :ivar fleet_problems: the problems of the agents that have joined the fleet.
     """
 
     node: str
@@ -197,6 +198,7 @@ class Overview:
     last_errors: Sequence[FailedRequest]
     requests: Sequence[int]
     errors: Sequence[int]
+    fleet_problems: Sequence[Problem] = ()
 
 
 def attention(overview: Overview) -> Sequence[Problem]:
@@ -205,6 +207,7 @@ def attention(overview: Overview) -> Sequence[Problem]:
         Problem(what, advice, urgent="leaving" not in what)
         for what, _, advice in (problem.partition("; ") for problem in overview.problems)
     ]
+    found += overview.fleet_problems
     found += [
         Problem(f"node {node.id} has not reported its state", node.problem, urgent=False)
         for node in overview.nodes

@@ -8,21 +8,25 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from html import escape
-from itertools import zip_longest
+from itertools import dropwhile, zip_longest
 from math import ceil
+from operator import not_
 from time import gmtime, strftime
 from urllib.parse import urlencode
 
 import attrs
 
 from pico.node.admin.overview import Certificate, EndpointRow, NodeRow, Overview, Problem, attention, share, slowest
-from pico.node.admin.traffic import INTERVAL, MAX_INTERVALS, FailedRequest
+from pico.node.admin.traffic import INTERVAL, FailedRequest
 from pico.wire.throughput import format_rate, format_round_trip
 
 #: The number of endpoints per page, and the maximum numbers of rows in the tables of errors and certificates.
 PAGE_SIZE = 100
 _MAX_ERRORS = 12
 _MAX_CERTIFICATES = 20
+
+#: The minutes that a chart can span. The last is all that a node keeps.
+_WINDOWS = (5, 15, 30, 60, 120)
 
 #: The number of characters that are shown at each end of a long request ID.
 _ENDS = 6
@@ -94,15 +98,26 @@ def document(frame: Frame, parts: Mapping[str, str], last: str) -> str:
 
     :param last: the ID of the state that the page shows, from which its event stream continues.
     """
-    symbols = "".join(
-        f'<symbol id="{name}" viewBox="0 0 12 12"><path d="{path}"/></symbol>' for name, path in _ICONS.items()
-    )
     return _html(
         frame.title,
-        f'<svg hidden>{symbols}</svg>{parts["top"]}{parts["strip"]}<main data-last="{escape(last)}">{parts["state"]}'
+        f'{_SYMBOLS}{parts["top"]}{parts["strip"]}<main data-last="{escape(last)}">{parts["state"]}'
         f'<div class="cluster">{parts["side"]}{parts["list"]}</div></main>',
         script=True,
     )
+
+
+def agents_document(title: str, cluster: str, main: str, *, signed_in: bool) -> str:
+    """Render a page about the fleet's agents, which has no live updates."""
+    header = f'<header class="bar">{_MARK}<p><strong>{escape(cluster)}</strong></p>{_navigation("Agents")}'
+    return _html(title, f'{_SYMBOLS}{header}<p class="end"></p>{_SIGN_OUT * signed_in}</header><main>{main}</main>')
+
+
+def _navigation(current: str) -> str:
+    links = "".join(
+        f'<a href="{path}"{" aria-current=page" * (name == current)}>{name}</a>'
+        for name, path in (("Overview", "/dashboard"), ("Agents", "/dashboard/agents"))
+    )
+    return f'<nav class="tabs" aria-label="Pages">{links}</nav>'
 
 
 def sign_in(title: str, problem: str = "") -> str:
@@ -111,7 +126,7 @@ def sign_in(title: str, problem: str = "") -> str:
     return _html(
         "Sign in",
         f"""<header class="bar">{_MARK}<p><strong>{escape(title)}</strong></p></header>
-<main><form class="first" method="post"><h1>Sign in</h1>
+<main><form class="first" method="post" action="/dashboard"><h1>Sign in</h1>
 <label for="token">Token with the right <code>status</code></label>
 <input id="token" name="token" type="password" autocomplete="off" required autofocus aria-describedby="help">
 <p id="help" class="{"bad" if problem else "dim"}">{hint}</p>
@@ -120,6 +135,13 @@ def sign_in(title: str, problem: str = "") -> str:
 
 
 _MARK = '<a class="mark" href="/dashboard"><span aria-hidden="true">p<i></i>co</span><span class="vh">Pico</span></a>'
+
+_SIGN_OUT = (
+    '<form method="post" action="/dashboard"><button class="quiet" name="sign-out" value="1">Sign out</button></form>'
+)
+_SYMBOLS = "<svg hidden>{}</svg>".format(
+    "".join(f'<symbol id="{name}" viewBox="0 0 12 12"><path d="{path}"/></symbol>' for name, path in _ICONS.items())
+)
 
 
 def _html(title: str, body: str, *, script: bool = False) -> str:
@@ -153,19 +175,16 @@ def parts(overview: Overview, frame: Frame, selection: Selection) -> Mapping[str
 
 def _top(overview: Overview, frame: Frame, *, needs: bool) -> str:
     mark = _MARK.replace('"mark"', '"mark needs"') if needs else _MARK
-    out = '<form method="post"><button class="quiet" name="sign-out" value="1">Sign out</button></form>'
     return (
-        f'<header id="top" class="bar">{mark}<p><strong>{escape(frame.title)}</strong></p>'
+        f'<header id="top" class="bar">{mark}<p><strong>{escape(frame.title)}</strong></p>{_navigation("Overview")}'
         f'<p class="dim end wide">answered by {escape(overview.node)} at {_clock(overview.now)} UTC</p>'
-        f"{out if frame.signed_in else ''}</header>"
+        f"{_SIGN_OUT * frame.signed_in}</header>"
     )
 
 
 def _state(overview: Overview, found: Sequence[Problem]) -> str:
     things = f"{len(found)} thing{'s need' if len(found) > 1 else ' needs'} attention"
-    headline = (
-        f'<span class="bad">{_icon("fail")}</span> {things}' if found else f"{_icon('ok')} Nothing needs attention"
-    )
+    headline = f'<span class="bad">{icon("fail")}</span> {things}' if found else f"{icon('ok')} Nothing needs attention"
     present = [node for node in overview.nodes if node.status != "left"]
     active = sum(node.status == "active" for node in present)
     served = [row for row in overview.endpoints if row.offline is None]
@@ -183,7 +202,7 @@ def _state(overview: Overview, found: Sequence[Problem]) -> str:
     listed = "".join(f"<div><dt>{name}</dt><dd>{value}</dd></div>" for name, value in totals.items() if value)
     items = "".join(
         f'<li{"" if each.urgent else " class=soon"}><span class="{"bad" if each.urgent else "warn"}">'
-        f"{_icon('fail' if each.urgent else 'warn')}</span> <strong>{escape(_capital(each.what))}</strong> "
+        f"{icon('fail' if each.urgent else 'warn')}</span> <strong>{escape(_capital(each.what))}</strong> "
         f"<span>{escape(_capital(each.advice))}</span></li>"
         for each in found
     )
@@ -214,19 +233,33 @@ def _strip(overview: Overview) -> str:
     """Render the chart of the cluster's requests, with one bar per interval and the newest bar on the right."""
     if not overview.requests:
         return '<div id="strip"></div>'
-    width = MAX_INTERVALS * 4
-    texts = "".join(
-        f'<text x="{x:.0f}" y="13" text-anchor="middle">{strftime("%H:%M", gmtime(moment))}</text>'
-        for moment in range(int(overview.now // 600) * 600, int(overview.now) - MAX_INTERVALS * INTERVAL, -600)
-        if 30 < (x := width - (overview.now - moment) / INTERVAL * 4) < width - 20
-    )
-    failed = sum(overview.errors)
-    label = f"Requests in the last two hours: {sum(overview.requests):,}, of which {failed:,} failed"
-    strokes = _strokes(overview.requests, overview.errors, width=width, step=4, bottom=46, height=28)
+    minutes = _window(len(overview.requests) * INTERVAL / 60)
+    width = minutes * 60 // INTERVAL * 4
+    peak = _rate(max(overview.requests) / INTERVAL)
+    requests, errors = sum(overview.requests), sum(overview.errors)
+    label = f"Requests in the last {minutes} minutes: {requests:,}, of which {errors:,} failed"
+    strokes = _strokes(overview.requests, overview.errors, width=width, step=4, bottom=48, height=42)
+    times = "".join(f"<span>{minutes * fifths // 5} min ago</span>" for fifths in range(5, 0, -1))
     return (
-        f'<div id="strip"><svg class="peaks" viewBox="0 0 {width} 48" preserveAspectRatio="xMaxYMax slice" role="img" '
-        f'aria-label="{label}">{texts}{strokes}</svg></div>'
+        f'<div id="strip" class="chart"><p class="scale" aria-hidden="true"><span>{peak}</span><span>0</span></p>'
+        f'<svg class="peaks" viewBox="0 0 {width} 48" preserveAspectRatio="none" role="img" aria-label="{label}">'
+        f'<path class="rule" d="M0 6H{width}"/>{strokes}</svg><p class="axis" aria-hidden="true">{times}</p></div>'
     )
+
+
+def _window(minutes: float) -> int:
+    """Return the minutes that a chart spans if it has data for this long, so that a young chart is not mostly empty."""
+    return next((window for window in _WINDOWS if minutes <= window), _WINDOWS[-1])
+
+
+def _spark_window(rows: Sequence[NodeRow | EndpointRow]) -> int:
+    """Return the minutes that the small charts of a table span."""
+    series = [each for row in rows for each in (row.requests, row.errors)]
+    return _window(max((len(list(dropwhile(not_, each))) for each in series), default=0))
+
+
+def _last(minutes: int) -> str:
+    return "Last hour" if minutes == 60 else f"Last {minutes} min"
 
 
 def _strokes(requests: Sequence[int], errors: Sequence[int], *, width: int, step: int, bottom: int, height: int) -> str:
@@ -246,11 +279,14 @@ def _strokes(requests: Sequence[int], errors: Sequence[int], *, width: int, step
     return f'<path d="{"".join(fine)}"/>' + (f'<path class="bad" d="{"".join(bad)}"/>' if bad else "")
 
 
-def _spark(requests: Sequence[int], errors: Sequence[int], step: int) -> str:
-    width = 60 * step
+def _spark(row: NodeRow | EndpointRow, minutes: int) -> str:
+    """Render a small chart with one bar per minute, and the rate of its highest bar."""
+    requests = row.requests
+    strokes = _strokes(requests, row.errors, width=minutes * 4, step=4, bottom=20, height=14)
+    peak = f"peak {_rate(max(requests) / 60)}" if any(requests) else ""
     return (
-        f'<svg class="spark" viewBox="0 0 {width} 20" width="{width}" height="20" preserveAspectRatio="none" '
-        f'aria-hidden="true">{_strokes(requests, errors, width=width, step=step, bottom=20, height=14)}</svg>'
+        f'<div class="scaled"><svg class="spark" viewBox="0 0 {minutes * 4} 20" height="20" preserveAspectRatio="none" '
+        f'aria-hidden="true">{strokes}</svg><small>{peak}</small></div>'
     )
 
 
@@ -262,15 +298,17 @@ _ONLY_UNKNOWN_NAMES = (
 
 
 def _side(overview: Overview) -> str:
-    nodes = _table("nodes", "Nodes", ("Name", "State", "#Requests", "Last hour"), map(_node, overview.nodes))
-    errors = _table(
+    minutes = _spark_window(overview.nodes)
+    rows = [_node(node, minutes) for node in overview.nodes]
+    nodes = table_section("nodes", "Nodes", ("Name", "State", "#Requests", _last(minutes)), rows)
+    errors = table_section(
         "errors",
         "Last errors",
         ("Time, UTC", "Request", "Status"),
         map(_error, _groups(overview.last_errors)[:_MAX_ERRORS]),
         empty=_ONLY_UNKNOWN_NAMES if any(overview.errors) else "None.",
     )
-    certificates = _table(
+    certificates = table_section(
         "certificates",
         "Certificates",
         ("Name", "Ends", "State"),
@@ -281,7 +319,8 @@ def _side(overview: Overview) -> str:
     )
 
 
-def _table(name: str, title: str, columns: Sequence[str], rows: Iterable[str], empty: str = "None.") -> str:
+def table_section(name: str, title: str, columns: Sequence[str], rows: Iterable[str], empty: str = "None.") -> str:
+    """Render a section with a heading and a table. A column whose title begins with ``#`` is aligned to the right."""
     body = "".join(rows)
     heads = "".join(
         f'<th scope="col"{" class=n" if each.startswith("#") else ""}>{each.removeprefix("#")}</th>' for each in columns
@@ -292,19 +331,19 @@ def _table(name: str, title: str, columns: Sequence[str], rows: Iterable[str], e
     return f'<section aria-labelledby="{name}"><header><h2 id="{name}">{title}</h2></header>{table}</section>'
 
 
-def _node(node: NodeRow) -> str:
+def _node(node: NodeRow, minutes: int) -> str:
     lasted = "" if node.seconds is None else f" {span(node.seconds)}"
-    icon, word = {
+    symbol, word = {
         "active": ("ok", f"up{lasted}" if lasted else "active"),
         "leaving": ("warn", "drains"),
         "unreachable": ("fail", f"silent for{lasted}" if lasted else "unreachable"),
     }.get(node.status, ("off", escape(node.status)))
-    bad = icon == "fail"
+    bad = symbol == "fail"
     return (
         f'<tr id="node-{escape(node.id)}"{" class=hit" if bad else ""}><td>{escape(node.id)}</td>'
-        f"<td{' class=bad' if bad else ''}>{_icon(icon)} {word}</td>"
+        f"<td{' class=bad' if bad else ''}>{icon(symbol)} {word}</td>"
         f'<td class="n">{_NONE if node.rate is None else _rate(node.rate)}</td>'
-        f"<td>{_spark(node.requests, node.errors, 3)}</td></tr>"
+        f"<td>{_spark(node, minutes)}</td></tr>"
     )
 
 
@@ -325,7 +364,7 @@ def _error(group: tuple[FailedRequest, int]) -> str:
         f'<tr><td class="dim">{_clock(request.time)}</td><td><strong>{escape(request.endpoint)}</strong> '
         f"<code>{escape(request.method)} {escape(request.path)}</code>{times}<br>"
         f'<span class="dim">{escape(request.reason)}, {_request_id(request.request_id)}</span></td>'
-        f'<td class="bad">{_icon("fail")} {request.status}</td></tr>'
+        f'<td class="bad">{icon("fail")} {request.status}</td></tr>'
     )
 
 
@@ -338,7 +377,7 @@ def _request_id(text: str) -> str:
 
 
 def _certificate(certificate: Certificate) -> str:
-    state = f'<td class="bad">{_icon("fail")} failing' if certificate.problem else f"<td>{_icon('ok')} renews itself"
+    state = f'<td class="bad">{icon("fail")} failing' if certificate.problem else f"<td>{icon('ok')} renews itself"
     return (
         f"<tr><td>{escape(certificate.name)}</td>"
         f'<td class="dim">{escape(certificate.expires[:10]) or _NONE}</td>{state}</td></tr>'
@@ -353,15 +392,16 @@ def _list(overview: Overview, frame: Frame, selection: Selection) -> str:
     )
     start = selection.start if selection.start < len(found) else 0
     shown = found[start : start + PAGE_SIZE]
+    minutes = _spark_window(shown)
     heads = "".join(
         f'<th scope="col"{" class=n" if name in ("requests", "errors") else ""}'
         f"{(' aria-sort=' + ('ascending' if name == 'name' else 'descending')) if name == selection.sort else ''}>"
         f'<a href="{escape(selection.link(name))}">{title}</a></th>'
-        + ('<th scope="col" class="wide">Last hour</th>' if name == "requests" else "")
+        + (f'<th scope="col" class="wide">{_last(minutes)}</th>' if name == "requests" else "")
         + ('<th scope="col" class="wide n">Round trip, peak rate</th>' if name == "errors" else "")
         for name, (title, _) in _SORTS.items()
     )
-    rows = "".join(_endpoint(row, frame, nodes=bool(overview.nodes)) for row in shown)
+    rows = "".join(_endpoint(row, frame, minutes, nodes=bool(overview.nodes)) for row in shown)
     sort = f'<input type="hidden" name="sort" value="{selection.sort}">' if selection.sort != "requests" else ""
     table = (
         f'<table class="endpoints"><caption class="vh">Endpoints by {selection.sort}</caption>'
@@ -393,24 +433,24 @@ def _pages(total: int, start: int, selection: Selection) -> str:
     return f'<nav class="pages" aria-label="Pages of endpoints">{" ".join(links)}</nav>'
 
 
-def _endpoint(row: EndpointRow, frame: Frame, *, nodes: bool) -> str:
+def _endpoint(row: EndpointRow, frame: Frame, minutes: int, *, nodes: bool) -> str:
     url, name = frame.url_of(row.name), escape(row.name)
     link = f'<a href="{escape(url)}">{name}</a>' if url else name
     if row.offline is not None:
-        agents = f"{_icon('off')} offline for {span(row.offline)}"
+        agents = f"{icon('off')} offline for {span(row.offline)}"
     else:
         on = f'<span class="wide dim"> on {escape(", ".join(sorted(row.nodes)))}</span>' if nodes else ""
         agents = _agents(row) + on if row.tunnels or not row.down else ""
         if row.down:
             down = "service down" if not row.tunnels else f"{len(row.down):,} down"
-            agents += f'{" " * bool(agents)}<span class="bad">{_icon("fail")} {down}</span>'
+            agents += f'{" " * bool(agents)}<span class="bad">{icon("fail")} {down}</span>'
     failing = row.failing >= _FAILING
-    errors = f"{_icon('fail')} " * failing + _percent(row.failing)
+    errors = f"{icon('fail')} " * failing + _percent(row.failing)
     quiet = row.offline is not None and not any(row.totals)
     return (
         f'<tr id="endpoint-{name}"><td>{link}</td>'
         f'<td class="n">{_NONE if row.offline is not None else _rate(row.rate)}</td>'
-        f'<td class="wide">{_spark(row.requests, row.errors, 5)}</td>'
+        f'<td class="wide">{_spark(row, minutes)}</td>'
         f'<td class="n{" bad" * failing}">{_NONE if quiet else errors}</td>'
         f'<td class="wide n">{_speeds(row)}</td><td>{agents}</td></tr>'
     )
@@ -427,7 +467,8 @@ def _speeds(row: EndpointRow) -> str:
     return "<br>".join(lines) or _NONE
 
 
-def _icon(name: str) -> str:
+def icon(name: str) -> str:
+    """Render one of the symbols ``ok``, ``warn``, ``fail`` and ``off``."""
     return f'<svg class="i" aria-hidden="true"><use href="#{name}"/></svg>'
 
 

@@ -27,6 +27,11 @@ from pico.node.admin.forward import ARGUMENT
 
 PAGE = "/dashboard"
 EVENTS = "/dashboard/events"
+AGENTS = "/dashboard/agents"
+AGENT = "/dashboard/agent"
+
+#: The paths of HTML pages.
+_PAGES = (PAGE, AGENTS, AGENT)
 
 #: The paths that anyone may request without a token.
 FILES = frozenset({"/", "/dashboard/style.css", "/dashboard/dashboard.js"})
@@ -66,7 +71,7 @@ class DashboardSessions:
         """
         if request.path in FILES:
             return attrs.evolve(request, arguments={})
-        if request.path not in (PAGE, EVENTS):
+        if request.path not in (*_PAGES, EVENTS):
             return self._check(request)
         if _is_foreign(request):
             return error_page(HTTPStatus.FORBIDDEN, "not permitted", "another web page has sent this request")
@@ -75,7 +80,7 @@ class DashboardSessions:
         if request.method == "POST":
             return request
         allowed = self._check(self._with_token(request))
-        if isinstance(allowed, Response) and request.path == PAGE:
+        if isinstance(allowed, Response) and request.path in _PAGES:
             problem = detail_of(allowed)
             if allowed.status == HTTPStatus.UNAUTHORIZED and not self._with_token(request).header("authorization"):
                 problem = "Your session has ended, for example by a restart of the node." if cookies_of(request) else ""
@@ -154,7 +159,7 @@ def _is_foreign(request: PageRequest) -> bool:
     allowed.
     """
     origin, site = request.header("origin"), request.header("sec-fetch-site")
-    if request.method in ("GET", "HEAD") and request.path == PAGE and not origin:
+    if request.method in ("GET", "HEAD") and request.path in _PAGES and not origin:
         return False
     if site:
         return site.encode("latin-1") not in SAME_ORIGIN

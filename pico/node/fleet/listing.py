@@ -1,51 +1,138 @@
-"""The routes that list and show the fleet's agents."""
+"""The routes that list and show the fleet's agents, with their presence. All nodes answer from the same database."""
 
 from __future__ import annotations
 
-from typing import Annotated
+from collections.abc import Awaitable, Callable
+from typing import Annotated, Any, Final, Literal, NamedTuple
 
 import msgspec
+from twisted.internet.defer import maybeDeferred
 
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.callers import Caller
-from pico.node.fleet.connection import Transaction
+from pico.node.fleet.connection import Row, Transaction
+from pico.node.fleet.events import Event, select_events
 from pico.node.fleet.ledger import Ledger
-from pico.node.fleet.records import AgentRecord, find_agent, full_name, select_agents
+from pico.node.fleet.presence import open_tunnels
+from pico.node.fleet.records import AgentRecord, find_agent, from_columns, full_name, to_column
 from pico.node.fleet.routes import AgentName, Arguments, Limit, Route, TenantName, Time, time_of
 
+#: Text without control characters, which PostgreSQL cannot store and no name contains.
+PlainText = Annotated[str, msgspec.Meta(pattern=r"^[^\x00-\x1f]*\Z", max_length=1000)]
 
-class Agent(msgspec.Struct):
-    """An agent that has joined the fleet."""
+#: The number of events that are shown with an agent.
+_RECENT_EVENTS: Final = 50
 
+#: The number of offline agents that a summary names.
+_NAMED: Final = 5
+
+#: The joined agents and the connected guests, with the columns of :class:`ListedAgent`.
+_LISTED: Final = """(
+    SELECT id, agents.tenant, agents.name, endpoints, labels, ports, ephemeral,
+        coalesce(nullif(presence.host, ''), agents.host) AS host,
+        coalesce(nullif(presence.system, ''), agents.system) AS system,
+        coalesce(nullif(presence.version, ''), agents.version) AS version,
+        agents.joined, coalesce(online, 0) AS online, since, coalesce(address, '') AS address,
+        coalesce(serves, '[]') AS serves, coalesce(machines, 0) AS machines
+    FROM agents LEFT JOIN presence ON presence.agent = agents.id WHERE removed IS NULL
+    UNION ALL
+    SELECT agent, tenant, name, '[]', '{}', 0, 0, host, system, version, NULL, online, since, address, serves, machines
+    FROM presence WHERE joined = 0 AND online = 1
+) AS listed"""
+
+_SEARCHED: Final = "lower(tenant || '/' || name || ' ' || host || ' ' || address || ' ' || serves || ' ' || labels)"
+
+
+class _Described(msgspec.Struct):
     id: Annotated[str, msgspec.Meta(description="The subject of the agent's tokens, which is never reused.")]
     tenant: str
     name: str
-    endpoints: list[str]
+    endpoints: Annotated[list[str], msgspec.Meta(description="The names and patterns that the agent may serve.")]
     labels: dict[str, str]
     ports: bool
     ephemeral: bool
     host: str
     system: str
     version: str
+
+
+class Agent(_Described):
+    """An agent that has joined the fleet."""
+
     joined: Time
 
 
-class AgentPage(msgspec.Struct):
-    """A page of agents, ordered by tenant and name."""
+class ListedAgent(_Described):
+    """An agent and its state."""
 
-    agents: list[Agent]
+    joined: Annotated[
+        Time | None,
+        msgspec.Meta(description="`null` for an agent with an ordinary token, which is listed only while connected."),
+    ]
+    state: Literal["offline", "online"]
+    since: Annotated[Time | None, msgspec.Meta(description="When the state began; `null` if it never connected.")]
+    address: Annotated[str, msgspec.Meta(description="The IP address from which the agent last connected.")]
+    serves: Annotated[list[str], msgspec.Meta(description="The endpoints that the agent serves, or last served.")]
+    machines: Annotated[int, msgspec.Meta(description="More than 1 means that the agent's identity was copied.")]
+
+    @property
+    def is_copied(self) -> bool:
+        """Whether several machines are connected with the identity of an agent that has joined."""
+        return self.machines > 1 and self.joined is not None
+
+
+class Tunnel(msgspec.Struct):
+    """An open tunnel."""
+
+    endpoint: str
+    node: str
+    address: str
+    host: str
+    problem: Annotated[str, msgspec.Meta(description="Why the service fails its health check; empty if it does not.")]
+    rtt_ms: Annotated[float | None, msgspec.Meta(description="The round-trip time soon after the tunnel opened.")]
+
+
+class AgentDetails(ListedAgent):
+    """An agent, its tunnels to all nodes, and its most recent events, the newest first."""
+
+    tunnels: list[Tunnel]
+    events: list[Event]
+
+
+class AgentPage(msgspec.Struct):
+    """A page of agents: the offline agents first, and then ordered by tenant and name."""
+
+    agents: list[ListedAgent]
     next: Annotated[str | None, msgspec.Meta(description="The value of `after` for the next page, if there is one.")]
 
 
 class AgentFilter(Arguments, frozen=True):
     tenant: TenantName = ""
-    after: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9_.@/-]{0,127}\Z")] = ""
+    label: Annotated[
+        list[PlainText], msgspec.Meta(max_length=20, description="`NAME=VALUE`, or `NAME` for any value.")
+    ] = []
+    state: Literal["", "offline", "online"] = ""
+    version: PlainText = ""
+    search: Annotated[PlainText, msgspec.Meta(description="Part of a name, host, address, endpoint or label.")] = ""
+    after: PlainText = ""
     limit: Limit = 100
 
 
 class NamedAgent(Arguments, frozen=True):
     name: AgentName
     tenant: TenantName = ""
+
+
+class Summary(NamedTuple):
+    """The joined agents that need attention.
+
+    :ivar offline: the number of agents that are offline, except for ephemeral agents. ``names`` has the most recent.
+    :ivar copied: some of the agents that are connected from several machines.
+    """
+
+    offline: int = 0
+    names: tuple[str, ...] = ()
+    copied: tuple[str, ...] = ()
 
 
 def describe_agent(agent: AgentRecord) -> Agent:
@@ -62,33 +149,110 @@ def get_agent(transaction: Transaction, tenant: str, name: str) -> AgentRecord:
     return agent
 
 
+def _listed(row: Row) -> ListedAgent:
+    *described, joined, online, since, address, serves, machines = row
+    names = _Described.__struct_fields__
+    fields: dict[str, Any] = dict(zip(names, from_columns(names, tuple(described)), strict=True))
+    return ListedAgent(
+        **fields,
+        joined=None if joined is None else time_of(joined),
+        state="online" if online else "offline",
+        since=None if since is None else time_of(since),
+        address=address,
+        serves=msgspec.json.decode(serves),
+        machines=machines,
+    )
+
+
+def select_page(transaction: Transaction, tenant: str, wanted: AgentFilter) -> AgentPage:
+    """Return a page of the agents of a tenant, or of all tenants if ``tenant`` is empty."""
+    equal = {"tenant": tenant, "version": wanted.version}
+    conditions: list[tuple[str, *tuple[object, ...]]] = [(f"{name} = ?", each) for name, each in equal.items() if each]
+    if wanted.state:
+        conditions.append(("online = ?", int(wanted.state == "online")))
+    for name, has_value, value in (label.partition("=") for label in wanted.label):
+        # Quotes within JSON strings are escaped, so only the label itself can match. LIKE would ignore case in SQLite.
+        text = str(to_column({name: value}))[1:-1]
+        conditions.append(("replace(labels, ?, '') <> labels", text if has_value else text[:-1]))
+    for word in wanted.search.split()[:10]:
+        escaped = word.replace("!", "!!").replace("%", "!%").replace("_", "!_")
+        conditions.append((f"{_SEARCHED} LIKE lower(?) ESCAPE '!'", f"%{escaped}%"))
+    online, last_tenant, last_id, last_name = [*wanted.after.split("/", 3), "", "", ""][:4]
+    conditions.append(
+        ("(online, tenant, name, id) > (?, ?, ?, ?)", int(online == "1"), last_tenant, last_name, last_id)
+    )
+    rows = transaction.execute(
+        f"""SELECT * FROM {_LISTED} WHERE {" AND ".join(each[0] for each in conditions)}
+        ORDER BY online, tenant, name, id LIMIT ?""",
+        *(value for each in conditions for value in each[1:]),
+        wanted.limit + 1,
+    )
+    page = list(map(_listed, rows[: wanted.limit]))
+    if len(rows) == len(page):
+        return AgentPage(page, None)
+    last = page[-1]
+    return AgentPage(page, f"{int(last.state == 'online')}/{last.tenant}/{last.id}/{last.name}")
+
+
+def get_details(transaction: Transaction, tenant: str, agent_id: str) -> AgentDetails:
+    """Return everything that is known about an agent, or refuse the request with 404.
+
+    :param tenant: the tenant to which the agent must belong; empty for any.
+    """
+    rows = transaction.execute(f"SELECT * FROM {_LISTED} WHERE id = ? AND ? IN ('', tenant)", agent_id, tenant)
+    if not rows:
+        raise RemoteProtocolError(404, "no such agent", "it was removed, or it had not joined and has disconnected")
+    tunnels = [
+        Tunnel(each.endpoint, each.node, each.address, each.host, each.problem or "", each.rtt_ms)
+        for each in open_tunnels(transaction, agent_id)
+    ]
+    events = select_events(transaction, f"agent = ? ORDER BY number DESC LIMIT {_RECENT_EVENTS}", agent_id)
+    return AgentDetails(**msgspec.structs.asdict(_listed(rows[0])), tunnels=tunnels, events=events)
+
+
+def summarize(transaction: Transaction, tenant: str, offline_after: float) -> Summary:
+    """Find the agents that need attention. An agent that has just joined gets ``offline_after`` seconds to connect."""
+    offline = transaction.execute(
+        f"""SELECT tenant, name, count(*) OVER () FROM {_LISTED}
+        WHERE online = 0 AND ephemeral = 0 AND (since IS NOT NULL OR joined < ?) AND ? IN ('', tenant)
+        ORDER BY coalesce(since, joined) DESC LIMIT {_NAMED}""",
+        *(transaction.now - offline_after, tenant),
+    )
+    copied = transaction.execute(
+        f"""SELECT tenant, name FROM presence WHERE machines > 1 AND joined = 1 AND ? IN ('', tenant)
+        ORDER BY tenant, name LIMIT {_NAMED}""",
+        tenant,
+    )
+    names = tuple(full_name(each[0], each[1]) for each in offline)
+    return Summary(offline[0][2] if offline else 0, names, tuple(full_name(*each) for each in copied))
+
+
 class Listing:
     """The handlers of the routes."""
 
-    def __init__(self, ledger: Ledger) -> None:
+    def __init__(self, ledger: Ledger, prepare: Callable[[], Awaitable[None]] | None = None) -> None:
+        """:param prepare: writes this node's news to the database; refuses the request if there is no database."""
         self._ledger = ledger
+        self._prepare = prepare or (lambda: maybeDeferred(ledger.check_shared))
         self.routes = [
             Route("GET", "/fleet/agents", self.list_agents, AgentPage, AgentFilter),
-            Route("GET", "/fleet/agents/{name}", self.show_agent, Agent, NamedAgent),
+            Route("GET", "/fleet/agents/{name}", self.show_agent, AgentDetails, NamedAgent),
         ]
 
     async def list_agents(self, caller: Caller, wanted: AgentFilter) -> AgentPage:
-        """List the agents."""
-        tenant, (last_tenant, _, last_name) = caller.tenant_for(wanted.tenant), wanted.after.rpartition("/")
-        self._ledger.check_shared()
+        """List the agents that have joined, and all others that are connected."""
+        tenant = caller.tenant_for(wanted.tenant)
+        await self._prepare()
         if not self._ledger.is_used:
             return AgentPage([], None)
-        condition = "removed IS NULL AND ? IN ('', tenant) AND (tenant, name) > (?, ?) ORDER BY tenant, name LIMIT ?"
-        found = await self._ledger.run(
-            lambda transaction: select_agents(transaction, condition, tenant, last_tenant, last_name, wanted.limit + 1),
-            read_only=True,
-        )
-        page = found[: wanted.limit]
-        return AgentPage(list(map(describe_agent, page)), page[-1].full_name if len(found) > len(page) else None)
+        return await self._ledger.run(lambda transaction: select_page(transaction, tenant, wanted), read_only=True)
 
-    async def show_agent(self, caller: Caller, named: NamedAgent) -> Agent:
-        """Show one agent."""
+    async def show_agent(self, caller: Caller, named: NamedAgent) -> AgentDetails:
+        """Show an agent that has joined, with its tunnels and recent events."""
         tenant = caller.tenant_for(named.tenant)
-        self._ledger.check_shared()
-        found = await self._ledger.run(lambda transaction: get_agent(transaction, tenant, named.name), read_only=True)
-        return describe_agent(found)
+
+        def select(transaction: Transaction) -> AgentDetails:
+            return get_details(transaction, tenant, get_agent(transaction, tenant, named.name).id)
+
+        await self._prepare()
+        return await self._ledger.run(select, read_only=True)

@@ -1,0 +1,139 @@
+"""The routes that read the fleet's events and usage, and that test the receivers of events."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection
+from typing import Annotated, Final
+
+import msgspec
+from twisted.internet.defer import Deferred, gatherResults
+
+from pico.errors import RemoteProtocolError
+from pico.node.fleet.callers import Caller
+from pico.node.fleet.connection import Transaction
+from pico.node.fleet.delivery import Courier
+from pico.node.fleet.events import Event, EventData, last_event, make_id, select_events
+from pico.node.fleet.ledger import Ledger
+from pico.node.fleet.listing import PlainText
+from pico.node.fleet.routes import Arguments, Limit, Route, TenantName, time_of
+from pico.node.fleet.sentences import TEST
+from pico.node.fleet.usage import Usage, day_of, select_usage
+
+#: The pattern of a month, which may be empty.
+MONTH: Final = r"^([0-9]{4}-(0[1-9]|1[0-2]))?\Z"
+
+
+class EventFilter(Arguments, frozen=True):
+    tenant: TenantName = ""
+    agent_id: PlainText = ""
+    after: Annotated[int, msgspec.Meta(ge=0, le=2**53, description="The cursor after which to continue.")] = 0
+    newest: Annotated[bool, msgspec.Meta(description="Whether to skip all but the last `limit` events.")] = False
+    limit: Limit = 100
+
+
+class EventPage(msgspec.Struct):
+    """A page of events, the oldest first."""
+
+    events: list[Event]
+    cursor: Annotated[int, msgspec.Meta(description="The value of `after` for the next request, now or later.")]
+    more: Annotated[bool, msgspec.Meta(description="Whether further events are waiting.")]
+
+
+class UsageFilter(Arguments, frozen=True):
+    month: Annotated[str, msgspec.Meta(pattern=MONTH, description="By default, the current month.")] = ""
+    tenant: TenantName = ""
+    endpoint: PlainText = ""
+    after: PlainText = ""
+    limit: Limit = 1000
+
+
+class UsagePage(msgspec.Struct):
+    """A page of usage, ordered by day, tenant and endpoint."""
+
+    usage: list[Usage]
+    next: Annotated[str | None, msgspec.Meta(description="The value of `after` for the next page, if there is one.")]
+
+
+class ReceiverTest(msgspec.Struct):
+    """The result of sending a test event to a receiver."""
+
+    receiver: str
+    format: str
+    problem: Annotated[str, msgspec.Meta(description="Empty if the receiver has accepted the event.")]
+
+
+class ReceiverTests(msgspec.Struct):
+    """The results for all receivers in the node's setting `notify`."""
+
+    receivers: list[ReceiverTest]
+
+
+class Reports:
+    """The handlers of the routes."""
+
+    def __init__(
+        self,
+        ledger: Ledger,
+        prepare: Callable[[], Awaitable[None]],
+        couriers: Collection[Courier],
+        time_of_day: Callable[[], float],
+    ) -> None:
+        """:param prepare: see :class:`pico.node.fleet.listing.Listing`.
+        :param couriers: a live view of the node's receivers.
+        """
+        self._ledger = ledger
+        self._prepare = prepare
+        self._couriers = couriers
+        self._time_of_day = time_of_day
+        self.routes = [
+            Route("GET", "/fleet/events", self.list_events, EventPage, EventFilter),
+            Route("GET", "/fleet/usage", self.list_usage, UsagePage, UsageFilter),
+            Route("POST", "/fleet/notify/test", self.test_receivers, ReceiverTests),
+        ]
+
+    async def list_events(self, caller: Caller, wanted: EventFilter) -> EventPage:
+        """Read the events from a cursor."""
+        equal = {"tenant": caller.tenant_for(wanted.tenant), "agent": wanted.agent_id}
+        condition = "".join(f"{name} = ? AND " for name, value in equal.items() if value) + "number > ? ORDER BY number"
+        values = [*filter(None, equal.values()), wanted.after]
+
+        def select(transaction: Transaction) -> EventPage:
+            if wanted.newest:
+                found = select_events(transaction, f"{condition} DESC LIMIT ?", *values, wanted.limit)[::-1]
+            else:
+                found = select_events(transaction, f"{condition} LIMIT ?", *values, wanted.limit + 1)
+            if len(found) > wanted.limit:
+                return EventPage(found[:-1], found[-2].cursor, more=True)
+            return EventPage(found, last_event(transaction), more=False)
+
+        await self._prepare()
+        return await self._ledger.run(select, read_only=True)
+
+    async def list_usage(self, caller: Caller, wanted: UsageFilter) -> UsagePage:
+        """List a month's usage by day, tenant and endpoint."""
+        equal = {"tenant": caller.tenant_for(wanted.tenant), "endpoint": wanted.endpoint}
+        condition = "".join(f"{name} = ? AND " for name, value in equal.items() if value)
+        condition += "day <= ? AND (day, tenant, endpoint) > (?, ?, ?)"
+
+        def select(transaction: Transaction) -> list[Usage]:
+            month = wanted.month or day_of(transaction.now)[:7]
+            after = max([*wanted.after.split("/", 2), "", ""][:3], [f"{month}-00", "", ""])
+            values = [*filter(None, equal.values()), f"{month}-31", *after]
+            return select_usage(transaction, condition, *values, limit=wanted.limit + 1)
+
+        await self._prepare()
+        found = await self._ledger.run(select, read_only=True)
+        if len(found) <= wanted.limit:
+            return UsagePage(found, None)
+        return UsagePage(found[:-1], f"{found[-2].day}/{found[-2].tenant}/{found[-2].endpoint}")
+
+    async def test_receivers(self, caller: Caller, _: Arguments) -> ReceiverTests:
+        """Send a test event to each receiver of this node, without recording it."""
+        if caller.tenant:
+            raise RemoteProtocolError(403, "not permitted", "this concerns all tenants; get a token without a tenant")
+        couriers, event = list(self._couriers), Event(make_id(), 0, TEST, time_of(self._time_of_day()), EventData())
+        sending = [Deferred.fromCoroutine(courier.send(event)) for courier in couriers]
+        results = zip(couriers, await gatherResults(sending, consumeErrors=True), strict=True)
+        return ReceiverTests(
+            [ReceiverTest(each.destination.name, each.destination.format, why) for each, why in results]
+        )

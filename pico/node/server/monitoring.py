@@ -1,0 +1,276 @@
+"""The part of a node that keeps the fleet's history: which agents are online, their events, and their usage."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from hashlib import sha256
+from typing import Final
+
+from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import TimeoutError as TimedOut
+from twisted.logger import Logger
+
+from pico.config.server import ServerConfig
+from pico.errors import RemoteProtocolError
+from pico.net.waiters import background
+from pico.node.admin.agent_pages import AgentPages
+from pico.node.fleet import usage
+from pico.node.fleet.connection import Transaction
+from pico.node.fleet.delivery import Courier, give_up_old_deliveries
+from pico.node.fleet.events import forget_old_events, record_failed_renewal, record_membership
+from pico.node.fleet.ledger import Health
+from pico.node.fleet.listing import Listing
+from pico.node.fleet.messages import Destination, make_destinations
+from pico.node.fleet.presence import HEARTBEAT, Presence, forget_former_agents
+from pico.node.fleet.reports import Reports
+from pico.node.fleet.sightings import Sightings, TunnelDetails, Who
+from pico.node.server.agents import Agents
+from pico.node.server.base import Node, Part
+from pico.node.server.certificates import Certificates
+from pico.node.server.clients import Clients
+from pico.node.server.fleet import Fleet
+from pico.node.upstream.tunnel import TunnelUpstream
+
+_log: Final = Logger(namespace="fleet")
+
+#: Seconds for which changes of tunnels are collected before they are written.
+_BATCHING: Final = 1.0
+
+#: Seconds between two deletions of old rows.
+_TIDY_INTERVAL: Final = 3600.0
+
+#: Seconds for which a stopping node waits for the database.
+_LAST_WRITE: Final = 3.0
+
+#: The maximum length of the name of an agent that has not joined.
+_MAX_NAME: Final = 100
+
+
+class Monitoring(Part):
+    """Writes presence and usage to the fleet's database, delivers events, and serves the routes that read all three.
+
+    A node without a database only counts, and forgets the counts at the end of each day.
+
+    :ivar pages: the dashboard's pages about agents.
+    """
+
+    def __init__(self, node: Node, fleet: Fleet, certificates: Certificates, agents: Agents, clients: Clients) -> None:
+        """:raises pico.errors.ConfigError: a receiver of events cannot be used."""
+        config = node.config
+        self._node = node
+        self._ledger = ledger = fleet.ledger
+        self._certificates = certificates
+        self._collect_usage = clients.port.collect_usage
+        self._sightings = Sightings(partial(_details, node=node.id))
+        self._presence = Presence(ledger, self._sightings, node.id, self._peers, node.clock, config.fleet.offline_after)
+        self._usage = usage.UsageRecorder(ledger, config.state_dir, node.time_of_day)
+        self._couriers: dict[str, Courier] = {}
+        self._use_destinations(make_destinations(config.notify))
+        #: Keeps this part's writes from overlapping.
+        self._writing = DeferredLock()
+        self._write_timer = node.deadlines.watch(self._write_due)
+        self._usage_timer = node.deadlines.watch(self._usage_due)
+        self._next_write = 0.0
+        self._next_tidy = node.clock.seconds() + _TIDY_INTERVAL / 10
+        self._is_running = False
+        #: The names and expiry times of the certificates whose failed renewal has been recorded.
+        self._failed_renewals: set[tuple[str, str]] = set()
+        agents.port.on_tunnel = self._tunnel_changed
+        ledger.observers.append(record_membership)
+        listing = Listing(ledger, self._prepare)
+        reports = Reports(ledger, self._prepare, self._couriers.values(), node.time_of_day)
+        fleet.api.routes += [*listing.routes, *reports.routes]
+        self.pages = AgentPages(ledger, self._prepare, lambda: self._presence.offline_after)
+        node.metrics.gauges(
+            "pico_notify_failing_receivers",
+            "Receivers of events that refused this node's last delivery. Only nodes with receivers have this metric.",
+            [],
+            lambda: [((), sum(bool(each.problem) for each in self._couriers.values()))] if self._couriers else [],
+        )
+
+    def _peers(self) -> list[str]:
+        return [entry.peer.id for entry in self._node.table.entries if entry.serves]
+
+    def _tunnel_changed(self, tunnel: TunnelUpstream) -> None:
+        now = self._node.clock.seconds()
+        if tunnel.session is None:
+            self._sightings.tunnel_closed(tunnel, now)
+        else:
+            self._sightings.tunnel_changed(tunnel, _who(tunnel), now)
+        if self._is_running and now + _BATCHING < self._next_write:
+            self._write_in(_BATCHING)
+
+    def _use_destinations(self, destinations: Sequence[Destination]) -> None:
+        node, former = self._node, dict(self._couriers)
+        self._couriers.clear()
+        for each in destinations:
+            courier = former.pop(each.id, None) or Courier(
+                each, self._ledger, node.reactor, node.clock, node.time_of_day
+            )
+            courier.destination = each
+            self._couriers[each.id] = courier
+        for courier in former.values():
+            courier.stop()
+
+    # Writing
+
+    def _write_in(self, seconds: float) -> None:
+        self._next_write = self._node.clock.seconds() + seconds
+        self._write_timer.set(seconds)
+
+    def _write_due(self) -> None:
+        self._write_in(min(HEARTBEAT, self._presence.offline_after / 2))
+        if self._ledger.is_used and not self._writing.locked:
+            background(self._locked_write(), _log, "writing to the database")
+
+    def _usage_due(self) -> None:
+        self._usage_timer.set(usage.INTERVAL)
+        was_behind = self._usage.is_behind
+        self._usage.add(self._collect_usage())
+        if was_behind and self._ledger.is_used:
+            self._usage.spool()
+        self._write_due()
+
+    def _locked_write(self, *, is_last: bool = False) -> Deferred[None]:
+        return self._writing.run(lambda: Deferred.fromCoroutine(self._write(is_last)))
+
+    async def _write(self, is_last: bool) -> None:
+        # The ledger reports the database's problems, and the next call makes up for this one.
+        with suppress(RemoteProtocolError):
+            await self._usage.write()
+        with suppress(RemoteProtocolError):
+            while await self._presence.report(is_last=is_last):
+                pass
+            if self._is_running:
+                await self._record_failed_renewals()
+                for courier in self._couriers.values():
+                    courier.wake()
+                await self._tidy()
+
+    async def _record_failed_renewals(self) -> None:
+        issued = self._certificates.issued
+        listed = self._certificates.listed() if issued is not None and issued.problems() else ()
+        failed = {(each.name, each.expires): each.problem for each in listed if each.problem and each.expires}
+        self._failed_renewals &= failed.keys()
+        for name, expires in sorted(failed.keys() - self._failed_renewals):
+            problem = failed[name, expires]
+            await self._ledger.run(partial(record_failed_renewal, name=name, expires=expires, problem=problem))
+            self._failed_renewals.add((name, expires))
+
+    async def _tidy(self) -> None:
+        now = self._node.clock.seconds()
+        if now >= self._next_tidy:
+            self._next_tidy = now + _TIDY_INTERVAL
+            has_more, given_up = await self._ledger.run(_delete_old_rows)
+            if has_more:
+                self._next_tidy = now
+            if given_up:
+                _log.warn(
+                    "gave up {count} deliveries of events after three days; 'pico fleet events' still lists the events",
+                    count=given_up,
+                )
+
+    async def _prepare(self) -> None:
+        """Write what this process knows, so that a route reads it from the database.
+
+        :raises RemoteProtocolError: the node has no database that it shares with the other nodes.
+        """
+        await self._create_database()
+        if not self._is_running or self._writing.locked or self._ledger.health is Health.UNREACHABLE:
+            return
+        self._usage.add(self._collect_usage())
+        if self._usage.is_behind or self._sightings.has_news:
+            # A client that disconnects must not cancel the write.
+            written: Deferred[None] = Deferred()
+            background(self._locked_write().addBoth(_fire, written), _log, "writing to the database")
+            await written
+
+    async def _create_database(self) -> None:
+        """Create the default database of a single node, unless it exists."""
+        self._ledger.check_shared()
+        if not self._ledger.is_used:
+            if self._node.config.cluster.join:
+                detail = "the nodes of a cluster need a common database; set database.url on every node"
+                raise RemoteProtocolError(409, "no shared database", detail)
+            await self._ledger.change(lambda transaction: None, create=True)
+
+    # Part
+
+    async def start(self) -> None:
+        self._is_running = True
+        self._usage_timer.set(usage.INTERVAL)
+        self._write_in(_BATCHING)
+        self._start_notifying()
+
+    def _start_notifying(self) -> None:
+        async def create() -> None:
+            try:
+                await self._create_database()
+            except RemoteProtocolError as error:
+                _log.warn("notify: there will be no events: {problem}", problem=error.detail)
+
+        if self._is_running and self._couriers and not self._ledger.is_used:
+            background(Deferred.fromCoroutine(create()), _log, "creating the database")
+
+    def prepare(self, config: ServerConfig) -> Callable[[], None]:
+        destinations = make_destinations(config.notify)
+
+        def commit() -> None:
+            self._presence.offline_after = config.fleet.offline_after
+            self._use_destinations(destinations)
+            self._start_notifying()
+
+        return commit
+
+    async def close(self) -> None:
+        was_running, self._is_running = self._is_running, False
+        if not was_running:
+            return
+        self._write_timer.cancel()
+        self._usage_timer.cancel()
+        for courier in self._couriers.values():
+            courier.stop()
+        if self._ledger.is_used:
+            self._usage.add(self._collect_usage())
+            self._usage.spool()
+            with suppress(TimedOut):
+                await self._locked_write(is_last=True).addTimeout(_LAST_WRITE, self._node.clock)
+
+
+def _fire(result: object, deferred: Deferred[None]) -> object:
+    if not deferred.called:
+        deferred.callback(None)
+    return result
+
+
+def _delete_old_rows(transaction: Transaction) -> tuple[bool, int]:
+    """Return whether more rows are old, and the number of deliveries that were given up."""
+    transaction.lock()
+    forget_former_agents(transaction)
+    usage.forget_old_usage(transaction)
+    return forget_old_events(transaction), give_up_old_deliveries(transaction)
+
+
+def _who(tunnel: TunnelUpstream) -> Who:
+    """Identify a tunnel's agent. The tunnels of a guest are grouped by its process, or else by its address."""
+    agent, identity, tenant = tunnel.agent, tunnel.agent.identity, tunnel.key.tenant
+    if identity is not None and identity.member is not None:
+        return Who(identity.subject, True, tenant, identity.member.name)
+    subject, details = identity.subject if identity is not None else "", _details(tunnel, "")
+    name = "".join(filter(str.isprintable, (subject or details.host or details.address)[:_MAX_NAME]))
+    source = ascii((tenant, subject, name, agent.id or details.address))
+    return Who(f"guest-{sha256(source.encode()).hexdigest()[:20]}", False, tenant, name)
+
+
+def _details(tunnel: TunnelUpstream, node: str) -> TunnelDetails:
+    agent, address = tunnel.agent, tunnel.address.rpartition(":")[0].strip("[]")
+    if tunnel.stall_check is not None:
+        # The agent runs within this node, so what it says about its machine is not about the SSH client's.
+        return TunnelDetails(tunnel.key.endpoint, node, address, version="ssh", problem=tunnel.problem)
+    rtt = tunnel.session.rtt if tunnel.session is not None else None
+    return TunnelDetails(
+        *(tunnel.key.endpoint, node, address, agent.host, agent.system, "piko" if agent.is_piko else agent.version),
+        *(agent.boot, tunnel.problem, None if rtt is None else round(rtt * 1000, 1)),
+    )
