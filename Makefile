@@ -22,7 +22,7 @@ SYSTEM_JOBS := $(filter-out $(SYSTEM_ALONE),$(patsubst tests/system/%.py,system-
 # check nearly the same faster, and only developers need the benchmark.
 LATE_JOBS := $(addprefix system-test_,agent_ready agent_upgrade benchmark former_release scaling sdk security_rolling)
 COMPAT_JOBS := test-lowest test-pythons test-programs interop test-install test-package test-systemd \
-  test-containers test-kubernetes $(LATE_JOBS) $(addprefix system-test_,replace rolling sharing)
+  test-containers test-kubernetes $(LATE_JOBS) $(addprefix system-test_,fleet_api replace rolling sharing)
 COMPILED_JOBS := compiled-units $(addprefix compiled-test_,bodies endings failures nginx sharing streaming upgrade)
 # Parallel jobs need separate ports, so each runs in a network namespace. That requires Linux and root; without them,
 # jobs run one at a time.

@@ -16,9 +16,10 @@ sequential: $(addprefix ci/,$(SYSTEM_ALONE))
 $(addprefix ci/,$(COMPILED_JOBS)): ci/compiled
 
 # The other simulations take minutes.
-ci/simulation: SIMULATIONS := tests.simulation.test_rebalance.TenNodesTests.test_new_node_gets_its_share
+ci/simulation: SIMULATIONS := tests.simulation.test_rebalance.TenNodesTests.test_new_node_gets_its_share \
+  tests.simulation.test_years
 
 # Each job runs its own make, without the flags of this one, so that it does not take part in this job server.
 ci/%:
 	@MAKEFLAGS= $(BIN)/python -m tests.job $* \
-	  make --no-print-directory NO_SKIPS=1 JOB= SIMULATIONS=$(SIMULATIONS) $*
+	  make --no-print-directory NO_SKIPS=1 JOB= SIMULATIONS="$(SIMULATIONS)" $*

@@ -136,6 +136,26 @@ groups:
           description: >-
             {{ $labels.instance }} cannot write its log. The disk may be full, or the reader of the log too slow.
           runbook_url: https://pico.example/howto/alerts.html#picolognotwritable
+      - alert: PicoDatabaseUnreachable
+        expr: pico_database_up == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the fleet's database"
+          description: >-
+            Agents cannot join or renew their tokens. Traffic is not affected until their tokens expire.
+          runbook_url: https://pico.example/howto/alerts.html#picodatabaseunreachable
+      - alert: PicoDatabaseRestored
+        expr: pico_database_complete == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The fleet's database has lost changes"
+          description: >-
+            Agents cannot join or renew their tokens until an operator accepts the database or restores a newer backup.
+          runbook_url: https://pico.example/howto/alerts.html#picodatabaserestored
       - alert: PicoConnectionsRefused
         expr: >-
           rate(pico_proxy_connections_refused_total[5m]) + rate(pico_upstreams_connections_refused_total[5m]) > 0

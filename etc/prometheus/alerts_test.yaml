@@ -316,6 +316,41 @@ tests:
                 a cannot write its log. The disk may be full, or the reader of the log too slow.
               runbook_url: https://pico.example/howto/alerts.html#picolognotwritable
 
+  - name: PicoDatabaseUnreachable
+    interval: 30s
+    input_series:
+      - {series: 'pico_database_up{job="pico", instance="a"}', values: "1x5 0x60"}
+      - {series: 'pico_database_up{job="pico", instance="b"}', values: "1x60"}
+    alert_rule_test:
+      - {alertname: PicoDatabaseUnreachable, eval_time: 7m, exp_alerts: []}
+      - alertname: PicoDatabaseUnreachable
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: pico, instance: a}
+            exp_annotations:
+              summary: a cannot use the fleet's database
+              description: >-
+                Agents cannot join or renew their tokens. Traffic is not affected until their tokens expire.
+              runbook_url: https://pico.example/howto/alerts.html#picodatabaseunreachable
+
+  - name: PicoDatabaseRestored
+    interval: 30s
+    input_series:
+      - {series: 'pico_database_complete{job="pico", instance="a"}', values: "1x5 0x60"}
+      - {series: 'pico_database_complete{job="pico", instance="b"}', values: "1x60"}
+    alert_rule_test:
+      - {alertname: PicoDatabaseRestored, eval_time: 3m, exp_alerts: []}
+      - alertname: PicoDatabaseRestored
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: pico, instance: a}
+            exp_annotations:
+              summary: The fleet's database has lost changes
+              description: >-
+                Agents cannot join or renew their tokens until an operator accepts the database or restores a newer
+                backup.
+              runbook_url: https://pico.example/howto/alerts.html#picodatabaserestored
+
   - name: PicoHighLatency
     interval: 30s
     input_series:

@@ -26,6 +26,8 @@ from pico.node.acme.service import CertificateStore
 from pico.node.cluster.fact_files import make_fact_files
 from pico.node.cluster.neighbours import Neighbours
 from pico.node.facts import NEVER, FactKey, FactKind, Facts, Period
+from pico.node.fleet.callers import key_file, read_or_create
+from pico.node.fleet.tokens import TOKEN_KEY
 from pico.node.proxy.passthrough import KnownEndpoints
 from pico.node.server.ssh import load_host_key
 from pico.node.server.tokens import SSH_HOST_KEY, with_own_keys
@@ -80,6 +82,10 @@ class Holds(Logouts):
 
 class Revocations(Logouts):
     kind, expires = FactKind.REVOKED_SUBJECT, NEVER
+
+
+class RemovedAgents(Logouts):
+    kind = FactKind.REMOVED_AGENT
 
 
 class Devices(Process):
@@ -153,7 +159,17 @@ class Certificates(Process):
         return name in self.names and name in self.orders.full_at
 
 
-STORES = (Logouts, Holds, Revocations, Devices, RevokedLinks, NeighbourAddresses, PassthroughEndpoints, Certificates)
+STORES = (
+    Logouts,
+    Holds,
+    Revocations,
+    RemovedAgents,
+    Devices,
+    RevokedLinks,
+    NeighbourAddresses,
+    PassthroughEndpoints,
+    Certificates,
+)
 
 
 def cookie_key(directory):
@@ -169,6 +185,13 @@ def account_key(directory):
     account = files.load("https://ca.example.com")
     files.save("https://ca.example.com", account)
     return account.key
+
+
+def fleet_key(directory):
+    try:
+        return read_or_create(key_file(directory / TOKEN_KEY))
+    except OSError as error:
+        raise PicoError(str(error)) from None
 
 
 def host_key(directory):
@@ -265,7 +288,9 @@ class FaultTests(SynchronousTestCase):
         self.assertEqual([process.has("a"), RevokedLinks(process.directory).has("a")], [True, True])
 
     def test_key_that_cannot_be_read_is_never_replaced(self):
-        for key_in, error, calls in product((cookie_key, token_key, account_key, host_key), ERRORS, (1, 2, 3, inf)):
+        for key_in, error, calls in product(
+            (cookie_key, token_key, account_key, fleet_key, host_key), ERRORS, (1, 2, 3, inf)
+        ):
             directory = next(self.directories)
             key = key_in(directory)
             for step in self.every_step():

@@ -209,6 +209,41 @@ CASES: Mapping[str, Sequence[Use]] = {
         wrong("--limit=0", "Invalid value for '--limit'"),
         wrong("--watch=often", "Invalid value for '-w' / '--watch'"),
     ),
+    "fleet": (wrong("", "Missing command"), wrong("invte", "No such command 'invte'. Did you mean 'invite'")),
+    "fleet invite": (
+        Use(_ADMIN + " hq --endpoint=*", 1, "", "^pico: no tokens required: .*set domain or upstream.auth\n$"),
+        wrong("hq", "name an --endpoint"),
+        wrong("a/hq --tenant=b --endpoint=e", "'a/hq' and --tenant name different tenants"),
+        wrong("--endpoint=e --label=plan", "Invalid value for '--label'"),
+    ),
+    "fleet invitations": (
+        Use(_ADMIN, out="^no open invitations"),
+        Use(_ADMIN + " -o json", out=JSON),
+        wrong("-o xml", "Invalid value for '-o'"),
+    ),
+    "fleet withdraw": (
+        Use(_ADMIN + " abc", 1, "", "^pico: no such invitation: .*\n$"),
+        wrong("pico1_abc", "give the invitation's ID"),
+    ),
+    "fleet change": (
+        Use(_ADMIN + " hq --label=a=b", 1, "", "^pico: no such agent: .*\n$"),
+        wrong("hq", "name what to change"),
+    ),
+    "fleet remove": (
+        Use(_ADMIN + " hq", 1, "", "^pico: no such agent: .*\n$"),
+        wrong("acme/", "'acme/' is not the name"),
+    ),
+    "database": (wrong("", "Missing command"), wrong("cpy", "No such command 'cpy'")),
+    "database copy": (
+        Use("--from={folder}/none.db --to={folder}/copy.db", 1, "", "^pico: .*none.db: its file does not exist\n$"),
+        wrong("", "give --to for a backup"),
+        wrong("--from=mysql://host/db", "--from: not a database address"),
+    ),
+    "database status": (Use(_ADMIN, out="^the node has no fleet yet\n$"), wrong("-o xml", "Invalid value for '-o'")),
+    "database accept": (
+        Use(_ADMIN, 1, "", "^pico: nothing to accept: .*\n$"),
+        wrong("-o xml", "Invalid value for '-o'"),
+    ),
     "drain": (
         Use(_ADMIN, out=r"^node \S+ is leaving( \(unchanged\))?; it has \d+ tunnels?\n$"),
         Use("--server.url=http://127.0.0.1:{free}", 1, "", "^pico: .*connection refused.*\n$"),

@@ -13,6 +13,7 @@ from pico.config.exposure import OpenPort, open_client_ports, open_ports, with_a
 from pico.config.server import GOSSIP_PORT, ServerConfig
 from pico.net.congestion import algorithm_for_tunnels
 from pico.net.process import max_open_files
+from pico.tools.doctor.database import checks_of_database
 from pico.tools.doctor.finding import Check, Finding, Level, ok, warn
 from pico.tools.doctor.identity import IdentityChecks
 from pico.tools.doctor.machine import (
@@ -98,6 +99,7 @@ def checks_of_server(config: ServerConfig, limit: float) -> Sequence[Check]:
         Check("domains", partial(check_domains, config)),
         *([Check("DNS records", partial(check_dns_records, config, look_up))] if needs_dns_records(config) else []),
         *([Check("other nodes", seeds)] if cluster.join else []),
+        *checks_of_database(config),
         *_checks_of_machine(files_of_node(config), bbr=config.upstream.bbr),
     ]
 

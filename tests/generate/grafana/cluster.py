@@ -198,6 +198,12 @@ _LOAD = (
         ("rate(pico_log_dropped_lines_total[$__rate_interval])", "{{instance}} dropped lines per second"),
     ),
     lines(
+        "Nodes that cannot use the fleet's database",
+        "1 if agents cannot join or renew their tokens. 'pico database status' says why.",
+        ('1 - pico_database_up{instance=~"$node"}', "{{instance}} unreachable"),
+        ('1 - pico_database_complete{instance=~"$node"}', "{{instance}} restored"),
+    ),
+    lines(
         "Days until a certificate expires",
         "Of ports with TLS. Renewed files are loaded within seconds.",
         (

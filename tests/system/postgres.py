@@ -1,0 +1,83 @@
+"""A real PostgreSQL server with an empty database."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import shutil
+import signal
+import subprocess
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+from unittest import SkipTest
+
+from tests.system.processes import DEADLINE, eventually, free_port
+
+#: The password, which must not appear in any log or error.
+PASSWORD = "a-password-of-the-database"
+
+
+def _program(name: str) -> str:
+    found = max(Path("/usr/lib/postgresql").glob(f"*/bin/{name}"), default=None) or shutil.which(name)
+    if found is None:
+        raise SkipTest("PostgreSQL is not installed: apt-get install postgresql")
+    return str(found)
+
+
+class PostgreSQL:
+    """A server for :meth:`~tests.system.case.Testbed.run`.
+
+    :ivar url: the value for ``database.url``.
+    """
+
+    def __init__(self) -> None:
+        self._initdb, self._postgres, self._is_ready = map(_program, ("initdb", "postgres", "pg_isready"))
+        self.port = free_port()
+        self.url = f"postgresql://pico:{PASSWORD}@127.0.0.1:{self.port}/postgres"
+        self._directory = Path(tempfile.mkdtemp(prefix="pico-postgres-"))
+        self._process: subprocess.Popen[bytes] | None = None
+        # The server refuses to run as root.
+        user = pwd.getpwnam("nobody") if os.geteuid() == 0 else pwd.getpwuid(os.geteuid())
+        os.chown(self._directory, user.pw_uid, -1)
+        self._options = {"user": user.pw_uid, "cwd": self._directory, "stdout": subprocess.DEVNULL}
+
+    def start(self) -> None:
+        """Start the server, with the data that it had before."""
+        if not (self._directory / "data").exists():
+            (self._directory / "password").write_text(PASSWORD)
+            (self._directory / "password").chmod(0o644)
+            options = ["--username=pico", "--pwfile=password", "--auth=password", "--encoding=UTF8", "--no-locale"]
+            subprocess.run([self._initdb, *options, "--no-sync", "data"], check=True, **self._options)
+        options = ["-p", str(self.port), "-h", "127.0.0.1", "-k", "", "-F", "-B", "16MB"]
+        with (self._directory / "log").open("ab") as log:
+            self._process = subprocess.Popen([self._postgres, "-D", "data", *options], stderr=log, **self._options)
+        ready = [self._is_ready, "--quiet", "--host=127.0.0.1", f"--port={self.port}", "--username=pico"]
+        eventually(lambda: subprocess.run(ready, check=False).returncode == 0, "PostgreSQL to accept connections")
+
+    def stop(self) -> None:
+        """End the server as a crash does."""
+        if self._process is not None:
+            self.thaw()
+            self._process.send_signal(signal.SIGQUIT)
+            self._process.wait(DEADLINE)
+            self._process = None
+
+    def freeze(self) -> None:
+        """Suspend all processes of the server. Their sockets stay open, as if the machine hung."""
+        self._signal(signal.SIGSTOP)
+
+    def thaw(self) -> None:
+        self._signal(signal.SIGCONT)
+
+    def _signal(self, number: signal.Signals) -> None:
+        pid = self._process.pid
+        os.kill(pid, number)
+        for path in Path("/proc").glob("[0-9]*/stat"):
+            with suppress(OSError):
+                if int(path.read_text().rpartition(")")[2].split()[1]) == pid:
+                    os.kill(int(path.parent.name), number)
+
+    def close(self) -> None:
+        self.stop()
+        shutil.rmtree(self._directory, ignore_errors=True)
