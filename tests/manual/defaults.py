@@ -24,6 +24,7 @@ _DEFAULTS: Mapping[str, Sequence[tuple[Sequence[str], str]]] = {
     "status": ((("server.url", "url"), "http://localhost:8002"),),
     "drain": ((("server.url", "url"), "http://localhost:8002"),),
     "undrain": ((("server.url", "url"), "http://localhost:8002"),),
+    "fleet": ((("server.url",), "http://localhost:8002"),),
     "token list": ((("server.url", "url"), "http://localhost:8002"),),
     "token revoke": ((("server.url", "url"), "http://localhost:8002"),),
 }

@@ -55,6 +55,8 @@ def main() -> None:
         defaults = _addresses(arguments[1:])
     elif arguments[:3] == ["config", "check", "--production"]:  # shows the ports of a file
         defaults = _addresses(["--config.path", *arguments[3:]])
+    elif arguments[:1] == ["agent"] and Path("~/.local/state/pico/identity.json").expanduser().exists():
+        defaults = []  # The identity has the address.
     else:
         defaults = default_flags(arguments, _settings_of)
     more = [replacements.replace_in(flag) for flag in defaults]

@@ -48,7 +48,8 @@ def _node(reader: Reader) -> None:
 def _node_with_tokens(reader: Reader) -> None:
     """Start a node that requires tokens from agents, with a key that ``pico token issue`` finds, as with a domain."""
     reader.follow(Command("node-with-tokens", "pico token keys"))
-    reader.start("node", "pico server --upstream.auth.ecdsa-public-key-file token.pub", "ready: proxy")
+    flags = "--upstream.auth.ecdsa-public-key-file token.pub --fleet.url http://localhost:8001"
+    reader.start("node", f"pico server {flags}", "ready: proxy")
 
 
 def _service(reader: Reader) -> None:
@@ -234,6 +235,15 @@ class ManualTests(SystemTestCase):
 
     def test_share_a_server(self) -> None:
         self.follow("howto/share-a-server.md")
+
+    def test_customers_networks(self) -> None:
+        self.follow("howto/customers-networks.md")
+
+    def test_replicas(self) -> None:
+        self.follow("howto/replicas.md")
+
+    def test_move_a_fleet(self) -> None:
+        self.follow("howto/move-a-fleet.md")
 
     def test_home_server(self) -> None:
         self.follow("howto/home-server.md")

@@ -152,3 +152,20 @@ class PackagedAgentTests(MachineCase):
         file.write_text(_AGENT % ("/etc/pico/elsewhere", ""))
         checked = self.machine.try_run(f"pico config check {folder}/home.yaml")
         self.assertIn("LoadCredential=elsewhere:/etc/pico/elsewhere", checked.stderr)
+
+    def test_identity_of_root_reaches_the_packaged_unit_and_the_service_of_a_user(self):
+        shutil.copy(PACKAGE, self.machine.root.inside("/root/pico.deb"))
+        self.boot()
+        run = self.machine.run
+        run("dpkg --install pico.deb; useradd --create-home --uid=1000 ada")
+        self.machine.root.inside("/etc/pico/pico.yaml").write_text(
+            f"upstream: {{auth: {{hmac_secret_key: {'k' * 32}}}}}\nfleet: {{url: 'http://localhost:8001'}}\n"
+        )
+        self.machine.root.inside("/etc/pico/agents/home.yaml").write_text("listeners: [shop/4000]\n")
+        run("systemctl start pico.service")
+        invitation = json.loads(run("HOME=/root pico fleet invite home --endpoint '*' -o json"))["invitation"]
+        run(f"HOME=/root pico join {invitation}; systemctl start pico-agent@home.service")
+        self.wait_for(200)
+        run("cd /; HOME=/root SUDO_UID=1000 pico service install agent http blog 4000")
+        self.wait_for(200, url="http://blog.localhost:8000/hello.txt")
+        run("ls /var/lib/pico-agent/home/identity-*.json /home/ada/.local/state/pico/identity-*.json")
