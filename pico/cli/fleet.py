@@ -9,6 +9,8 @@ import click
 from pico.cli.admin import AdminCommand, AdminURL, route
 from pico.cli.command import Decorated, Group, argument, option, output_flag, printable, read_duration
 from pico.cli.fleet_client import PAGE, call, print_json, split_name, table
+from pico.cli.fleet_list import list_agents, show
+from pico.cli.fleet_reports import events, notify, usage
 from pico.cli.options import warn
 from pico.config.text import format_duration
 from pico.node.fleet.inviting import Invitation, InvitationPage, NewInvitation
@@ -30,6 +32,10 @@ def fleet() -> None:
       pico fleet invite headquarters --tenant acme --endpoint "*"
       pico fleet remove acme/headquarters
     """
+
+
+for _command in (list_agents, show, events, notify, usage):
+    fleet.add_command(_command)
 
 
 def _read_labels(ctx: click.Context, param: click.Parameter, pairs: Sequence[str]) -> dict[str, str]:

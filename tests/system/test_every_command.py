@@ -306,6 +306,15 @@ CASES: Mapping[str, Sequence[Use]] = {
         wrong("", "Missing argument 'SUBJECT'"),
         wrong("bob --tenant=a/b", "the tenant must have"),
     ),
+    "fleet list": (
+        Use(f"--state=offline {_ADMIN}", out="^no agent matches\n$"),
+        Use(f"-o json {_ADMIN}", out=JSON),
+        wrong("--state=up", "Invalid value for '--state'"),
+    ),
+    "fleet show": (Use(f"x {_ADMIN}", 1, "", "^pico: no such agent: .*\n$"), wrong("", "Missing argument 'AGENT'")),
+    "fleet events": (Use(_ADMIN, out="^no events\n$"), wrong("--after=x", "Invalid value for '--after'")),
+    "fleet notify": (Use(f"--test {_ADMIN}", 1, "", "^pico: the node has no receivers; .*\n$"), wrong("", "add --")),
+    "fleet usage": (Use(f"-o csv {_ADMIN}", out="^day,tenant,endpoint,"), wrong("--month=12", "--month: '12' is not")),
     "token inspect": (
         Use("nonsense --key={folder}/token.pub", 1, "", "^pico: this is not a token; .*\n$"),
         wrong("", "Missing argument 'TOKEN'"),

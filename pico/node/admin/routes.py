@@ -49,6 +49,8 @@ ROUTES: Final = (
     Route("GET", "/status/tokens", Needs.STATUS, "the tokens that this node has seen, and the revoked subjects"),
     Route("GET", "/status/overview", Needs.TENANT, "the dashboard's data for this node"),
     Route("GET", "/dashboard", Needs.TENANT, "[the dashboard](#dashboard)"),
+    Route("GET", "/dashboard/agents", Needs.TENANT),
+    Route("GET", "/dashboard/agent", Needs.TENANT),
     Route("GET", "/dashboard/events", Needs.TENANT),
     Route("GET", "/dashboard/style.css", Needs.NOTHING),
     Route("GET", "/dashboard/dashboard.js", Needs.NOTHING),

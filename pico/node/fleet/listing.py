@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable
 from typing import Annotated, Any, Final, Literal, NamedTuple
 
 import msgspec
-from twisted.internet.defer import maybeDeferred
 
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.callers import Caller
@@ -230,10 +229,10 @@ def summarize(transaction: Transaction, tenant: str, offline_after: float) -> Su
 class Listing:
     """The handlers of the routes."""
 
-    def __init__(self, ledger: Ledger, prepare: Callable[[], Awaitable[None]] | None = None) -> None:
+    def __init__(self, ledger: Ledger, prepare: Callable[[], Awaitable[None]]) -> None:
         """:param prepare: writes this node's news to the database; refuses the request if there is no database."""
         self._ledger = ledger
-        self._prepare = prepare or (lambda: maybeDeferred(ledger.check_shared))
+        self._prepare = prepare
         self.routes = [
             Route("GET", "/fleet/agents", self.list_agents, AgentPage, AgentFilter),
             Route("GET", "/fleet/agents/{name}", self.show_agent, AgentDetails, NamedAgent),
@@ -243,8 +242,6 @@ class Listing:
         """List the agents that have joined, and all others that are connected."""
         tenant = caller.tenant_for(wanted.tenant)
         await self._prepare()
-        if not self._ledger.is_used:
-            return AgentPage([], None)
         return await self._ledger.run(lambda transaction: select_page(transaction, tenant, wanted), read_only=True)
 
     async def show_agent(self, caller: Caller, named: NamedAgent) -> AgentDetails:

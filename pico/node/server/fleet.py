@@ -21,7 +21,6 @@ from pico.node.fleet.callers import Callers
 from pico.node.fleet.inviting import Inviting, Reach, Terms
 from pico.node.fleet.joining import Destination, Joining
 from pico.node.fleet.ledger import Health, Ledger
-from pico.node.fleet.listing import Listing
 from pico.node.fleet.management import Management
 from pico.node.fleet.removals import Removals
 from pico.node.fleet.routes import API
@@ -78,7 +77,7 @@ class Fleet(Part):
         self._joining.is_ready = lambda: cluster.joined
         agents.port.fleet = Site(self._joining, node.deadlines, kept_body=MAX_SIZE)
         self.callers = Callers(config.state_dir, verifiers.status, verifiers.fleet, node.time_of_day)
-        handlers = Inviting(ledger, self._terms_of), Listing(ledger), Management(ledger, removals, facts.order)
+        handlers = Inviting(ledger, self._terms_of), Management(ledger, removals, facts.order)
         self.api = API(self.callers, [route for each in handlers for route in each.routes])
         self.use_verifiers(verifiers)
         self._watch("pico_database_up", Health.UNREACHABLE, "0 while the node cannot use the fleet's database, else 1.")

@@ -6,6 +6,7 @@
 - :class:`~.agents.Agents`: the upstream port, and the agents' tunnels.
 - :class:`~.fleet.Fleet`: invitations, the agents that have joined with one, and their database.
 - :class:`~.clients.Clients`: the routing of requests to endpoints, and the middleware that requests must pass.
+- :class:`~.monitoring.Monitoring`: which agents are online, their events, and the usage of endpoints.
 - :class:`~.logins.Logins`: visitor login, if an identity provider is configured.
 - :class:`~.raw_clients.RawClients`: the ports for TCP, UDP and TLS passthrough clients.
 - :class:`~.ssh.SSH`: tunnels that are opened with a plain SSH client.
@@ -53,6 +54,7 @@ from pico.node.server.facts import SharedFacts
 from pico.node.server.fleet import Fleet
 from pico.node.server.listener import check_ports
 from pico.node.server.logins import Logins
+from pico.node.server.monitoring import Monitoring
 from pico.node.server.operators import Operators
 from pico.node.server.parts import Parts
 from pico.node.server.raw_clients import RawClients
@@ -182,6 +184,7 @@ def _assemble(
     agents = Agents(node, verifiers, cluster, certificates.issued)
     fleet = Fleet(node, verifiers, cluster, facts, agents, removals, members)
     clients = Clients(node, verifiers, cluster, agents)
+    monitoring = Monitoring(node, fleet, certificates, agents, clients)
     logins = Logins(node, clients)
     raw_clients = RawClients(node, cluster, agents, clients)
     client_listeners = ClientListeners(
@@ -196,13 +199,16 @@ def _assemble(
     )
     drain_manager = DrainManager(node, [cluster, agents, clients, ssh or Part()], cluster.announce_drain)
     actions = drain_actions(node.view, drain_manager.drain, drain_manager.undrain)
-    operators = Operators(node, verifiers, cluster, certificates, agents, clients, raw_clients, facts, fleet, actions)
+    operators = Operators(
+        node, verifiers, cluster, certificates, agents, clients, raw_clients, facts, fleet, monitoring, actions
+    )
     check_ports(config, node.inherited)
     parts = Parts(
         operators,
         cluster,
         facts,
         fleet,
+        monitoring,
         agents,
         certificates,
         logins,

@@ -35,6 +35,7 @@ from pico.node.server.cluster import Cluster
 from pico.node.server.facts import SharedFacts
 from pico.node.server.fleet import Fleet
 from pico.node.server.listener import make_listener
+from pico.node.server.monitoring import Monitoring
 from pico.node.server.raw_clients import RawClients
 from pico.node.server.token_routes import TokenRoutes
 from pico.node.server.tokens import PortVerifiers
@@ -64,6 +65,7 @@ class Operators(Part):
         raw_clients: RawClients,
         facts: SharedFacts,
         fleet: Fleet,
+        monitoring: Monitoring,
         actions: Mapping[str, Handler],
     ) -> None:
         """:param actions: the handlers of POST requests, by absolute path."""
@@ -110,6 +112,7 @@ class Operators(Part):
             url_of=self._reports.url_of,
             forward=self._forwarder,
             clock=node.clock,
+            fleet_problems=monitoring.pages.problems,
         )
         self._site = make_admin_site(
             view,
@@ -126,6 +129,7 @@ class Operators(Part):
                 "/status/tokens": self._tokens.list_tokens,
                 "/tokens/match": self._tokens.match,
                 **dashboard.pages,
+                **monitoring.pages.handlers(sessions.title),
             },
             actions={
                 **actions,

@@ -19,6 +19,7 @@ from pico.node.server.facts import SharedFacts
 from pico.node.server.fleet import Fleet
 from pico.node.server.listener import PortListener
 from pico.node.server.logins import Logins
+from pico.node.server.monitoring import Monitoring
 from pico.node.server.operators import Operators
 from pico.node.server.raw_clients import RawClients
 
@@ -35,6 +36,7 @@ class Parts:
     cluster: Cluster
     facts: SharedFacts
     fleet: Fleet
+    monitoring: Monitoring
     agents: Agents
     certificates: Certificates
     logins: Logins

@@ -221,6 +221,11 @@ _LOAD = (
         ),
     ),
     lines(
+        "Receivers of events that fail",
+        "Webhooks and chats in the setting notify. pico fleet notify --test shows the reasons.",
+        ('pico_notify_failing_receivers{instance=~"$node"}', "{{instance}}"),
+    ),
+    lines(
         "TLS handshakes per second, by key exchange",
         "X25519MLKEM768 resists quantum computers; clients choose it if they can.",
         ('sum by (group) (rate(pico_tls_handshakes_total{instance=~"$node"}[$__rate_interval]))', "{{group}}"),

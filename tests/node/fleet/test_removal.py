@@ -163,7 +163,7 @@ class RestoreTests(FleetTestCase):
 class DefaultDatabaseTests(FleetTestCase):
     def test_single_node_creates_its_file_with_the_first_invitation(self):
         fleet = self.make_fleet(database=DatabaseSettings())
-        self.assertEqual((fleet.names(), list(fleet.directory.glob("a/**/*.db"))), ([], []))
+        self.assertEqual(list(fleet.directory.glob("a/**/*.db")), [])
         self.assertNotIn(b"\npico_database_up", fleet.api("GET", "/metrics").body)
         device, _ = fleet.member()
         fleet.restart()
