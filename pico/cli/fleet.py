@@ -114,7 +114,7 @@ def invite(
 ) -> None:
     """Create an invitation, with which a machine joins the fleet.
 
-    The invitation is shown only once. Whoever has it can join, so send it as you would send a password.
+    The invitation is shown only once. Anyone who has it can join, so send it as you would send a password.
 
     \b
     Examples:
@@ -262,4 +262,6 @@ def remove(agent: str, tenant: str, url: AdminURL, output: str) -> None:
         click.echo(printable(f"removed {full_name(removal.tenant, name)}{confirmed}"))
     warn(printable(f"node {each.node} did not confirm: {each.reason}") for each in removal.unconfirmed)
     if removal.id is None:
-        warn(["the database cannot be used, so nobody has checked that an agent has this name; check its spelling"])
+        warn(
+            ["the database cannot be used, so the node has not checked that an agent has this name; check its spelling"]
+        )

@@ -58,6 +58,7 @@ _SECTIONS = {
     "proxy": "Proxy port",
     "acme": "Automatic certificates",
     "ssh": "SSH",
+    "database": "Fleet",
     "upstream": "Upstream port",
     "admin": "Admin port",
     "cluster": "Cluster",

@@ -70,6 +70,7 @@ class HelpTests(SynchronousTestCase):
                 "Automatic certificates",
                 "Login",
                 "SSH",
+                "Fleet",
                 "Tokens",
                 "Limits",
                 "Logging",

@@ -201,7 +201,7 @@ class Joining:
             try:
                 outcomes = await self._ledger.change(partial(self._look_up, [request.proof for request in batch]))
             except RemoteProtocolError as error:
-                # The details are for operators, who find them in the status. Nobody else needs to wait for the same.
+                # Only operators get the details. The other waiting requests would fail in the same way.
                 batch += [self._take(request) for request in list(self._waiting)]
                 outcomes = [RemoteProtocolError(503, error.reason, "the node's log says more; try again")] * len(batch)
             for request, outcome in zip(batch, outcomes, strict=True):

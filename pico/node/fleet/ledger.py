@@ -2,7 +2,7 @@
 
 The database counts the changes that must never be undone. Nodes remember its ID and the highest count, in ``state_dir``
 and by gossip. A database with another ID or a lower count has been replaced or restored, however that was done. It may
-list removed agents and used invitations as valid, so nobody joins or renews until an operator accepts it.
+list removed agents and used invitations as valid, so no agent joins or renews until an operator accepts it.
 """
 
 from __future__ import annotations

@@ -126,7 +126,7 @@ class Management:
     async def remove_agent(self, caller: Caller, named: NamedAgent) -> Removal:
         """Remove an agent for good, and close its tunnels on all nodes.
 
-        Without the database, nobody can check an agent against a token's bounds, so only a token without bounds works.
+        Without the database, an agent cannot be checked against a token's bounds, so only an unbounded token works.
         """
         tenant, is_unbounded = caller.tenant_for(named.tenant), caller.covers(["*"], ports=True)
         self._check_fleet(shared=False)

@@ -176,7 +176,7 @@ def _reach_of(config: ServerConfig, tenant: str, endpoints: Sequence[str]) -> tu
     if config.proxy.auth.required:
         return "token", f"Only clients with a token{f' of the tenant {tenant}' if tenant else ''} can reach them."
     if tenant and not any(each.id == tenant and each.domains for each in config.tenants):
-        return "nobody", f"Nobody can reach them until you set proxy.auth, or give the tenant {tenant} a domain."
+        return "nobody", f"No one can reach them until you set proxy.auth, or give the tenant {tenant} a domain."
     tables = make_tables(config)
     if all(find_rules(tables, EndpointKey(TenantId(tenant), each)) for each in endpoints):
         return "rules", "The node's access rules decide who can reach them."

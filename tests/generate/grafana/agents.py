@@ -195,6 +195,12 @@ _AT_NODES = (
         unit="ops",
     ),
     lines(
+        "Requests to join the fleet and to renew tokens",
+        "By status. 429 is a limit, 503 a problem of the database, and 410 a removed agent that still runs.",
+        ("sum by (route, status) (rate(pico_fleet_requests_total[$__rate_interval]))", "{{route}} {{status}}"),
+        unit="ops",
+    ),
+    lines(
         "Rebalanced tunnels",
         "Tunnels asked to move to another node (upstream.rebalance). If many return, check the load balancer.",
         ("sum by (instance) (rate(pico_upstreams_shed_total[$__rate_interval]))", "{{instance}} asked"),
