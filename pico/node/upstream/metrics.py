@@ -55,6 +55,7 @@ class Account:
     """The metrics of one endpoint.
 
     :ivar labels: the values of the labels ``tenant`` and ``endpoint``.
+    :ivar owner: whose share of the series the endpoint uses.
     :ivar tunnels: the number of connected tunnels.
     :ivar had_tunnels: whether the endpoint has had a tunnel to this node. If not, only its requests are reported.
     :ivar remotes: the upstreams through which requests are forwarded to other nodes.
@@ -63,6 +64,7 @@ class Account:
     """
 
     labels: tuple[str, str]
+    owner: str = ""
     tunnels: int = 0
     had_tunnels: bool = False
     remotes: set[RemoteUpstream] = attrs.field(factory=set)
@@ -88,6 +90,8 @@ class Traffic:
         #: Counts the tunnels that other processes of this node still hold.
         self.of_other_processes: Callable[[], Mapping[EndpointKey, int]] = dict
         self._accounts: FairTable[EndpointKey, Account] = FairTable(limit_of)
+        #: The accounts without tunnels, so that a new tunnel need not search for them.
+        self._unused: FairTable[EndpointKey, None] = FairTable()
         self._other = Account((DEFAULT_TENANT, OTHER))
         self._of: dict[TunnelUpstream, Account] = {}
         self._of_remote: dict[RemoteUpstream, Account] = {}
@@ -145,6 +149,7 @@ class Traffic:
         account = self._of[upstream] = self._account(upstream.key, upstream.owner)
         account.tunnels += 1
         account.had_tunnels = True
+        self._unused.pop(upstream.key)
 
     def closed(self, upstream: TunnelUpstream, reason: Failure) -> None:
         """Add a closed tunnel's counters to the totals. Call this while the counters are still readable."""
@@ -153,6 +158,8 @@ class Traffic:
         account = self._of.pop(upstream)
         account.ended.add(upstream)
         account.tunnels -= 1
+        if not account.tunnels and account is not self._other:
+            self._unused.put(account.owner, upstream.key, None)
         account.unused_since = self._clock.seconds()
 
     def remote_opened(self, remote: RemoteUpstream) -> None:
@@ -174,8 +181,9 @@ class Traffic:
         labels = (key.tenant, key.endpoint)
         if labels == self._other.labels or not (self._has_room() or (evict and self._evict_for(owner))):
             return self._other
-        account = Account(labels)
+        account = Account(labels, owner)
         self._accounts.put(owner, key, account)
+        self._unused.put(owner, key, None)
         return account
 
     def _has_room(self) -> bool:
@@ -191,7 +199,7 @@ class Traffic:
     def _evict_for(self, owner: str) -> bool:
         """Evict an endpoint for an owner's new endpoint; return whether that was possible."""
         displaced = self._accounts.displaced_by(owner)
-        unused = next((key for key in self._accounts.of(displaced) if not self._accounts[key].tunnels), None)
+        unused = next(iter(self._unused.of(displaced)), None)
         if unused is not None:
             self._merge(unused)
         elif displaced != owner:
@@ -204,6 +212,7 @@ class Traffic:
         """Remove an endpoint's own series, and count its traffic under the catch-all label from now on."""
         account = self._accounts[key]
         self._accounts.pop(key)
+        self._unused.pop(key)
         for remote in account.remotes:
             self._of_remote[remote] = self._other
             self._other.remotes.add(remote)
@@ -221,6 +230,7 @@ class Traffic:
         for key, account in list(self._accounts.items()):
             if not account.tunnels and not account.remotes and account.unused_since <= limit:
                 self._accounts.pop(key)
+                self._unused.pop(key)
 
     def _count_tunnels(self, accounts: Collection[Account]) -> Mapping[tuple[str, str], int]:
         """Return a mapping from tenant and endpoint to the number of tunnels in all processes of this node. Endpoints
