@@ -9,7 +9,8 @@ arrived, and how long that took.
 - The *rate* is the highest of the recent samples. A sample that saw no queue only shows how little there was to send,
   so it may raise the rate but not lower it.
 - The *window* is what the path carries in one delay, plus a short queue. The queue keeps the line busy between two
-  pongs, and lets the rate grow when the line becomes faster.
+  pongs, and lets the rate grow when the line becomes faster. A sample of the rate never counts with a longer delay than
+  it was taken with, because the line that has become longer may also have become slower.
 """
 
 from __future__ import annotations
@@ -53,11 +54,11 @@ class PathEstimate:
         "_late_samples",
         "_least_delay",
         "_probed_at",
-        "_rates",
         "_sample_at",
         "_sample_delay",
         "_sample_offset",
         "_sample_sent_at",
+        "_samples",
         "delay",
         "probe_at",
         "rate",
@@ -70,7 +71,8 @@ class PathEstimate:
         self._late_samples = 0
         self._least_delay = inf
         self._probed_at = 0.0
-        self._rates: list[float] = []
+        #: Recent rates, each with the ``window_seconds`` of its time.
+        self._samples: list[tuple[float, float]] = []
         # The current sample: the ping and the pong that began it, and the round-trip time of its fastest pong.
         self._sample_at = 0.0
         self._sample_offset = 0
@@ -101,19 +103,28 @@ class PathEstimate:
             self._continue_sample(offset, sent_at, now)
         self._last_pong_at = now
         self.probe_at = self._probed_at + self._probe_interval()
-        size = self.rate * self.window_seconds
+        size = self._carried()
         if self._flat_samples < _STARTUP_SAMPLES:
             self.window = max(STARTUP_WINDOW, int(size * _STARTUP_GAIN))
         else:
             self.window = max(MIN_WINDOW, int(size))
 
+    def _carried(self) -> float:
+        """Return how many bytes the path has been seen to carry in the time of one window."""
+        seconds, most = self.window_seconds, 0.0
+        for rate, seconds_then in self._samples:
+            most = max(most, rate * min(seconds, seconds_then))
+        return most
+
+    def _keep(self, samples: list[tuple[float, float]]) -> None:
+        self._samples = samples
+        self.rate = max([rate for rate, _ in samples])
+
     def _update_delay(self, delay: float, now: float, probe: bool) -> None:
         if probe and self._late_samples >= _LATE_SAMPLES:
+            self._keep(self._samples[-_LATE_SAMPLES:])  # the line has become slower, or longer, or both
             if delay > self.window_seconds:
-                self._flat_samples = 0  # the queue is not ours, and has held the rate down: find the rate again
-            else:
-                del self._rates[:-_LATE_SAMPLES]  # the queue was ours: the line has become slower
-                self.rate = max(self._rates)
+                self._flat_samples = 0  # the queue is not only ours, and may have held the rate down: find it again
             self._late_samples = 0
         if probe or delay < self.delay:
             self.delay = delay
@@ -149,7 +160,6 @@ class PathEstimate:
         else:
             late = self._sample_delay > self.window_seconds * 1.3
             self._late_samples = self._late_samples + 1 if late else 0
-        if queued or rate > self.rate:
-            self._rates = [*self._rates[1 - _SAMPLES_KEPT :], rate]
-            self.rate = max(self._rates)
+        if queued or rate * self.window_seconds > self._carried():
+            self._keep([*self._samples[1 - _SAMPLES_KEPT :], (rate, self.window_seconds)])
         self._start_sample(offset, sent_at, now)

@@ -176,6 +176,25 @@ class ChangingLineTests(SynchronousTestCase):
         self.assertGreater(share, 0.9)
         self.assertLess(queue, 0.15)
 
+    def test_queue_does_not_grow_after_the_line_has_become_much_slower_and_longer(self):
+        """On a real line, the retransmissions after such a drop delay the next probe."""
+        line = busy_line()
+        line.rate, line.delay = MBIT / 4, 0.4
+        self.assertLess(line.measure(10)[1], 4.5)
+        share, queue = line.measure(10)
+        self.assertGreater(share, 0.85)
+        self.assertLess(queue, 2)
+
+    def test_idle_tunnel_does_not_flood_a_line_that_has_become_slower_and_longer(self):
+        line = busy_line()
+        downloads, line.downloads = line.downloads, []
+        line.run(2)
+        line.rate, line.delay = MBIT, 2
+        line.now += 60
+        line.run(2.1)
+        line.downloads = downloads
+        self.assertLess(line.measure(8)[1], 2)
+
     def test_window_grows_after_the_rate_has_risen(self):
         line = busy_line()
         line.rate *= 10
