@@ -8,6 +8,8 @@ the line instead. Only Linux lets a program choose.
 from __future__ import annotations
 
 import socket
+import struct
+import sys
 from contextlib import suppress
 from typing import Protocol
 
@@ -18,11 +20,16 @@ BBR = "bbr"
 #: The size of the buffer for an algorithm's name (``TCP_CA_NAME_MAX``).
 _NAME_BYTES = 16
 
+#: The fields ``tcpi_rtt`` and ``tcpi_rttvar`` of Linux's ``tcp_info``, in microseconds.
+_ROUND_TRIP = struct.Struct("=68xII")
+
 
 class ConnectedSocket(Protocol):
     """The methods that the sockets of Twisted's and asyncio's transports share."""
 
     def getpeername(self) -> object: ...
+
+    def getsockopt(self, level: int, option: int, size: int, /) -> bytes: ...
 
     def setsockopt(self, level: int, option: int, value: bytes, /) -> None: ...
 
@@ -38,6 +45,17 @@ def prefer_bbr(connected: ConnectedSocket | None) -> None:
         peer = connected.getpeername()
         if isinstance(peer, tuple) and not is_local(peer[0]):
             connected.setsockopt(socket.IPPROTO_TCP, option, BBR.encode())
+
+
+def round_trip_of(connected: ConnectedSocket | None) -> float:
+    """Return the seconds that a round trip may take by the kernel's recent measurements; 0 if they are unknown."""
+    if connected is None or sys.platform != "linux":
+        return 0.0
+    try:
+        mean, deviation = _ROUND_TRIP.unpack(connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _ROUND_TRIP.size))
+    except (OSError, struct.error):
+        return 0.0
+    return float(mean + deviation) / 1e6
 
 
 def algorithm_for_tunnels(*, bbr: bool) -> str | None:

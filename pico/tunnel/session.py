@@ -27,8 +27,9 @@ from zope.interface import classImplements
 
 from pico.errors import TunnelBusy, TunnelError
 from pico.net.addresses import format_address
+from pico.net.congestion import round_trip_of
 from pico.net.http.transport import JOINED
-from pico.net.transport import StreamTransport
+from pico.net.transport import StreamTransport, socket_of
 from pico.net.turn import Turn
 from pico.tunnel.errors import StreamOverflowed, StreamRefused, StreamReset, TunnelTimedOut
 from pico.tunnel.stream import DONE, StreamHost, TunnelStream
@@ -565,6 +566,13 @@ class TunnelSession(StreamHost):
         else:
             self._timer.reset(delay)
 
+    def _recent_round_trip(self) -> float:
+        """Return how long a round trip has recently taken. The kernel measures more often than pings do, but it does not
+        see beyond a proxy.
+        """
+        below = getattr(self._carrier, "transport", None)  # of a WebSocket
+        return max(self._core.latest_rtt, round_trip_of(socket_of(below)))
+
     def _timed(self) -> None:
         self._timer = None
         self._timer_at = inf
@@ -575,7 +583,7 @@ class TunnelSession(StreamHost):
             return
         if self._phase is _OPEN:
             action = self._keepalive.handle_timer(now)
-            if action is Action.DEAD:
+            if action is Action.DEAD and not self._keepalive.extend(now, self._recent_round_trip()):
                 _log.info("tunnel with {peer} timed out", peer=format_address(self.get_peer()))
                 self._reason = Failure(TunnelTimedOut())
                 self.abort()

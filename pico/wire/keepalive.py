@@ -8,6 +8,11 @@ from typing import Final
 #: A timer that fires this many seconds late shows that this process was not running.
 _LATE: Final = 1.0
 
+#: How many round trips a slow line gets in addition to the timeout. TCP needs that many to replace a packet that was
+#: lost twice. The extra time is at most ``MAX_EXTRA`` seconds.
+_ROUND_TRIPS: Final = 6
+MAX_EXTRA: Final = 60.0
+
 
 class Action(enum.Enum):
     """The action that the owner of a :class:`KeepAlive` must take when its timer fires."""
@@ -27,7 +32,7 @@ class KeepAlive:
     The peer is then pinged once more.
     """
 
-    __slots__ = ("_heard", "_interval", "_pinged", "_timeout")
+    __slots__ = ("_extra", "_heard", "_interval", "_pinged", "_timeout")
 
     def __init__(self, interval: float = 30.0, timeout: float = 10.0) -> None:
         """:param interval: the seconds of silence before a ping. With 0, only :meth:`probe` causes pings.
@@ -36,6 +41,8 @@ class KeepAlive:
         self._interval = interval
         self._timeout = timeout
         self._heard = 0.0
+        #: The seconds that the unanswered ping gets in addition to the timeout.
+        self._extra = 0.0
         #: When the ping was sent that has not been answered yet.
         self._pinged: float | None = None
 
@@ -62,13 +69,21 @@ class KeepAlive:
         """
         if self._pinged is not None:
             return False
-        self._pinged = now
+        self._pinged, self._extra = now, 0.0
         return True
+
+    def extend(self, now: float, round_trip: float) -> bool:
+        """Give a peer that seems dead more time if its line has been slow, and return whether there is time left.
+
+        :param round_trip: how long a round trip has recently taken, in seconds.
+        """
+        self._extra = min(_ROUND_TRIPS * round_trip, MAX_EXTRA)
+        return now < (self.next_deadline() or 0.0)
 
     def next_deadline(self) -> float | None:
         """When to call :meth:`handle_timer`."""
         if self._pinged is not None:
-            return self._pinged + self._timeout
+            return self._pinged + self._timeout + self._extra
         return self._heard + self._interval if self._interval > 0 else None
 
     def handle_timer(self, now: float) -> Action:
@@ -78,5 +93,5 @@ class KeepAlive:
             return Action.NONE
         if self._pinged is not None and now < deadline + min(self._timeout, _LATE):
             return Action.DEAD
-        self._pinged = now
+        self._pinged, self._extra = now, 0.0
         return Action.PING

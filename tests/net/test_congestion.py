@@ -7,7 +7,7 @@ import socket
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.net.congestion import algorithm_for_tunnels, prefer_bbr
+from pico.net.congestion import algorithm_for_tunnels, prefer_bbr, round_trip_of
 
 
 class RecordingSocket:
@@ -26,6 +26,11 @@ class RecordingSocket:
 class CongestionTests(SynchronousTestCase):
     if not hasattr(socket, "TCP_CONGESTION"):
         skip = "only Linux lets a program choose"
+
+    def test_round_trip_is_known_only_while_a_socket_is_connected(self):
+        with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
+            self.assertTrue(0 < round_trip_of(client) < 10)
+        self.assertEqual((round_trip_of(client), round_trip_of(None)), (0, 0))
 
     def test_only_connections_to_other_machines_ask_for_bbr(self):
         for peer, values in (

@@ -41,6 +41,20 @@ class KeepAliveTests(SynchronousTestCase):
         self.assertEqual(protocol.log, ["made", "lost"])
         self.assertEqual(tunnel.clock.getDelayedCalls(), [])
 
+    def test_slow_line_gets_six_more_round_trips_up_to_a_minute(self) -> None:
+        for round_trips, extra in (([0.05], 0.3), ([4], 24), ([9, 30], 60), ([4, 0.05], 0.3)):
+            tunnel = LoneSession()
+            for number, round_trip in enumerate(round_trips):
+                tunnel.advance(30)
+                tunnel.advance(min(round_trip, 10))
+                tunnel.advance(max(round_trip - 10, 0))
+                tunnel.receive(pong(number))
+            for seconds in (30, 10, extra - 0.01):
+                tunnel.advance(seconds)
+            self.assertEqual(tunnel.closed, [])
+            tunnel.advance(0.02)
+            self.assertEqual(len(tunnel.closed), 1)
+
     def test_probe_pings_at_once(self) -> None:
         for interval in (30.0, 0.0):
             tunnel = LoneSession(settings=TunnelSettings(keepalive_interval=interval, keepalive_timeout=10))

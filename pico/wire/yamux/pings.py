@@ -16,9 +16,10 @@ class Pings:
 
     :ivar rtt: the round-trip time in seconds, once measured. It falls at once and rises slowly, because a pong that
         waited behind data says little about the path.
+    :ivar latest: the most recent measurement in seconds; 0 before the first.
     """
 
-    __slots__ = ("_allowed", "_count", "_second", "_sent_at", "_value", "rtt")
+    __slots__ = ("_allowed", "_count", "_second", "_sent_at", "_value", "latest", "rtt")
 
     def __init__(self, allowed: int) -> None:
         """:param allowed: the maximum number of pings per second that the peer may send."""
@@ -27,6 +28,7 @@ class Pings:
         self._second = 0.0
         self._sent_at: float | None = None
         self._value = 0
+        self.latest = 0.0
         self.rtt: float | None = None
 
     def send(self, now: float) -> int | None:
@@ -50,6 +52,7 @@ class Pings:
 
     def record(self, rtt: float) -> None:
         """Update the smoothed round-trip time, ``self.rtt``, with a new measurement in seconds."""
+        self.latest = rtt
         if self.rtt is None or rtt < self.rtt:
             self.rtt = rtt
         else:

@@ -167,6 +167,11 @@ class YamuxSession:
         return self._pings.rtt
 
     @property
+    def latest_rtt(self) -> float:
+        """The seconds that the most recently answered ping has taken; 0 before the first."""
+        return self._pings.latest
+
+    @property
     def ids_left(self) -> int:
         """How many streams can still be opened before the session must be replaced."""
         return max(0, (self._limits.last_stream_id - self._next_id + 1) // 2)
