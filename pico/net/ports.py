@@ -9,6 +9,7 @@ import os
 import socket
 from collections.abc import Callable, Iterable
 from errno import EACCES, EADDRINUSE
+from functools import partial
 from typing import Generic, TypeVar, cast
 
 import attrs
@@ -39,17 +40,21 @@ from twisted.internet.interfaces import (
 )
 from twisted.internet.posixbase import PosixReactorBase
 from twisted.internet.protocol import ClientFactory, DatagramProtocol, ServerFactory
+from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from pico.errors import ListenError
 from pico.net.addresses import format_host_port
+from pico.net.handshakes import HandshakeQueue, has_given_up, server_name_of
 from pico.net.kept_ports import KeptPorts, Port, allow_overlap
 from pico.net.transport import DirectClient, DirectServer, SocketName, address_of, keep_alive
 from pico.net.udp_port import DatagramPort
 from pico.net.waiters import SingleProtocolFactory
 
 IPAddress = IPv4Address | IPv6Address
+
+_log = Logger(namespace="net")
 
 
 def is_address(host: str) -> bool:
@@ -95,7 +100,10 @@ class _Lookup:
 
 
 #: Connections that may wait to be accepted.
-_BACKLOG = 1024
+_BACKLOG = 4096
+
+#: Connections that one port accepts in one turn of the reactor.
+_MAX_ACCEPTS = 256
 
 #: The largest value of a socket option.
 _MAX_INT = 2**31 - 1
@@ -229,10 +237,68 @@ class DirectPort(tcp.Port):
     accepts_backlog = False
     overlaps = False
 
+    @property
+    def _handshakes(self) -> HandshakeQueue | None:
+        """The reactor's queue of handshakes. Twisted's own reactors have none."""
+        return getattr(self.reactor, "handshakes", None)
+
+    def startListening(self) -> None:
+        #: The accepted sockets that wait in the reactor's queue of handshakes, and their peers.
+        self._waiting: dict[socket.socket, SocketName] = {}
+        tcp.Port.startListening(self)
+
+    def doRead(self) -> None:
+        """Accept clients, and create their protocols as soon as :mod:`pico.net.handshakes` allows."""
+        handshakes = self._handshakes
+        if handshakes is None:
+            tcp.Port.doRead(self)
+            return
+        try:
+            self._accept(handshakes)
+        except Exception:
+            _log.failure("accepting a client failed")  # The reactor would close the port.
+
+    def _accept(self, handshakes: HandshakeQueue) -> None:
+        attempts = range(min(_MAX_ACCEPTS, handshakes.room))
+        # Twisted's function recovers from a lack of file descriptors, during which it must not log.
+        with tcp._BuffersLogs(self._logger.namespace, self._logger.observer) as log:
+            for accepted, peer in tcp._accept(log, attempts, self.socket, tcp._reservedFD):
+                if handshakes.has_time:
+                    handshakes.run(partial(self._connect, accepted, peer, handshakes, ""))
+                else:
+                    accepted.setblocking(False)
+                    name, self._waiting[accepted] = server_name_of(accepted), peer
+                    step = partial(self._connect_waiting, accepted, handshakes, name)
+                    handshakes.add((self, name), step, has_begun=False)
+
+    def _connect_waiting(self, accepted: socket.socket, handshakes: HandshakeQueue, name: str = "") -> None:
+        peer = self._waiting.pop(accepted, None)
+        if peer is None:
+            return
+        if has_given_up(accepted):
+            accepted.close()
+        else:
+            self._connect(accepted, peer, handshakes, name)
+
+    def _connect(self, accepted: socket.socket, peer: SocketName, handshakes: HandshakeQueue, name: str) -> None:
+        if len(peer) == 4 and peer[3]:  # A link-local address needs its interface.
+            peer = (socket.getnameinfo(peer, socket.NI_NUMERICHOST | socket.NI_NUMERICSERV)[0], *peer[1:])
+        protocol = cast(IProtocolFactory, self.factory).buildProtocol(address_of(peer))
+        if protocol is None:
+            accepted.close()
+            return
+        self.sessionno += 1
+        transport = DirectServer(accepted, protocol, peer, self, self.sessionno, self.reactor)
+        transport.begin_handshake(handshakes, (self, name))
+        protocol.makeConnection(transport)
+
     def connectionLost(self, reason: Failure) -> None:
+        if self._handshakes is not None:
+            for accepted in list(self._waiting):
+                self._connect_waiting(accepted, self._handshakes)
         if self.accepts_backlog:
             self.numberAccepts = self.backlog
-            self.doRead()  # type: ignore[no-untyped-call]  # Twisted's, which has no types
+            tcp.Port.doRead(self)
         tcp.Port.connectionLost(self, reason)
 
     def createInternetSocket(self) -> socket.socket:

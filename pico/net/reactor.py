@@ -12,6 +12,7 @@ requests in flight would travel in one convoy, and each process on the path woul
 from __future__ import annotations
 
 import errno
+import resource
 import select
 import sys
 from collections.abc import Callable
@@ -20,6 +21,7 @@ from twisted.internet import epollreactor
 from twisted.internet.main import installReactor
 from twisted.logger import Logger
 
+from pico.net.handshakes import MAX_WAITING, HandshakeQueue
 from pico.net.kept_ports import KeptPorts
 
 assert sys.platform == "linux"
@@ -37,6 +39,7 @@ _log = Logger(namespace="reactor")
 class ShortEPollReactor(epollreactor.EPollReactor):
     """An epoll reactor for programs that keep no state in Twisted's logging context.
 
+    :ivar handshakes: shares each turn between new connections and everything else.
     :ivar kept_ports: the ports that outlive this process; ``None`` if all end with it.
     """
 
@@ -45,6 +48,8 @@ class ShortEPollReactor(epollreactor.EPollReactor):
     def __init__(self) -> None:
         self._turn_ends: list[Callable[[], None]] = []
         epollreactor.EPollReactor.__init__(self)
+        # Waiting sockets do not count against any port's limit, so they must leave file descriptors for the rest.
+        self.handshakes = HandshakeQueue(self, min(MAX_WAITING, resource.getrlimit(resource.RLIMIT_NOFILE)[1] // 2))
 
     def call_at_turn_end(self, call: Callable[[], None]) -> None:
         """Run ``call`` once, at the end of this reactor iteration."""

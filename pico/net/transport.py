@@ -22,7 +22,7 @@ import select
 import socket
 import struct
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from contextlib import suppress
 from errno import EINTR, ENOBUFS, EWOULDBLOCK
 from functools import partial
@@ -34,6 +34,8 @@ from twisted.internet.error import ConnectionDone, ConnectionLost
 from twisted.internet.interfaces import IAddress, IProducer, IProtocol, IReactorFDSet, IReactorTime
 from twisted.internet.main import CONNECTION_DONE, CONNECTION_LOST
 from twisted.protocols.policies import ProtocolWrapper
+
+from pico.net.handshakes import HANDSHAKE_READS, HandshakeQueue
 
 #: An address as the socket module has it: host and port, for IPv6 also flow label and scope.
 SocketName = tuple[str, int] | tuple[str, int, int, int]
@@ -120,6 +122,13 @@ def reset_on_exit(transport: object) -> None:
         connection.set_reset_on_exit(True)
 
 
+def end_handshake(transport: object) -> None:
+    """Treat an accepted connection as established traffic from now on; see :mod:`pico.net.handshakes`."""
+    connection = _connection_below(transport)
+    if connection is not None:
+        connection.handshake_reads = 0
+
+
 def limit_unacknowledged(transport: object, seconds: float) -> None:
     """Make the kernel drop a connection whose sent data stays unacknowledged for ``seconds`` (TCP_USER_TIMEOUT).
 
@@ -171,6 +180,7 @@ class DirectConnection(tcp.Connection):
     :cvar least_read_size: the smallest size of a read after filled ones that took longer than ``read_time``.
     :cvar read_time: seconds that the protocol should need for one read. Some input costs much more per byte than bulk
         data, such as tiny frames, and the other connections wait meanwhile.
+    :ivar handshake_reads: how many more reads count as steps of a handshake.
     """
 
     read_size = 65536
@@ -188,6 +198,8 @@ class DirectConnection(tcp.Connection):
         self.dataBuffer = b""
         self.disconnecting = False
         self._resets_on_exit = False
+        self.handshake_reads = 0
+        self._is_reading_step = False
         self.producer = None
         self.streamingProducer = False
 
@@ -284,6 +296,8 @@ class DirectConnection(tcp.Connection):
     # Twisted's mixin declares the type of the function that it assigns here to abort a connection.
     def doRead(self) -> ConnectionLost | ConnectionDone | None:  # type: ignore[override]
         """Read from the socket once, and pass the data to the protocol."""
+        if self.handshake_reads and not self._is_reading_step:
+            return self._read_in_handshake()
         try:
             data = self.socket.recv(self._read_next)
         except OSError as error:
@@ -304,6 +318,9 @@ class DirectConnection(tcp.Connection):
             self._read_next = max(size // 4, self.least_read_size)
         return None
 
+    def _read_in_handshake(self) -> ConnectionLost | ConnectionDone | None:
+        raise NotImplementedError
+
 
 class DirectServer(DirectConnection, tcp.Server):
     """An accepted connection; made by :class:`pico.net.ports.DirectPort`.
@@ -313,6 +330,12 @@ class DirectServer(DirectConnection, tcp.Server):
 
     #: The peer and host addresses to report instead of the socket's own addresses.
     _addresses: tuple[IAddress, IAddress] | None = None
+
+    _handshakes: HandshakeQueue
+    _group: Hashable
+
+    #: Whether the reactor does not watch the socket, because the next read waits in the queue of handshakes.
+    _is_queued = False
 
     def __init__(
         self,
@@ -325,6 +348,48 @@ class DirectServer(DirectConnection, tcp.Server):
     ) -> None:
         self.init_attributes()
         super().__init__(sock, protocol, unmapped(client), server, sessionno, reactor)
+
+    def begin_handshake(self, handshakes: HandshakeQueue, group: Hashable) -> None:
+        """Let the first reads of this connection take turns with other handshakes."""
+        self._handshakes, self._group = handshakes, group
+        self.handshake_reads = HANDSHAKE_READS
+
+    def startReading(self) -> None:
+        if not self._is_queued:
+            self.reactor.addReader(self)
+
+    def stopReading(self) -> None:
+        self._is_queued = False
+        self.reactor.removeReader(self)
+
+    def _read_in_handshake(self) -> ConnectionLost | ConnectionDone | None:
+        if self._handshakes.has_time:
+            return self._handshakes.run(self._read_step)
+        self.stopReading()
+        self._is_queued = True
+        self._handshakes.add(self._group, self._read_queued, has_begun=True)
+        return None
+
+    def _read_step(self) -> ConnectionLost | ConnectionDone | None:
+        self.handshake_reads = max(0, self.handshake_reads - 1)
+        self._is_reading_step = True
+        try:
+            return self.doRead()
+        finally:
+            self._is_reading_step = False
+
+    def _read_queued(self) -> None:
+        """Do what the reactor does for a readable socket, unless the connection was paused or closed meanwhile."""
+        if not self._is_queued:
+            return
+        self._is_queued = False
+        self.startReading()
+        why: Exception | None = CONNECTION_LOST  # if the protocol raises an exception
+        try:
+            why = self._read_step()
+        finally:
+            if why:
+                self.reactor._disconnectSelectable(self, why, True)  # type: ignore[attr-defined]  # the epoll reactor's
 
     def use_addresses(self, peer: IAddress, host: IAddress) -> None:
         """Report these addresses instead of the socket's own, such as the addresses from a PROXY header."""

@@ -38,6 +38,7 @@ from pico.tools.bench.figures import make_table, parse_h2load
 from pico.tools.bench.programs import NGINX, start_origin, start_routes
 from tests.benchmark.access import start_access
 from tests.benchmark.applications import start_applications
+from tests.benchmark.fleet import make_fleet_table, measure_fleet
 from tests.benchmark.handshakes import connect
 from tests.benchmark.lines import make_lines_table, measure_lines
 from tests.benchmark.programs import Bench, start_inspected, start_tls
@@ -129,7 +130,11 @@ MEASUREMENTS = {
     "nodes": measure_two_nodes,
     "tunnels": measure_tunnels,
     "lines": measure_lines,
+    "fleet": measure_fleet,
 }
+
+#: The measurements that start their programs for each sample. Alone, they run for three rounds instead of five.
+_SLOW = {"lines", "fleet"}
 
 
 # Main program
@@ -137,7 +142,7 @@ MEASUREMENTS = {
 
 def run(bench: Bench, rounds: int, measurements: Sequence[str]) -> None:
     say("starting all programs")
-    if set(measurements) != {"lines"}:  # which starts its programs for each sample
+    if not _SLOW.issuperset(measurements):
         second = start_origin(bench)
         start_routes(bench, second, measurements)
         if not {"tls", "http2"}.isdisjoint(measurements):
@@ -161,7 +166,7 @@ def main() -> None:
     parser.add_argument("--base", nargs="*", default=[], metavar="PROGRAM", help="compare with these builds, in order")
     parser.add_argument("--only", nargs="*", default=[], choices=MEASUREMENTS, help="measure nothing else")
     parser.add_argument("--frp", type=Path, metavar="FOLDER", help="compare slow lines with its frps and frpc")
-    parser.add_argument("--rounds", type=int, help="the number of rounds (5, or 3 with --only lines)")
+    parser.add_argument("--rounds", type=int, help="the number of rounds (5, or 3 with --only lines or fleet)")
     parser.add_argument("--quick", action="store_true", help="one short round")
     parser.add_argument("--results", type=Path, default=RESULTS, help="file for all samples (%(default)s)")
     options = parser.parse_args()
@@ -185,7 +190,7 @@ def main() -> None:
     try:
         bench = Bench(testbed, builds, *(QUICK if options.quick else FULL))
         bench.frp = options.frp and options.frp.absolute()
-        rounds = options.rounds or (1 if options.quick else 3 if options.only == ["lines"] else 5)
+        rounds = options.rounds or (1 if options.quick else 3 if options.only and _SLOW.issuperset(options.only) else 5)
         run(bench, rounds, options.only or list(MEASUREMENTS))
     except (SkipTest, PicoError) as missing:
         sys.exit(f"make bench: {missing}")
@@ -198,11 +203,17 @@ def main() -> None:
     print(machine)
     if bench.samples:
         print(f"\n{make_table(bench.samples, tables)}")
+    if bench.fleet_samples:
+        print(f"\n{make_fleet_table(bench.fleet_samples)}")
     if bench.line_samples:
         print(f"\n{make_lines_table(bench.line_samples)}")
     options.results.parent.mkdir(exist_ok=True)
     options.results.write_text(
-        json.dumps({"machine": machine, "samples": bench.samples | bench.line_samples}, indent=2, ensure_ascii=False),
+        json.dumps(
+            {"machine": machine, "samples": bench.samples | bench.line_samples | bench.fleet_samples},
+            indent=2,
+            ensure_ascii=False,
+        ),
         "utf-8",
     )
 

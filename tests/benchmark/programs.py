@@ -24,6 +24,7 @@ class Bench(programs.Bench):
     :ivar inspected: routes over an agent without and with its inspector, by build.
     :ivar frp: the folder that contains frps and frpc, if slow lines are compared with frp.
     :ivar line_samples: the samples of slow lines, which are compared with a direct connection instead of nginx.
+    :ivar fleet_samples: the samples of reconnecting agents, which are compared only between builds.
     """
 
     streams: dict[str, list[Route]] = attrs.field(factory=dict)
@@ -32,6 +33,7 @@ class Bench(programs.Bench):
     access: dict[str, tuple[Route, Route]] = attrs.field(factory=dict)
     frp: Path | None = None
     line_samples: Samples = attrs.field(factory=dict)
+    fleet_samples: Samples = attrs.field(factory=dict)
 
 
 def start_tls(bench: Bench, second: Route) -> None:

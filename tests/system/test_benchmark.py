@@ -50,3 +50,13 @@ class BenchmarkTests(SystemTestCase):
         samples = json.loads(results.read_text())["samples"]
         self.assertEqual(set(samples["home: one upload, Mbit/s"]), {"no tunnel", "Pico, this"})
         self.assertEqual(set(samples["lossy: page, s"]), {"no tunnel", "Pico, this", "Pico, this, without BBR"})
+
+    def test_reconnecting_fleet_is_measured(self):
+        results = self.testbed.directory / "results.json"
+        build = f"this={Path(sys.executable).with_name('pico')}"
+        options = ["--quick", "--only", "fleet", f"--results={results}"]
+        ended = run([sys.executable, "-m", "tests.benchmark", build, *options], timeout=600)
+        self.assertEqual(ended.returncode, 0, ended.stderr)
+        samples = json.loads(results.read_text())["samples"]
+        for figure in ("one node: failed attempts to connect", "a node is killed: failed requests"):
+            self.assertEqual(samples[figure], {"Pico, this": [0]})

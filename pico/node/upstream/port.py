@@ -45,7 +45,7 @@ from pico.net.http.headers import header_value
 from pico.net.http.responses import Response, error_response
 from pico.net.http.server import Application, HTTPServerProtocol, RequestHandler, ServerSettings, host_of
 from pico.net.http1.server import HTTP1ServerProtocol
-from pico.net.transport import reset_on_exit, socket_of
+from pico.net.transport import end_handshake, reset_on_exit, socket_of
 from pico.net.waiters import wait_until
 from pico.net.websocket import WebSocketTransport
 from pico.node.fair_table import FairTable
@@ -464,6 +464,7 @@ class UpstreamPort(Application):
         if not agent.is_piko:
             lines = [*lines, *self._lines_for(upstream, access)]
         self._handshakes.pop(server)
+        end_handshake(server.transport)
         server.send_head(101, b"", lines, length=None)
         self._upstreams[upstream] = server in self._internal
         self._tenants.add(key)

@@ -1,0 +1,156 @@
+"""Tests for :mod:`pico.net.handshakes`, with real sockets and a clock that only the tests advance."""
+
+from __future__ import annotations
+
+import contextlib
+import select
+import socket
+import ssl
+
+from twisted.internet.protocol import Protocol, ServerFactory
+from twisted.trial.unittest import SynchronousTestCase
+
+from pico.net.handshakes import HANDSHAKE_READS, MAX_SHARE, SHARE, HandshakeQueue
+from pico.net.ports import listen_tcp
+from pico.net.reactor import ShortEPollReactor
+from pico.net.transport import end_handshake
+
+#: The seconds that each read takes, so that three of them use up the share of a turn.
+COST = SHARE * 0.4
+
+
+def client_hello(name):
+    sent = ssl.MemoryBIO()
+    with contextlib.suppress(ssl.SSLWantReadError):
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), sent, server_hostname=name).do_handshake()
+    return sent.read()
+
+
+class Costly(Protocol):
+    def connectionMade(self):
+        self.factory.test.now += COST
+        self.factory.test.connections.append(self)
+
+    def dataReceived(self, data):
+        self.factory.test.now += COST
+        self.factory.test.reads.append(data)
+        if data == b"fail":
+            raise ValueError(data)
+
+
+class HandshakeTests(SynchronousTestCase):
+    def setUp(self):
+        self.now, self.reads, self.connections = 0.0, [], []
+        self.reactor = ShortEPollReactor()
+        self.reactor.seconds = lambda: self.now
+        self.addCleanup(self.close)
+        self.port = self.listen()
+
+    def close(self):
+        self.reactor.disconnectAll()
+        self.reactor.waker.connectionLost(None)
+        self.reactor._poller.close()  # noqa: SLF001 - reactors have no public way to close
+
+    def listen(self):
+        factory = ServerFactory.forProtocol(Costly)
+        factory.test, factory.noisy = self, False
+        return listen_tcp(self.reactor, "127.0.0.1", 0, factory, setting="test")
+
+    def connect(self, data, port=None):
+        client = socket.create_connection(("127.0.0.1", (port or self.port).getHost().port))
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.addCleanup(client.close)
+        client.sendall(data)
+        return client
+
+    def turn(self, count=1):
+        """Run turns of the reactor, and return the time of the longest."""
+        longest = 0.0
+        for _ in range(count):
+            began = self.now
+            self.reactor.runUntilCurrent()
+            self.reactor.doPoll(0)
+            longest = max(longest, self.now - began)
+        return longest
+
+    def test_crowd_is_served_in_order_and_in_short_turns(self):
+        for number in range(100):
+            self.connect(b"%d" % number)
+        self.assertLess(self.turn(100), 2 * (SHARE + COST))
+        self.assertEqual(sorted(map(int, self.reads)), list(range(100)))
+        self.assertLess(self.reads.index(b"10"), self.reads.index(b"90"))
+
+    def test_established_connections_are_read_in_the_next_turn(self):
+        tunnel, busy = self.connect(b"x"), self.connect(b"x")
+        self.turn(3)
+        end_handshake(self.connections[0].transport)
+        for _ in range(HANDSHAKE_READS):
+            busy.sendall(b"x")
+            self.turn(2)
+        for _ in range(100):
+            self.connect(b"crowd")
+        self.turn(5)
+        tunnel.sendall(b"tunnel"), busy.sendall(b"busy")
+        self.turn()
+        self.assertLessEqual({b"tunnel", b"busy"}, set(self.reads))
+
+    def test_other_ports_and_server_names_do_not_wait_behind_a_crowd(self):
+        agent, visitor = client_hello("example.com"), client_hello("app.example.com")
+        for _ in range(100):
+            self.connect(agent)
+        self.connect(visitor)
+        self.connect(b"probe", self.listen())
+        self.turn(6)
+        self.assertLessEqual({visitor, b"probe"}, set(self.reads))
+        self.assertLess(len(self.reads), 20)
+
+    def test_clients_that_have_given_up_cost_nothing_but_half_closed_requests_are_served(self):
+        for _ in range(10):
+            self.connect(b"crowd")
+        for first in (client_hello("example.com"), b"GET /pico/v1/upstream/e HTTP/1.1\r\n", b"GET / HTTP/1.0\r\n\r\n"):
+            self.connect(first).shutdown(socket.SHUT_WR)
+        self.turn(20)
+        self.assertEqual((len(self.connections), self.reads[10:]), (11, [b"GET / HTTP/1.0\r\n\r\n"]))
+
+    def test_queued_read_respects_a_pause_and_an_abort(self):
+        for number in range(10):
+            self.connect(b"%d" % number)
+        self.turn(2)
+        paused, aborted = (each.transport for each in self.connections[-2:])
+        paused.pauseProducing(), aborted.abortConnection()
+        self.turn(20)
+        self.assertEqual(len(self.reads), 8)
+        paused.resumeProducing()
+        self.turn(2)
+        self.assertEqual(len(self.reads), 9)
+
+    def test_protocol_that_fails_in_a_queued_read_loses_only_its_connection(self):
+        clients = [self.connect(b"fail" if number == 8 else b"x") for number in range(10)]
+        self.turn(20)
+        self.assertEqual((len(self.flushLoggedErrors(ValueError)), len(self.reads)), (1, 10))
+        self.assertEqual(select.select(clients, [], [], 0)[0], [clients[8]])
+
+    def test_closing_port_serves_the_clients_that_it_has_accepted(self):
+        for _ in range(20):
+            self.connect(b"x")
+        self.turn()
+        self.port.stopListening()
+        self.turn(20)
+        self.assertEqual((len(self.connections), len(self.reads)), (20, 20))
+
+    def test_clients_beyond_the_limit_wait_in_the_backlog(self):
+        self.reactor.handshakes = handshakes = HandshakeQueue(self.reactor, 5)
+        for _ in range(30):
+            self.connect(b"x")
+        self.turn(3)
+        self.assertEqual(handshakes.room, 0)
+        self.turn(40)
+        self.assertEqual((len(self.reads), handshakes.room), (30, 5))
+
+    def test_share_grows_with_the_rest_of_the_turn_up_to_a_limit(self):
+        for _ in range(100):
+            self.connect(b"x")
+        self.turn()
+        for rest, share in ((0.04, 0.02), (10, MAX_SHARE)):
+            self.now += rest
+            self.assertApproximates(self.turn(), share, 1.1 * COST)
