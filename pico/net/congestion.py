@@ -52,7 +52,9 @@ def round_trip_of(connected: ConnectedSocket | None) -> float:
     if connected is None or sys.platform != "linux":
         return 0.0
     try:
-        mean, deviation = _ROUND_TRIP.unpack(connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _ROUND_TRIP.size))
+        mean, deviation = _ROUND_TRIP.unpack(
+            connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _ROUND_TRIP.size)
+        )
     except (OSError, struct.error):
         return 0.0
     return float(mean + deviation) / 1e6

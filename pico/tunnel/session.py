@@ -567,8 +567,8 @@ class TunnelSession(StreamHost):
             self._timer.reset(delay)
 
     def _recent_round_trip(self) -> float:
-        """Return how long a round trip has recently taken. The kernel measures more often than pings do, but it does not
-        see beyond a proxy.
+        """Return how long a round trip has recently taken. The kernel measures more often than pings do, but it does
+        not see beyond a proxy.
         """
         below = getattr(self._carrier, "transport", None)  # of a WebSocket
         return max(self._core.latest_rtt, round_trip_of(socket_of(below)))

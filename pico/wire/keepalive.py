@@ -77,7 +77,8 @@ class KeepAlive:
 
         :param round_trip: how long a round trip has recently taken, in seconds.
         """
-        self._extra = min(_ROUND_TRIPS * round_trip, MAX_EXTRA)
+        # One second at a time, so that the owner's timer is not late for the next ping if the peer responds.
+        self._extra = min(_ROUND_TRIPS * round_trip, MAX_EXTRA, self.silence(now) - self._timeout + 1.0)
         return now < (self.next_deadline() or 0.0)
 
     def next_deadline(self) -> float | None:

@@ -42,17 +42,18 @@ class KeepAliveTests(SynchronousTestCase):
         self.assertEqual(tunnel.clock.getDelayedCalls(), [])
 
     def test_slow_line_gets_six_more_round_trips_up_to_a_minute(self) -> None:
-        for round_trips, extra in (([0.05], 0.3), ([4], 24), ([9, 30], 60), ([4, 0.05], 0.3)):
+        def wait(seconds):
+            for _ in range(int(seconds * 8)):
+                tunnel.advance(1 / 8)
+
+        for round_trips, extra in (([0.125], 0.75), ([4], 24), ([9, 30], 60), ([4, 11, 0.125], 0.75)):
             tunnel = LoneSession()
             for number, round_trip in enumerate(round_trips):
-                tunnel.advance(30)
-                tunnel.advance(min(round_trip, 10))
-                tunnel.advance(max(round_trip - 10, 0))
+                wait(30 + round_trip)
                 tunnel.receive(pong(number))
-            for seconds in (30, 10, extra - 0.01):
-                tunnel.advance(seconds)
+            wait(30 + 10 + extra - 0.125)
             self.assertEqual(tunnel.closed, [])
-            tunnel.advance(0.02)
+            wait(0.125)
             self.assertEqual(len(tunnel.closed), 1)
 
     def test_probe_pings_at_once(self) -> None:
