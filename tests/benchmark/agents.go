@@ -5,12 +5,19 @@
 // Each agent opens a TLS tunnel for an endpoint of its own within one second, and answers pings. It begins with the
 // first address, and chooses among the others once it has lost a tunnel. Whenever all agents have connected, the
 // program prints one line of JSON. It exits if that takes more than two minutes.
+//
+// If DATABASE and SECRET are set to the parts of an invitation, the agents first join the fleet, print a line, and wait
+// for a line of input. Each of them then gets a new token before it opens its tunnel.
 package main
 
 import (
 	"bufio"
+	"bytes"
+	"crypto/ed25519"
 	"crypto/tls"
+	"encoding/base64"
 	"encoding/binary"
+	"encoding/json"
 	"fmt"
 	"io"
 	"log"
@@ -19,6 +26,7 @@ import (
 	"net/http"
 	"os"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -26,19 +34,74 @@ import (
 const timeout = 10 * time.Second
 
 const request = "GET /piko/v1/upstream/%s HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n" +
-	"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Version: 13\r\n\r\n"
+	"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Version: 13\r\n%s\r\n"
 
 var connected, failed atomic.Int64
 
+func dial(address string) (*tls.Conn, error) {
+	return tls.DialWithDialer(&net.Dialer{Timeout: timeout}, "tcp", address, &tls.Config{InsecureSkipVerify: true})
+}
+
+// grant holds the fields of the responses from the fleet's routes.
+type grant struct{ Challenge, Name, Token string }
+
+// prove signs a challenge, and sends the proof to a route of the fleet. The token of the result is empty after a failure.
+func prove(address, route, secret string, key ed25519.PrivateKey) (result grant) {
+	conn, err := dial(address)
+	if err != nil {
+		return
+	}
+	defer conn.Close()
+	in := bufio.NewReaderSize(conn, 512)
+	post := func(route string, value any) bool {
+		conn.SetDeadline(time.Now().Add(timeout))
+		body, _ := json.Marshal(value)
+		request, _ := http.NewRequest("POST", "https://localhost/pico/v1/fleet/"+route, bytes.NewReader(body))
+		request.Header.Set("Content-Type", "application/json")
+		request.Write(conn)
+		response, err := http.ReadResponse(in, request)
+		if err != nil {
+			return false
+		}
+		body, _ = io.ReadAll(response.Body)
+		return response.StatusCode == 200 && json.Unmarshal(body, &result) == nil
+	}
+	if post("challenge", struct{}{}) {
+		database, encode := os.Getenv("DATABASE"), base64.RawURLEncoding.EncodeToString
+		signature := ed25519.Sign(key, []byte("pico fleet 1\n"+database+"\n"+result.Challenge))
+		post(route, map[string]string{"database": database, "key": encode(key.Public().(ed25519.PublicKey)),
+			"challenge": result.Challenge, "signature": encode(signature), "secret": secret})
+	}
+	return
+}
+
+// join lets one agent join the fleet for each element of keys, a hundred at a time.
+func join(address string, keys []ed25519.PrivateKey) {
+	var joining sync.WaitGroup
+	for first := 0; first < 100; first++ {
+		joining.Add(1)
+		go func(number int) {
+			defer joining.Done()
+			for ; number < len(keys); number += 100 {
+				_, keys[number], _ = ed25519.GenerateKey(nil)
+				if prove(address, "join", os.Getenv("SECRET"), keys[number]).Token == "" {
+					log.Fatal("an agent could not join")
+				}
+			}
+		}(first)
+	}
+	joining.Wait()
+}
+
 // tunnel keeps one tunnel open for as long as it lasts, and returns whether it was accepted.
-func tunnel(address, endpoint string) bool {
-	conn, err := tls.DialWithDialer(&net.Dialer{Timeout: timeout}, "tcp", address, &tls.Config{InsecureSkipVerify: true})
+func tunnel(address, endpoint, lines string) bool {
+	conn, err := dial(address)
 	if err != nil {
 		return false
 	}
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(timeout))
-	fmt.Fprintf(conn, request, endpoint)
+	fmt.Fprintf(conn, request, endpoint, lines)
 	in := bufio.NewReaderSize(conn, 512)
 	if response, err := http.ReadResponse(in, nil); err != nil || response.StatusCode != 101 {
 		return false
@@ -73,11 +136,16 @@ func answerPings(in io.Reader, out io.Writer) {
 	}
 }
 
-func agent(endpoint string, addresses []string) {
-	address := addresses[0]
+func agent(endpoint string, key ed25519.PrivateKey, addresses []string) {
+	address, lines := addresses[0], ""
 	for wait := time.Second; ; {
 		time.Sleep(time.Duration(rand.Int63n(int64(wait))))
-		if !tunnel(address, endpoint) {
+		if key != nil {
+			if granted := prove(address, "token", "", key); granted.Token != "" {
+				key, endpoint, lines = nil, granted.Name, "Authorization: Bearer "+granted.Token+"\r\n"
+			}
+		}
+		if key != nil || !tunnel(address, endpoint, lines) {
 			failed.Add(1)
 			if wait < 8*time.Second {
 				wait *= 2
@@ -93,8 +161,14 @@ func agent(endpoint string, addresses []string) {
 
 func main() {
 	count, _ := strconv.ParseInt(os.Args[2], 10, 64)
-	for number := int64(0); number < count; number++ {
-		go agent(fmt.Sprintf("%s-%d", os.Args[1], number), os.Args[3:])
+	keys := make([]ed25519.PrivateKey, count)
+	if os.Getenv("SECRET") != "" {
+		join(os.Args[3], keys)
+		fmt.Println("{}")
+		fmt.Scanln()
+	}
+	for number, key := range keys {
+		go agent(fmt.Sprintf("%s-%d", os.Args[1], number), key, os.Args[3:])
 	}
 	for {
 		start := time.Now()

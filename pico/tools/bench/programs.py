@@ -73,6 +73,7 @@ class Node:
     program: Program
     proxy: int
     upstream: int
+    admin: int
     gossip: int
     seconds: float
 
@@ -201,7 +202,7 @@ def start_node(bench: Bench, command: Sequence[str], *flags: str, access_log: bo
     # Outside of the source tree, which Python would import instead of the installed package.
     program = bench.testbed.start("node", command, cwd=bench.testbed.directory)
     wait_for(admin, "/ready")
-    return Node(program, proxy, upstream, gossip, time.perf_counter() - began)
+    return Node(program, proxy, upstream, admin, gossip, time.perf_counter() - began)
 
 
 def start_agent(
