@@ -63,7 +63,7 @@ def list_agents(
         click.echo("no agent matches" if wanted else "no agents; invite one with 'pico fleet invite'")
     else:
         columns = ("AGENT", "STATE", "VERSION", "SYSTEM", "ADDRESS", "ENDPOINTS")
-        click.echo(table(columns, map(_row, found.values()), spare=["SYSTEM", "ADDRESS", "VERSION"]))
+        click.echo(table(columns, map(_row, found.values()), spare=["SYSTEM", "ADDRESS", "VERSION"]).rstrip())
 
 
 def _row(agent: ListedAgent) -> list[str]:
@@ -106,7 +106,8 @@ def show(agent: str, tenant: str, url: AdminURL, output: str) -> None:
     click.echo("\n".join(f"{name:<11}{printable(value)}" for name, value in facts.items() if value))
     if found.tunnels:
         columns = ("ENDPOINT", "SERVICE", "HOST", "NODE", "ROUND TRIP")
-        click.echo("\n" + table(columns, map(_tunnel_row, found.tunnels), right=["ROUND TRIP"], spare=["HOST", "NODE"]))
+        tunnels = table(columns, map(_tunnel_row, found.tunnels), right=["ROUND TRIP"], spare=["HOST", "NODE"])
+        click.echo(f"\n{tunnels.rstrip()}")
     if found.events:
         click.echo("\n" + "\n".join(map(event_line, reversed(found.events[:_RECENT_EVENTS]))))
 

@@ -129,7 +129,7 @@ def usage(month: str, tenant: str, endpoint: str, url: AdminURL, output: str) ->
         click.echo(f"no usage in {month or 'this month'}")
     else:
         amounts = ("REQUESTS", "CONNECTIONS", "FROM CLIENTS", "TO CLIENTS")
-        click.echo(table(("DAY", "TENANT", "ENDPOINT", *amounts), map(_usage_row, found), right=amounts))
+        click.echo(table(("DAY", "TENANT", "ENDPOINT", *amounts), map(_usage_row, found), right=amounts).rstrip())
 
 
 def _usage_row(each: Usage) -> list[str]:

@@ -174,7 +174,7 @@ def _list(page: AgentPage, summary: Summary, now: float, wanted: AgentFilter) ->
     return (
         f'<section class="state"><h1>{headline} offline</h1><form class="search" role="search">'
         '<label class="vh" for="q">Search agents</label><input id="q" name="q" type="search" '
-        f'placeholder="Search names, hosts, endpoints, labels" value="{escape(wanted.search)}"></form></section>'
+        f'placeholder="Name, host, endpoint or label" value="{escape(wanted.search)}"></form></section>'
         f'<div class="fleet">{table}</div>'
         + (f'<nav class="pages" aria-label="Pages of agents">{links}</nav>' if links else "")
     )

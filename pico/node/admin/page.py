@@ -280,10 +280,10 @@ def _strokes(requests: Sequence[int], errors: Sequence[int], *, width: int, step
 
 
 def _spark(row: NodeRow | EndpointRow, minutes: int) -> str:
-    """Render a small chart with one bar per minute, and the rate of its highest bar."""
+    """Render a small chart with one bar per minute, and the value of its highest bar."""
     requests = row.requests
     strokes = _strokes(requests, row.errors, width=minutes * 4, step=4, bottom=20, height=14)
-    peak = f"peak {_rate(max(requests) / 60)}" if any(requests) else ""
+    peak = f"max {max(requests):,}/min" if any(requests) else ""
     return (
         f'<div class="scaled"><svg class="spark" viewBox="0 0 {minutes * 4} 20" height="20" preserveAspectRatio="none" '
         f'aria-hidden="true">{strokes}</svg><small>{peak}</small></div>'

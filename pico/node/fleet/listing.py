@@ -23,7 +23,7 @@ PlainText = Annotated[str, msgspec.Meta(pattern=r"^[^\x00-\x1f]*\Z", max_length=
 _RECENT_EVENTS: Final = 50
 
 #: The number of offline agents that a summary names.
-_NAMED: Final = 5
+_NAMED: Final = 3
 
 #: The joined agents and the connected guests, with the columns of :class:`ListedAgent`.
 _LISTED: Final = """(
