@@ -311,6 +311,18 @@ class CertificateTests(CertificateTestCase):
         self.net.advance(150)
         self.assertEqual(self.get("new.example.com", "a"), "200 hello")
 
+    def test_failed_renewal_causes_one_event(self) -> None:
+        self.start("a")
+        self.net.agent(Service(), "web", node="a")
+        self.get("web.example.com", "a")
+        self.assertEqual(self.net.status("/fleet/events", node="a")["events"], [])
+        self.authorities.down = True
+        self.net.advance(5 * RENEWAL)
+        self.assertGreater(len(self.authorities.orders), 2)
+        (event,) = self.net.status("/fleet/events", node="a")["events"]
+        found = (event["type"], event["data"]["certificate"], event["data"]["problem"])
+        self.assertEqual(found, ("certificate.failed", "web.example.com", "the authority is down"))
+
     def test_certificates_survive_a_restart(self) -> None:
         self.start("a")
         self.net.agent(Service(), "web", node="a")

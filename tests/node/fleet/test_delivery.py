@@ -1,0 +1,116 @@
+"""How complete nodes deliver events, and how they serve them from a cursor."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+
+from pico.config.notify import Receiver as Settings
+from pico.node.fleet.connection import make_connection
+from pico.node.fleet.delivery import RETRY_PERIOD, TIMEOUT
+from pico.node.fleet.events import RETENTION, record_failed_renewal
+from tests.log_events import keep_log_events
+from tests.node.fleet.history import JOINED, HistoryTestCase, Receiver
+from tests.node.tokens.support import NOW
+
+REMOVED = "agent.removed"
+
+
+class DeliveryTests(HistoryTestCase):
+    def change(self, *statements):
+        with closing(sqlite3.connect(self.fleet.database.path)) as database, database:
+            for statement in statements:
+                database.execute(statement)
+
+    def test_failed_delivery_holds_back_only_its_agent_and_survives_a_crash(self):
+        fleet = self.start()
+        fleet.receiver.respond = lambda event: 500 if event["data"]["name"] == "x" else 204
+        for name in "xy":
+            fleet.device(name)
+            fleet.call(f"/fleet/agents/{name}", "DELETE")
+        fleet.advance(100)
+        self.assertEqual((fleet.receiver.types("x"), fleet.receiver.types("y")), ([], [JOINED, REMOVED]))
+        (problem,) = fleet.call("/status/cluster/problems")
+        self.assertIn("events cannot be delivered", problem)
+        attempts = [event for event in fleet.receiver.attempts if event["data"]["name"] == "x"]
+        self.assertEqual(attempts, [attempts[0]] * 5)
+        fleet.machines["a"].crash()
+        fleet.receiver.respond = lambda event: 204
+        fleet.machines["a"].start()
+        fleet.advance(100)
+        self.assertEqual(fleet.receiver.types("x"), [JOINED, REMOVED])
+        self.assertIn(attempts[0], fleet.receiver.events)
+        self.assertEqual(fleet.call("/status/cluster/problems"), [])
+
+    def test_each_event_is_sent_once_by_a_cluster(self):
+        fleet = self.start("abc")
+        for name in "xyz":
+            fleet.device(name)
+        fleet.advance(100)
+        self.assertEqual([event["data"]["name"] for event in fleet.receiver.attempts], ["x", "y", "z"])
+
+    def test_slow_receiver_delays_no_other_and_a_new_receiver_gets_no_old_events(self):
+        fleet = self.start()
+        fleet.receiver.respond = lambda event: None
+        fleet.device("x")
+        other = Receiver(fleet.host("other"))
+        receivers = (Settings(url="http://receiver/"), Settings(url="http://other/", events=(JOINED,)))
+        fleet.machines["a"].reload(notify=receivers)
+        fleet.device("y")
+        fleet.call("/fleet/agents/y", "DELETE")
+        fleet.advance(TIMEOUT / 2)
+        self.assertEqual([(event["type"], event["data"]["name"]) for event in other.attempts], [(JOINED, "y")])
+
+    def test_old_deliveries_are_given_up_with_a_warning_and_old_events_are_deleted(self):
+        fleet, log = self.start(), keep_log_events(self)
+        fleet.receiver.respond = lambda event: 500
+        for name in "xy":
+            fleet.device(name)
+        self.change(
+            f"UPDATE deliveries SET queued = queued - {RETRY_PERIOD} + 3600 * (event - 1)",
+            f"UPDATE events SET recorded = recorded - {RETENTION} WHERE number = 1",
+        )
+        fleet.advance(400)
+        self.assertEqual(len([each for each in log.messages("fleet") if each.startswith("warn: gave up 1 ")]), 1)
+        fleet.receiver.respond = lambda event: 204
+        fleet.advance(310)
+        self.assertEqual([event["data"]["name"] for event in fleet.receiver.events], ["y"])
+        self.assertEqual(fleet.call("/fleet/events")["events"], fleet.receiver.events)
+
+    def test_failed_renewal_that_several_nodes_notice_is_one_event_for_each_certificate(self):
+        fleet = self.start()
+        with closing(make_connection(fleet.database, lambda: NOW)) as connection:
+            for expires in ("2027-02-01", "2027-02-01", "2027-04-01"):
+                with connection.transaction() as transaction:
+                    record_failed_renewal(transaction, "example.com", expires, "refused")
+        events = fleet.call("/fleet/events")["events"]
+        self.assertEqual([event["data"]["expires"] for event in events], ["2027-02-01", "2027-04-01"])
+        self.assertEqual(fleet.call("/fleet/events", tenant="acme")["events"], [])
+
+    def test_receivers_can_be_tested_but_not_by_a_tenant(self):
+        fleet = self.start(notify=(Settings(url="http://receiver/secret"), Settings(url="http://receiver:81/secret")))
+        good, bad = fleet.call("/fleet/notify/test", "POST")["receivers"]
+        self.assertEqual(good, {"receiver": "notify[0] (receiver)", "format": "webhook", "problem": ""})
+        self.assertIn("refused", bad["problem"])
+        self.assertNotIn("secret", bad["problem"])
+        self.assertEqual(fleet.ask("/fleet/notify/test", "POST", tenant="acme").status, 403)
+        self.assertEqual([event["type"] for event in fleet.receiver.attempts], ["notify.test"])
+        self.assertEqual(fleet.call("/fleet/events")["events"], [])
+
+    def test_events_are_read_from_a_cursor_within_the_tenant(self):
+        fleet = self.start()
+        for tenant, name in [("acme", "w"), ("globex", "x"), ("acme", "y"), ("globex", "z")]:
+            fleet.device(name, tenant=tenant)
+        for query, tenant, expected in [
+            ("limit=3", "", ("wxy", 3, True)),
+            ("after=3", "", ("z", 4, False)),
+            ("after=4", "", ("", 4, False)),
+            ("newest=true&limit=2", "", ("yz", 4, False)),
+            ("tenant=globex", "", ("xz", 4, False)),
+            ("", "acme", ("wy", 4, False)),
+            (f"agent_id={fleet.receiver.events[1]['data']['agent_id']}", "acme", ("", 4, False)),
+        ]:
+            page = fleet.call(f"/fleet/events?{query}", tenant=tenant)
+            names = "".join(event["data"]["name"] for event in page["events"])
+            self.assertEqual((names, page["cursor"], page["more"]), expected, query)
+        self.assertEqual(fleet.ask("/fleet/events?tenant=globex", tenant="acme").status, 403)
