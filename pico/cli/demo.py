@@ -42,7 +42,7 @@ def demo(context: click.Context) -> None:
 @_port("--tcp-port", 8004, "Port for clients of the TCP endpoint.")
 @_port("--service-port", 4000, "Port of the sample service.")
 def cluster(nodes: int, no_sample: bool, **ports: int) -> None:
-    """Run nodes behind a load balancer, a sample web service and an agent until Ctrl-C.
+    """Run nodes behind a load balancer, a sample web service and a small fleet of agents until Ctrl-C.
 
     A table shows how the nodes see each other. Press the number of a node to kill it, and again to restart it.
 

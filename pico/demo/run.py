@@ -11,17 +11,20 @@ import shutil
 import signal
 import socket
 import sys
+import tempfile
 import termios
 import tty
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from http.client import HTTPException
+from pathlib import Path
 from subprocess import DEVNULL, PIPE, STDOUT, Popen
 from typing import Any
 from urllib.request import ProxyHandler, build_opener
 
 import attrs
+import msgspec
 from rich.console import Console, Group
 from rich.live import Live
 from rich.table import Table
@@ -29,7 +32,10 @@ from rich.text import Text
 
 from pico.agent.connect.settings import state_directory
 from pico.agent.inspector.local import find_agents
+from pico.demo import fleet
 from pico.errors import ListenError, PicoError
+from pico.node.fleet.reports import EventPage
+from pico.node.fleet.sentences import describe_event
 
 assert sys.platform != "win32"  # see pico.cli.main
 
@@ -74,8 +80,10 @@ def make_nodes(count: int, ports: Mapping[str, int], *, linux: bool = sys.platfo
     ]
 
 
-def make_commands(nodes: Sequence[Node], ports: Mapping[str, int], *, sample: bool) -> dict[str, list[str]]:
-    """Return the command line of each process, keyed by the name that is shown to the user."""
+def make_commands(
+    nodes: Sequence[Node], ports: Mapping[str, int], directory: Path, *, sample: bool
+) -> dict[str, list[str]]:
+    """Return the command line of each process except the fleet's agents, by the name that the user sees."""
     commands = {}
     for node in nodes:
         others = ",".join(other.addresses["gossip"] for other in nodes if other is not node)
@@ -89,6 +97,7 @@ def make_commands(nodes: Sequence[Node], ports: Mapping[str, int], *, sample: bo
             *(("--cluster.join", others) if others else ()),
             # After all nodes were killed, the first to come back finds no other.
             *("--cluster.join-timeout", "3s", "--cluster.abort-if-join-fails=false"),
+            *fleet.node_flags(directory),
         ]
     routes = [f"{ports[name]}={','.join(node.addresses[name] for node in nodes)}" for name in _BALANCED]
     commands["the load balancer"] = [sys.executable, "-m", "pico.demo.balancer", *routes]
@@ -158,6 +167,8 @@ class ProcessGroup:
 
     The children share a process group, which Ctrl-C in the terminal does not reach. The group's leader is a shell that
     reads its standard input. When this process closes that pipe or exits, the shell kills the whole group.
+
+    :ivar directory: a temporary directory for the children's files, which the shell deletes.
     """
 
     def __init__(self, environment: Mapping[str, str]) -> None:
@@ -166,7 +177,9 @@ class ProcessGroup:
         """
         kept = {name: value for name, value in environment.items() if not name.startswith("PICO_")}
         self._environment = {**kept, "PICO_CLUSTER__SECRET_KEYS": secrets.token_urlsafe(32)}
-        self._leader = Popen(["sh", "-c", "read line; kill -KILL 0"], stdin=PIPE, process_group=0)
+        self.directory = Path(tempfile.mkdtemp(prefix="pico-demo-"))
+        script = 'read line; rm -rf "$0"; kill -KILL 0'
+        self._leader = Popen(["sh", "-c", script, self.directory], stdin=PIPE, process_group=0)
         self._processes: list[Popen[bytes]] = []
 
     def start(self, command: Sequence[str]) -> Child:
@@ -197,6 +210,8 @@ _START_CHECKS, _START_INTERVAL = 600, 0.1
 #: Seconds between updates of the table.
 _INTERVAL = 0.5
 
+_NODES = "/status/cluster/nodes"
+
 #: What a node reports about one node of the cluster.
 NodeState = Mapping[str, Any]
 
@@ -220,7 +235,7 @@ def run_demo(count: int, ports: Mapping[str, int], *, sample: bool) -> None:
 
     :param ports: the port numbers of the load balancer (``proxy``, ``upstream``, ``admin``, ``tcp``), of gossip
         (``gossip``), and of the sample service (``service``).
-    :param sample: whether to run the sample service and its agent.
+    :param sample: whether to run the sample service, its agent and a small fleet.
     """
     nodes = make_nodes(count, ports)
     check_ports(nodes, ports)
@@ -233,7 +248,7 @@ def run_demo(count: int, ports: Mapping[str, int], *, sample: bool) -> None:
     processes = ProcessGroup(os.environ)
     try:
         with keyboard(stopped) as wait_for_key:
-            Demo(nodes, ports, sample, processes.start, fetch_states, wait_for_key, console).run()
+            Demo(nodes, ports, processes.directory, sample, processes.start, fetch_json, wait_for_key, console).run()
     except KeyboardInterrupt:
         console.print("Stopped.")
     finally:
@@ -244,37 +259,43 @@ def run_demo(count: int, ports: Mapping[str, int], *, sample: bool) -> None:
 class Demo:
     """Starts the processes, reports what happens to them, and kills or restarts a node when its key is pressed.
 
-    :ivar fetch: returns the cluster state from the node at an admin address; empty if the node does not answer.
+    :ivar fetch: takes a node's admin address and a path, and returns the response; ``None`` if there is none.
     :ivar wait_for_key: waits up to the given seconds for a key press, and returns the key or an empty string.
     """
 
     nodes: Sequence[Node]
     ports: Mapping[str, int]
+    directory: Path
     sample: bool
     start: Callable[[Sequence[str]], Child]
-    fetch: Callable[[str], Sequence[NodeState]]
+    fetch: Callable[[str, str], Any]
     wait_for_key: Callable[[float], str]
     console: Console
     _running: dict[str, Child] = attrs.field(factory=dict, init=False)
     _ready: bool = attrs.field(default=False, init=False)
+    _cursor: int = attrs.field(default=0, init=False)
 
     def run(self) -> None:
         """Run until interrupted.
 
         :raises DemoError: a process exited. Nodes may exit without an error once the demo is ready.
         """
-        commands = make_commands(self.nodes, self.ports, sample=self.sample)
+        commands = make_commands(self.nodes, self.ports, self.directory, sample=self.sample)
         nodes = f"{len(self.nodes)} nodes" if len(self.nodes) > 1 else "a node"
-        self._say(f"Starting {nodes} behind a load balancer{', a sample service and an agent' * self.sample} ...")
+        self._say(f"Starting {nodes} behind a load balancer{', a sample service and agents' * self.sample} ...")
+        if self.sample:
+            fleet.write_invitations(self.directory, f"http://localhost:{self.ports['upstream']}")
         self._running = {name: self.start(command) for name, command in commands.items()}
-        self._wait_until_ready()
+        self._wait_until(self._is_complete)
+        member = self._start_fleet() if self.sample else 0
+        self._ready = True
         agent = self._running.get("the agent")
         inspector = find_inspector(agent.process.pid) if agent is not None else ""
-        self._say(introduction(self.ports, sample=self.sample, inspector=inspector))
+        self._say(introduction(self.ports, sample=self.sample, inspector=inspector, member=member))
         with Live(console=self.console, auto_refresh=False, transient=True) as live:
             self.console.show_cursor()  # or it would stay hidden if this process were killed
             while True:
-                live.update(make_screen(self._states()), refresh=True)
+                live.update(make_screen(self._ask(_NODES) or []), refresh=True)
                 name = f"node {self.wait_for_key(_INTERVAL)}"
                 if name in self._running:
                     self._running[name].process.kill()
@@ -283,28 +304,47 @@ class Demo:
                     self._running[name] = self.start(commands[name])
                     self._say(f"  {name} was started again")
                 self._report()
+                self._report_events()
 
-    def _wait_until_ready(self) -> None:
-        # The load balancer is asked as well, so it is known to run.
-        addresses = [f"127.0.0.1:{self.ports['admin']}", *(node.addresses["admin"] for node in self.nodes)]
+    def _wait_until(self, is_ready: Callable[[], bool]) -> None:
         for _ in range(_START_CHECKS):
-            if all(self._is_complete(self.fetch(address)) for address in addresses):
-                self._ready = True
+            if is_ready():
                 return
             self.wait_for_key(_START_INTERVAL)
             self._report()
         raise DemoError("the demo was not ready within a minute; run 'pico doctor' to find out why")
 
-    def _is_complete(self, states: Sequence[NodeState]) -> bool:
-        active = sum(state["status"] == "active" for state in states)
-        tunnels = sum(state["upstreams"] for state in states)
-        # Each of the two endpoints gets two tunnels, so a third one means that both are served.
-        return active == len(self.nodes) and (not self.sample or tunnels > 2)
+    def _is_complete(self) -> bool:
+        # The load balancer is asked as well, so it is known to run.
+        for address in (f"127.0.0.1:{self.ports['admin']}", *(node.addresses["admin"] for node in self.nodes)):
+            states: Sequence[NodeState] = self.fetch(address, _NODES) or []
+            active = sum(state["status"] == "active" for state in states)
+            # Each of the two endpoints gets two tunnels, so a third one means that both are served.
+            if active != len(self.nodes) or (self.sample and sum(state["upstreams"] for state in states) <= 2):
+                return False
+        return True
 
-    def _states(self) -> Sequence[NodeState]:
-        """Return the cluster state as reported by the first node that answers."""
-        answers = (self.fetch(node.addresses["admin"]) for node in self.nodes if node.name in self._running)
-        return next(filter(None, answers), [])
+    def _start_fleet(self) -> int:
+        """Start the fleet's agents, wait until they are online, and return the process ID of the last."""
+        for name in fleet.MEMBERS:
+            child = self.start([*_PICO, *fleet.agent_arguments(self.directory, name, self.ports["service"])])
+            self._running[f"the agent {name}"] = child
+        online = "/fleet/agents?state=online&label=customer"
+        self._wait_until(lambda: len((self._ask(online) or {}).get("agents", ())) == len(fleet.MEMBERS))
+        return child.process.pid
+
+    def _ask(self, path: str) -> Any:
+        """Return the response of the first node that answers."""
+        answers = (self.fetch(node.addresses["admin"], path) for node in self.nodes if node.name in self._running)
+        return next(filter(None, answers), None)
+
+    def _report_events(self) -> None:
+        answer = self._ask(f"/fleet/events?after={self._cursor}")
+        if answer is not None:
+            page = msgspec.convert(answer, EventPage)
+            self._cursor = page.cursor
+            for event in page.events:
+                self._say(f"  event   {describe_event(event.type, event.timestamp, msgspec.to_builtins(event.data))}")
 
     def _report(self) -> None:
         """Print the requests that the nodes have logged, and report processes that have exited."""
@@ -324,10 +364,11 @@ class Demo:
         self.console.print(text, soft_wrap=True)
 
 
-def introduction(ports: Mapping[str, int], *, sample: bool, inspector: str = "") -> str:
+def introduction(ports: Mapping[str, int], *, sample: bool, inspector: str = "", member: int = 0) -> str:
     """Return the text that lists the demo's addresses and the commands to try.
 
     :param inspector: the link to the agent's inspector, if it has one.
+    :param member: the process ID of the fleet's last agent, if there is a fleet.
     """
     proxy = f"http://localhost:{ports['proxy']}"
     header = f'-H "x-pico-endpoint: {ENDPOINT}"'
@@ -347,6 +388,10 @@ def introduction(ports: Mapping[str, int], *, sample: bool, inspector: str = "")
             f"pico agent --endpoints {ENDPOINT}/localhost:4000{upstream}",
             f"curl {proxy} {header}",
         ]
+    freezing = [
+        f"Freeze the agent {[*fleet.MEMBERS][-1]} for an offline event in 30 s or less, and thaw it:",
+        *("", f"  kill -STOP {member}", f"  kill -CONT {member}", ""),
+    ]
     return "\n".join(
         [
             "",
@@ -354,12 +399,14 @@ def introduction(ports: Mapping[str, int], *, sample: bool, inspector: str = "")
             f"  tcp       tcp://127.0.0.1:{ports['tcp']}   clients of {TCP_ENDPOINT} connect here",
             f"  upstream  http://127.0.0.1:{ports['upstream']}  agents connect here",
             f"  admin     http://127.0.0.1:{ports['admin']}  dashboard and status",
+            *([f"  fleet     http://127.0.0.1:{ports['admin']}/dashboard/agents"] if member else []),
             *([f"  inspector {inspector}  recent requests"] if inspector else []),
             "",
             hint,
             "",
             *(f"  {command}" for command in commands),
             "",
+            *(freezing if member else []),
         ]
     )
 
@@ -380,15 +427,15 @@ def find_inspector(pid: int) -> str:
     return next((str(agent.state["link"] or "") for agent in find_agents(state_directory(), pid)), "")
 
 
-def fetch_states(address: str) -> Sequence[NodeState]:
-    """Fetch the state of the cluster from a node's admin port; return an empty list if the node does not answer."""
+def fetch_json(address: str, path: str) -> Any:
+    """Fetch a route of a node's admin port; return ``None`` if the node does not answer."""
     # Whatever proxy the environment names cannot reach the loopback interface.
     opener = build_opener(ProxyHandler({}))
     try:
-        with opener.open(f"http://{address}/status/cluster/nodes", timeout=2.0) as response:
-            return list(json.load(response))
+        with opener.open(f"http://{address}{path}", timeout=2.0) as response:
+            return json.load(response)
     except (OSError, HTTPException, ValueError):
-        return []
+        return None
 
 
 @contextmanager

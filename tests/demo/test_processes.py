@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import socket
 import sys
+from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -25,11 +26,13 @@ class CommandTests(SynchronousTestCase):
             self.assertRegex(" ".join(node.id for node in nodes), r"^pico-1-[a-z0-9]{7} pico-2-[a-z0-9]{7}$")
 
     def test_nodes_join_each_other_and_the_balancer_knows_all_of_them(self) -> None:
-        commands = make_commands(make_nodes(3, PORTS, linux=True), PORTS, sample=False)
+        commands = make_commands(make_nodes(3, PORTS, linux=True), PORTS, Path("demo"), sample=False)
         self.assertEqual(list(commands), ["node 1", "node 2", "node 3", "the load balancer"])
         self.assertIn("127.0.1.1:8003,127.0.1.3:8003", commands["node 2"])
         self.assertIn("8001=127.0.1.1:8001,127.0.1.2:8001,127.0.1.3:8001", commands["the load balancer"])
-        self.assertNotIn("--cluster.join", make_commands(make_nodes(1, PORTS), PORTS, sample=False)["node 1"])
+        self.assertNotIn(
+            "--cluster.join", make_commands(make_nodes(1, PORTS), PORTS, Path("demo"), sample=False)["node 1"]
+        )
 
     def test_all_busy_ports_are_named_with_their_flags(self) -> None:
         with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as other:

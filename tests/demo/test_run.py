@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from rich.console import Console
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.demo.run import Child, Demo, DemoError, NodeState, ProcessGroup, fetch_states, introduction, make_nodes
+from pico.demo.run import Child, Demo, DemoError, ProcessGroup, fetch_json, introduction, make_nodes
 
 PORTS = {"proxy": 8000, "upstream": 8001, "admin": 8002, "gossip": 8003, "tcp": 8004, "service": 4000}
 
@@ -32,11 +32,12 @@ class DemoTests(SynchronousTestCase):
             {"id": node.id, "status": "active", "endpoints": 1, "upstreams": 1, "proxy_addr": node.addresses["proxy"]}
             for node in self.nodes
         ]
+        self.events = []
         self.output = io.StringIO()
 
     def run_demo(self) -> str:
         console = Console(file=self.output, force_terminal=True, color_system=None, width=80, height=24)
-        demo = Demo(self.nodes, PORTS, True, self.start, self.fetch, self.wait_for_key, console)
+        demo = Demo(self.nodes, PORTS, self.group.directory, True, self.start, self.fetch, self.wait_for_key, console)
         try:
             demo.run()
         except KeyboardInterrupt:
@@ -49,8 +50,10 @@ class DemoTests(SynchronousTestCase):
         self.children.append(self.group.start(["/bin/sh", "-c", script]))
         return self.children[-1]
 
-    def fetch(self, address: str) -> Sequence[NodeState]:
-        return self.states
+    def fetch(self, address: str, path: str) -> object:
+        if path.startswith("/fleet/events"):
+            return {"events": self.events[int(path.partition("=")[2]) :], "cursor": len(self.events), "more": False}
+        return {"agents": [{}] * 3} if path.startswith("/fleet/agents") else self.states
 
     def wait_for_key(self, seconds: float) -> str:
         if not self.steps:
@@ -63,7 +66,7 @@ class DemoTests(SynchronousTestCase):
 
     def test_commands_and_table_fit_80_columns(self) -> None:
         lines = self.run_demo().splitlines()
-        self.assertEqual(len(self.children), 6)
+        self.assertEqual(len(self.children), 9)
         self.assertEqual(len([line for line in lines if line.startswith("  curl ")]), 4)
         self.assertIn(f"  {self.nodes[1].id}  active  1          1          {self.nodes[1].addresses['proxy']}", lines)
         self.assertLessEqual(max(map(len, lines)), 80)
@@ -72,7 +75,7 @@ class DemoTests(SynchronousTestCase):
         self.steps = ["2", "7", "2"]
         shown = self.run_demo()
         self.assertEqual(self.children[1].process.returncode, -9)
-        self.assertEqual(len(self.children), 7)
+        self.assertEqual(len(self.children), 10)
         self.assertRegex(shown, r"(?s)\n  node 2 was killed by signal 9\n.*\n  node 2 was started again\n")
 
     def test_requests_and_the_end_of_a_node_are_shown(self) -> None:
@@ -82,8 +85,16 @@ class DemoTests(SynchronousTestCase):
         self.assertIn("\n  node 3  GET / 200 2ms\n", shown)
         self.assertIn("\n  node 3 exited with status 3\n", shown)
 
+    def test_each_event_is_shown_once(self) -> None:
+        event = {"id": "e", "cursor": 1, "type": "agent.joined", "timestamp": "2027-01-01T00:00:00Z"}
+        self.events = [{**event, "data": {"name": "plant-2"}}]
+        self.steps = ["", ""]
+        shown = self.run_demo()
+        self.assertEqual(shown.count("\n  event   Agent plant-2 has joined.\n"), 1)
+        self.assertIn(f"\n  kill -STOP {self.children[-1].process.pid}\n", shown)
+
     def test_the_end_of_another_process_ends_the_demo(self) -> None:
-        self.scripts["agent"] = "echo reason; exit 1"
+        self.scripts["--inspect.always"] = "echo reason; exit 1"
         self.steps = [lambda: self.children[5].process.wait()]
         error = self.assertRaises(DemoError, self.run_demo)
         self.assertEqual(str(error), "the agent exited with status 1\n  reason")
@@ -111,4 +122,4 @@ class TextTests(SynchronousTestCase):
         self.assertIn('\n  curl http://localhost:9000 -H "x-pico-endpoint: my-endpoint"\n', text)
 
     def test_a_node_that_does_not_answer_reports_nothing(self) -> None:
-        self.assertEqual(fetch_states("127.0.0.1:1"), [])
+        self.assertIsNone(fetch_json("127.0.0.1:1", "/"))
