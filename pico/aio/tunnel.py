@@ -13,7 +13,7 @@ from pico.agent.connect.core import NoticeFilter
 from pico.aio.transport import StreamHost, StreamTransport
 from pico.base.names import CLIENTS, NO_REQUESTS
 from pico.config.addresses import NodeURL
-from pico.net.congestion import prefer_bbr
+from pico.net.congestion import prefer_bbr, round_trip_of
 from pico.tunnel.handshake import Accepted, shown
 from pico.wire.events import Failed
 from pico.wire.keepalive import Action, KeepAlive
@@ -231,10 +231,13 @@ class Tunnel(asyncio.Protocol, StreamHost):
         if due is not None:
             self._timer = self.loop.call_at(due, self._timed)
 
+    def _recent_round_trip(self) -> float:
+        return max(self.core.latest_rtt, round_trip_of(self._transport.get_extra_info("socket")))
+
     def _timed(self) -> None:
         now = self.loop.time()
         action = self._keepalive.handle_timer(now)
-        if action is Action.DEAD:
+        if action is Action.DEAD and not self._keepalive.extend(now, self._recent_round_trip()):
             self._end("the node does not respond")
             self.abort()
             return
