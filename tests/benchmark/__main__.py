@@ -40,6 +40,7 @@ from tests.benchmark.access import start_access
 from tests.benchmark.applications import start_applications
 from tests.benchmark.fleet import make_fleet_table, measure_fleet
 from tests.benchmark.handshakes import connect
+from tests.benchmark.history import measure_history, measure_instructions
 from tests.benchmark.lines import make_lines_table, measure_lines
 from tests.benchmark.programs import Bench, start_inspected, start_tls
 from tests.benchmark.streams import measure_passthrough, measure_tcp, start_streams
@@ -129,6 +130,8 @@ MEASUREMENTS = {
     "variants": measure_variants,
     "nodes": measure_two_nodes,
     "tunnels": measure_tunnels,
+    "history": measure_history,
+    "instructions": measure_instructions,
     "lines": measure_lines,
     "fleet": measure_fleet,
 }

@@ -242,6 +242,9 @@ class ManualTests(SystemTestCase):
     def test_replicas(self) -> None:
         self.follow("howto/replicas.md")
 
+    def test_watch_a_fleet(self) -> None:
+        self.follow("howto/watch-a-fleet.md")
+
     def test_move_a_fleet(self) -> None:
         self.follow("howto/move-a-fleet.md")
 
