@@ -16,6 +16,10 @@ services:
   postgres:
     image: postgres:17.2-alpine
     restart: unless-stopped
+    healthcheck:
+      test: [CMD, pg_isready, --host, localhost, --username, pico]
+      interval: 5s
+      retries: 12
     environment:
       POSTGRES_USER: pico
       POSTGRES_PASSWORD: ${PICO_DEMO_PASSWORD:-not-a-secret}

@@ -1,6 +1,7 @@
 """The Compose demo, used as a newcomer uses it: ``make pico``, ``make image``, ``cd docs/demo``, ``docker compose up``.
 
-This machine's nginx and Prometheus stand in for their images. Debian has no Grafana, so its container only sleeps.
+This machine's nginx, Prometheus and PostgreSQL stand in for their images. Debian has no Grafana, so its container only
+sleeps.
 """
 
 from __future__ import annotations
@@ -8,13 +9,14 @@ from __future__ import annotations
 import json
 import re
 import sys
+from pathlib import Path
 from urllib.request import urlopen
 
 import yaml
 
 from tests.containers.case import ImageTestCase
 from tests.containers.roots import root_with
-from tests.deploy.compose import DEMO, services
+from tests.deploy.compose import DEMO, read, services
 from tests.executables import tool
 from tests.system.case import Testbed, run
 from tests.system.processes import ROOT, eventually
@@ -23,6 +25,14 @@ _PICO = str(ROOT / "bin" / "pico")
 _DIRECTORY = ROOT / "docs" / "demo"
 
 _USERS = {"etc/passwd": b"nobody:x:65534:65534::/:/bin/sh\n", "etc/group": b"nogroup:x:65534:\n"}
+
+_START_POSTGRES = b"""set -e
+echo "$POSTGRES_PASSWORD" > /tmp/password
+/bin/initdb --no-sync --encoding=UTF8 --auth=scram-sha-256 --username="$POSTGRES_USER" --pwfile=/tmp/password /tmp/data
+echo "host all all all scram-sha-256" >> /tmp/data/pg_hba.conf
+echo "CREATE DATABASE $POSTGRES_USER" | /bin/postgres --single -D /tmp/data postgres
+exec /bin/postgres -D /tmp/data -h "*" -k /tmp
+"""
 
 
 def _output(*command):
@@ -40,7 +50,17 @@ def _prometheus(path):
         return json.load(response)["data"]
 
 
-class DemoTests(ImageTestCase):
+def _postgres_root():
+    """Return a root in which ``/start`` does what the official image does with its variables."""
+    home = max(Path("/usr/lib/postgresql").iterdir(), key=lambda each: int(each.name))
+    shared = Path("/usr/share/postgresql", home.name).rglob("*")
+    files = {str(path).lstrip("/"): path.read_bytes() for path in shared if path.is_file()}
+    files |= {f"lib/{name}": (home / "lib" / name).read_bytes() for name in ("dict_snowball.so", "plpgsql.so")}
+    programs = [str(home / "bin" / name) for name in ("initdb", "postgres", "pg_isready")]
+    return root_with(programs, files={**files, **_USERS, "start": _START_POSTGRES}, directories=("tmp",))
+
+
+class DemoTestCase(ImageTestCase):
     @classmethod
     def set_scene(cls, testbed: Testbed) -> None:
         super().set_scene(testbed)
@@ -52,6 +72,29 @@ class DemoTests(ImageTestCase):
         ):
             root = root_with(programs, files=_USERS, directories=directories)
             cls.engine.import_image(str(services()[name]["image"]), f"CMD {json.dumps(command)}", root=root)
+
+
+class FleetDemoTests(DemoTestCase):
+    def test_agent_in_a_container_joins_through_nginx_and_keeps_its_identity_in_the_volume(self):
+        image = read("fleet.yaml")["services"]["postgres"]["image"]
+        self.engine.import_image(image, "USER 65534", 'CMD ["/bin/sh", "/start"]', root=_postgres_root())
+        self.engine.compose_in(DEMO, "-f", "compose.yaml", "-f", "fleet.yaml", "up", "--detach", "--wait")
+        invite = ("exec", "pico-1", "pico", "fleet", "invite", "laptop", "--endpoint=*", "-o", "json")
+        invitation = json.loads(self.engine.compose_in(DEMO, *invite))["invitation"]
+        service = self.testbed.start("service", [sys.executable, "-u", "-m", "http.server", "4000"])
+        service.wait_for_log("Serving HTTP")
+        start = ("run", "--detach", "--network=host", "--no-healthcheck", "--read-only", "--volume=pico:/var/lib/pico")
+        for name, options in (("first", [f"--env=PICO_CONNECT__INVITATION={invitation}"]), ("second", [])):
+            self.engine.docker(*start, f"--name={name}", *options, "pico", "agent", "http", name, "4000")
+            eventually(lambda name=name: _output(tool("curl"), "--fail", f"http://{name}.localhost:8000"), name)
+            self.engine.docker("rm", "--force", name)
+        self.assertIn("laptop", self.engine.compose_in(DEMO, "exec", "pico-2", "pico", "fleet", "remove", "laptop"))
+
+
+class DemoTests(DemoTestCase):
+    @classmethod
+    def set_scene(cls, testbed: Testbed) -> None:
+        super().set_scene(testbed)
         cls.engine.compose_in(_DIRECTORY, "up", "--detach", "--wait")
 
     def test_both_directories_describe_the_same_project(self):

@@ -82,9 +82,6 @@ class JoinTests(SystemTestCase):
             self.node.wait_for_tunnels(name)
             self.assertEqual(self.node.fetch(endpoint=name).status, 200)
 
-    def connections(self):
-        return self.node.program.log.count(" connected ")
-
     def test_commands_and_sdks_need_neither_token_nor_address_until_the_agent_is_removed(self):
         self.start_node()
         invitation = self.invite("home")
@@ -143,6 +140,19 @@ class JoinTests(SystemTestCase):
         self.configure(tls=new.write_files(directory, "localhost"))
         self.node.restart()
         self.assert_served(programs)
+
+    def test_machine_can_join_with_only_an_agents_packages_and_without_what_windows_lacks(self):
+        self.start_node()
+        others = ("h2", "hpack", "jwt", "multipart", "prometheus_client", "psycopg", "rich", "segno", "treq")
+        self.home.mkdir()
+        (self.home / "sitecustomize.py").write_text(f"import sys\nsys.modules.update(dict.fromkeys({others}))\n")
+        self.environment |= {name: str(self.home) for name in ("PYTHONPATH", "APPDATA", "LOCALAPPDATA")}
+        command = [sys.executable, "-m", "tests.system.windows", "pico.__main__:main"]
+        joined = run([*command, "join", self.invite("home")], environment=self.environment)
+        self.assertEqual((joined.returncode, joined.stderr), (0, ""))
+        agent = [*command, "agent", "http", "e", str(self.service.port)]
+        self.testbed.start("agent", agent, environment=self.environment)
+        self.assert_served(["e"])
 
     def test_invitation_is_hidden_in_the_list_of_processes_and_a_failed_join_changes_nothing(self):
         self.start_node()
