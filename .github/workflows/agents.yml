@@ -27,8 +27,8 @@ jobs:
       - name: Install
         run: python -m pip install '.[test]'
       - name: Run the tests of agents and the SDK
-        # The command of an MCP server needs POSIX.
-        run: python -m tests.trial tests.aio tests.client $(ls tests/agent/test_*.py | grep -v test_mcp.py)
+        # The command of an MCP server needs POSIX, and so does the node in the fleet's tests.
+        run: python -m tests.trial tests.aio tests.client $(ls tests/agent/test_*.py | grep -v -e test_mcp.py -e test_fleet.py)
       - name: Start and end an agent without a node
         run: pico agent http my-endpoint 3000 --ttl 5s
       - name: Send a request through a node
