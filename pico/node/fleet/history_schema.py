@@ -17,8 +17,8 @@ HISTORY: Final = (
         reporter TEXT NOT NULL, number BIGINT NOT NULL, agent TEXT NOT NULL, opened DOUBLE PRECISION NOT NULL,
         closed DOUBLE PRECISION, tunnels TEXT NOT NULL, PRIMARY KEY (reporter, number))""",
     "CREATE INDEX visits_of_agent ON visits (agent)",
-    # One row for each joined agent that has ever connected, and for each other agent while it is connected. "due" is
-    # the time at which the agent has to be judged again.
+    # One row for each joined agent, and for each other agent while it is connected. "due" is the time at which the
+    # agent has to be judged again.
     """CREATE TABLE presence (
         agent TEXT PRIMARY KEY, joined BIGINT NOT NULL, tenant TEXT NOT NULL, name TEXT NOT NULL,
         online BIGINT NOT NULL DEFAULT 0, since DOUBLE PRECISION, address TEXT NOT NULL DEFAULT '',
@@ -26,7 +26,9 @@ HISTORY: Final = (
         serves TEXT NOT NULL DEFAULT '[]', machines BIGINT NOT NULL DEFAULT 0, state TEXT NOT NULL DEFAULT '{}',
         due DOUBLE PRECISION)""",
     "CREATE INDEX presence_due ON presence (due) WHERE due IS NOT NULL",
-    "CREATE INDEX presence_of_guests ON presence (tenant) WHERE joined = 0",
+    "CREATE INDEX presence_in_order ON presence (online, tenant, name, agent)",
+    "CREATE INDEX presence_of_tenant ON presence (tenant, online, name, agent)",
+    "CREATE INDEX presence_of_copies ON presence (tenant, name) WHERE machines > 1",
     # Rows stay for pico.node.fleet.events.RETENTION.
     """CREATE TABLE events (
         number BIGINT PRIMARY KEY, id TEXT NOT NULL UNIQUE, type TEXT NOT NULL, tenant TEXT NOT NULL,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Annotated, Any, Final, Literal, NamedTuple
 
 import msgspec
@@ -27,19 +27,15 @@ _NAMED: Final = 3
 
 #: The joined agents and the connected guests, with the columns of :class:`ListedAgent`.
 _LISTED: Final = """(
-    SELECT id, agents.tenant, agents.name, endpoints, labels, ports, ephemeral,
-        coalesce(nullif(presence.host, ''), agents.host) AS host,
-        coalesce(nullif(presence.system, ''), agents.system) AS system,
-        coalesce(nullif(presence.version, ''), agents.version) AS version,
-        agents.joined, coalesce(online, 0) AS online, since, coalesce(address, '') AS address,
-        coalesce(serves, '[]') AS serves, coalesce(machines, 0) AS machines
-    FROM agents LEFT JOIN presence ON presence.agent = agents.id WHERE removed IS NULL
-    UNION ALL
-    SELECT agent, tenant, name, '[]', '{}', 0, 0, host, system, version, NULL, online, since, address, serves, machines
-    FROM presence WHERE joined = 0 AND online = 1
+    SELECT agent AS id, presence.tenant, presence.name, coalesce(endpoints, '[]'), coalesce(labels, '{}'),
+        coalesce(ports, 0), coalesce(ephemeral, 0) AS ephemeral, presence.host, presence.system, presence.version,
+        agents.joined, online, since, address, serves, machines
+    FROM presence LEFT JOIN agents ON agents.id = agent
+    WHERE removed IS NULL AND (agents.id IS NOT NULL OR (presence.joined = 0 AND online = 1))
 ) AS listed"""
 
-_SEARCHED: Final = "lower(tenant || '/' || name || ' ' || host || ' ' || address || ' ' || serves || ' ' || labels)"
+#: A condition in SQL, followed by its values.
+_Condition = tuple[str, *tuple[object, ...]]
 
 
 class _Described(msgspec.Struct):
@@ -163,29 +159,50 @@ def _listed(row: Row) -> ListedAgent:
     )
 
 
+def _join(operator: str, conditions: Sequence[_Condition]) -> _Condition:
+    return operator.join(each[0] for each in conditions), *(value for each in conditions for value in each[1:])
+
+
+def _conditions(tenant: str, wanted: AgentFilter) -> Iterator[_Condition]:
+    own: list[_Condition] = [("tenant = ?", tenant)] if tenant else []
+
+    def among(*sources: tuple[str, Sequence[_Condition]]) -> _Condition:
+        """Scan each table once, and keep the database from looking up each match, which would take much longer."""
+        selects = [_join(" WHERE ", [(f"SELECT {table}",), _join(" AND ", [*own, *each])]) for table, each in sources]
+        query, *values = _join(" UNION ALL ", selects)
+        return f"id || '' IN ({query})", *values
+
+    yield from own
+    if wanted.state:
+        yield "online = ?", int(wanted.state == "online")
+    if wanted.version:
+        yield among(("agent FROM presence", [("version = ?", wanted.version)]))
+    if wanted.label:
+        yield among(("id FROM agents", list(map(_has_label, wanted.label))))
+    if wanted.search:
+        pattern = "%" + wanted.search.replace("!", "!!").replace("%", "!%").replace("_", "!_") + "%"
+        texts, like = "tenant || '/' || name || ' ' || host || ' ' || address || serves", "LIKE lower(?) ESCAPE '!'"
+        yield among(
+            ("agent FROM presence", [(f"lower({texts}) {like}", pattern)]),
+            ("id FROM agents", [(f"""lower(replace(labels, '":"', '=')) {like}""", pattern)]),
+        )
+    online, last_tenant, last_id, last_name = [*wanted.after.split("/", 3), "", "", ""][:4]
+    if wanted.after:
+        yield "(online, tenant, name, id) > (?, ?, ?, ?)", int(online == "1"), last_tenant, last_name, last_id
+
+
+def _has_label(label: str) -> _Condition:
+    # Quotes within JSON strings are escaped, so only the label itself can match. LIKE would ignore case in SQLite.
+    name, has_value, value = label.partition("=")
+    text = str(to_column({name: value}))[1:-1]
+    return "replace(labels, ?, '') <> labels", text if has_value else text[:-1]
+
+
 def select_page(transaction: Transaction, tenant: str, wanted: AgentFilter) -> AgentPage:
     """Return a page of the agents of a tenant, or of all tenants if ``tenant`` is empty."""
-    equal = {"tenant": tenant, "version": wanted.version}
-    conditions: list[tuple[str, *tuple[object, ...]]] = [(f"{name} = ?", each) for name, each in equal.items() if each]
-    if wanted.state:
-        conditions.append(("online = ?", int(wanted.state == "online")))
-    for name, has_value, value in (label.partition("=") for label in wanted.label):
-        # Quotes within JSON strings are escaped, so only the label itself can match. LIKE would ignore case in SQLite.
-        text = str(to_column({name: value}))[1:-1]
-        conditions.append(("replace(labels, ?, '') <> labels", text if has_value else text[:-1]))
-    for word in wanted.search.split()[:10]:
-        escaped = word.replace("!", "!!").replace("%", "!%").replace("_", "!_")
-        conditions.append((f"{_SEARCHED} LIKE lower(?) ESCAPE '!'", f"%{escaped}%"))
-    online, last_tenant, last_id, last_name = [*wanted.after.split("/", 3), "", "", ""][:4]
-    conditions.append(
-        ("(online, tenant, name, id) > (?, ?, ?, ?)", int(online == "1"), last_tenant, last_name, last_id)
-    )
-    rows = transaction.execute(
-        f"""SELECT * FROM {_LISTED} WHERE {" AND ".join(each[0] for each in conditions)}
-        ORDER BY online, tenant, name, id LIMIT ?""",
-        *(value for each in conditions for value in each[1:]),
-        wanted.limit + 1,
-    )
+    condition, *values = _join(" AND ", [("1 = 1",), *_conditions(tenant, wanted)])
+    query = f"SELECT * FROM {_LISTED} WHERE {condition} ORDER BY online, tenant, name, id LIMIT ?"
+    rows = transaction.execute(query, *values, wanted.limit + 1)
     page = list(map(_listed, rows[: wanted.limit]))
     if len(rows) == len(page):
         return AgentPage(page, None)
@@ -211,16 +228,17 @@ def get_details(transaction: Transaction, tenant: str, agent_id: str) -> AgentDe
 
 def summarize(transaction: Transaction, tenant: str, offline_after: float) -> Summary:
     """Find the agents that need attention. An agent that has just joined gets ``offline_after`` seconds to connect."""
+    own, *values = ("tenant = ?", tenant) if tenant else ("1 = 1",)
     offline = transaction.execute(
         f"""SELECT tenant, name, count(*) OVER () FROM {_LISTED}
-        WHERE online = 0 AND ephemeral = 0 AND (since IS NOT NULL OR joined < ?) AND ? IN ('', tenant)
+        WHERE online = 0 AND ephemeral = 0 AND (since IS NOT NULL OR joined < ?) AND {own}
         ORDER BY coalesce(since, joined) DESC LIMIT {_NAMED}""",
-        *(transaction.now - offline_after, tenant),
+        *(transaction.now - offline_after, *values),
     )
     copied = transaction.execute(
-        f"""SELECT tenant, name FROM presence WHERE machines > 1 AND joined = 1 AND ? IN ('', tenant)
+        f"""SELECT tenant, name FROM presence WHERE machines > 1 AND joined = 1 AND {own}
         ORDER BY tenant, name LIMIT {_NAMED}""",
-        tenant,
+        *values,
     )
     names = tuple(full_name(each[0], each[1]) for each in offline)
     return Summary(offline[0][2] if offline else 0, names, tuple(full_name(*each) for each in copied))

@@ -289,13 +289,23 @@ class _Judgement:
             "UPDATE presence SET online = ?, since = ?, state = ?, due = ? WHERE agent = ?", self._states
         )
         transaction.execute_many(
-            """UPDATE presence SET address = ?, host = ?, system = ?, version = ?, machines = ?,
+            """UPDATE presence SET address = ?, host = coalesce(nullif(?, ''), host),
+            system = coalesce(nullif(?, ''), system), version = ?, machines = ?,
             serves = coalesce(?, nullif(serves, '[]'), ?) WHERE agent = ?""",
             self._details,
         )
         transaction.execute_many("DELETE FROM presence WHERE agent = ?", self._forgotten)
         transaction.execute_many("DELETE FROM visits WHERE reporter = ? AND number = ?", self._used_visits)
         record_events(transaction, [agent_event(record, change) for record, change in self._changes])
+
+
+def track_membership(transaction: Transaction, agent: AgentRecord) -> None:
+    """Add the row of an agent that has joined, or let the next judgement delete the row of a removed agent."""
+    transaction.execute(
+        """INSERT INTO presence (agent, joined, tenant, name, host, system, version) VALUES (?, 1, ?, ?, ?, ?, ?)
+        ON CONFLICT (agent) DO UPDATE SET due = 0""",
+        *(agent.id, agent.tenant, agent.name, agent.host, agent.system, agent.version),
+    )
 
 
 def open_tunnels(transaction: Transaction, agent: str) -> list[TunnelDetails]:
@@ -306,7 +316,7 @@ def open_tunnels(transaction: Transaction, agent: str) -> list[TunnelDetails]:
 
 
 def forget_former_agents(transaction: Transaction) -> None:
-    """Delete the presence of the agents that were removed or forgotten while they were offline."""
+    """Delete the presence of the ephemeral agents that the fleet has forgotten."""
     current = "SELECT 1 FROM agents WHERE agents.id = presence.agent AND removed IS NULL"
     settled = "joined = 1 AND due IS NULL AND online = 0"
     transaction.execute(f"DELETE FROM presence WHERE {settled} AND NOT EXISTS ({current})")

@@ -23,7 +23,7 @@ from pico.node.fleet.events import forget_old_events, record_failed_renewal, rec
 from pico.node.fleet.ledger import Health
 from pico.node.fleet.listing import Listing
 from pico.node.fleet.messages import Destination, make_destinations
-from pico.node.fleet.presence import HEARTBEAT, Presence, forget_former_agents
+from pico.node.fleet.presence import HEARTBEAT, Presence, forget_former_agents, track_membership
 from pico.node.fleet.reports import Reports
 from pico.node.fleet.sightings import Sightings, TunnelDetails, Who
 from pico.node.server.agents import Agents
@@ -78,7 +78,7 @@ class Monitoring(Part):
         #: The names and expiry times of the certificates whose failed renewal has been recorded.
         self._failed_renewals: set[tuple[str, str]] = set()
         agents.port.on_tunnel = self._tunnel_changed
-        ledger.observers.append(record_membership)
+        ledger.observers += [track_membership, record_membership]
         listing = Listing(ledger, self._prepare)
         reports = Reports(ledger, self._prepare, self._couriers.values(), node.time_of_day)
         fleet.api.routes += [*listing.routes, *reports.routes]

@@ -55,7 +55,7 @@ class ListingTests(HistoryTestCase):
             (f"version={quote(version)}", "plant hq shop"),
             ("version=0.0.1", ""),
             ("search=ACME/s", "shop"),
-            ("search=golden+acme", "shop"),
+            ("search=plan=golde", "shop"),
             ("search=%25", ""),
             ("search=h_", ""),
         ]:
@@ -77,6 +77,15 @@ class ListingTests(HistoryTestCase):
         self.assertEqual(online["address"], self.fleet.host("acme-hq").address)
         self.assertEqual((offline["tunnels"], offline["serves"]), ([], ["plant"]))
         self.assertEqual([each["type"] for each in offline["events"]], ["agent.offline", "agent.joined"])
+
+    def test_agent_is_listed_from_its_joining_until_its_removal(self):
+        self.fleet.member("new")
+        (found,) = self.fleet.call("/fleet/agents?search=device")["agents"]
+        self.assertEqual((found["name"], found["state"], found["since"]), ("new", "offline", None))
+        self.assertIn("never connected", self.page("/dashboard/agents")[1])
+        self.fleet.call("/fleet/agents/new", "DELETE")
+        self.fleet.call("/fleet/agents/hq?tenant=acme", "DELETE")
+        self.assertEqual(self.fleet.states(), [("plant", "offline"), ("shop", "online")])
 
     def test_copied_identity_is_visible(self):
         self.open_tunnel(json.loads((self.fleet.directory / "acme-hq.json").read_text())["token"], boot="another")
