@@ -14,14 +14,17 @@ import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from secrets import token_hex, token_urlsafe
 from statistics import median
 
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from msgspec.structs import astuple
 
 from pico.config.fleet import parse_database
+from pico.node.fleet.absences import AgentState
 from pico.node.fleet.connection import make_connection
-from pico.node.fleet.records import AgentRecord, insert
+from pico.node.fleet.records import AgentRecord, to_column
 from pico.node.fleet.schema import TABLES
 from pico.tools.bench.comparison import QUICK
 from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH, Invitation, Proof, encode, signed_text
@@ -37,6 +40,7 @@ _READS = {
     "first page of the list": "/fleet/agents",
     "last page of the list": "/fleet/agents?after=1/customer-999//",
     "search without a match": "/fleet/agents?search=nothing",
+    "search that matches all": "/fleet/agents?search=e",
     "search on the dashboard": "/dashboard/agents?q=device-4711",
 }
 
@@ -69,17 +73,22 @@ def _fill(url: str, count: int) -> None:
     """Record agents of a thousand tenants, of which a tenth are offline."""
     connection = make_connection(parse_database(url), time.time)
     with connection.transaction(create=True) as transaction:
-        for number in range(count):
-            name, now = f"device-{number}", transaction.now
-            described = ([name], {"plan": "gold", "site": f"site-{number % 97}"}, False, False, name, "linux-arm64")
-            record = AgentRecord(name, f"customer-{number % 1000}", name, name, "", *described, "0.2.0", now, now)
-            insert(transaction, "agents", record)
+        rows = [list(map(to_column, astuple(_record(number, transaction.now)))) for number in range(count)]
+        transaction.execute_many(f"INSERT INTO agents VALUES ({', '.join('?' * len(rows[0]))})", rows)
         transaction.execute(
-            """INSERT INTO presence (agent, joined, tenant, name, online, since, address, serves)
-            SELECT id, 1, tenant, name, CASE WHEN name LIKE '%0' THEN 0 ELSE 1 END, joined, '203.0.113.9', endpoints
-            FROM agents"""
+            """INSERT INTO presence (agent, joined, tenant, name, online, since, address, serves,
+            host, system, version, state)
+            SELECT id, 1, tenant, name, CASE WHEN name LIKE '%0' THEN 0 ELSE 1 END, joined, '203.0.113.9', endpoints,
+            host, system, version, ? FROM agents""",
+            msgspec.json.encode(AgentState(True, transaction.now, transaction.now)).decode(),
         )
     connection.close()
+
+
+def _record(number: int, now: float) -> AgentRecord:
+    name, labels = f"device-{number}", {"plan": "gold", "site": f"site-{number % 97}"}
+    identity = (token_hex(10), f"customer-{number % 1000}", name, token_urlsafe(32), "")
+    return AgentRecord(*identity, [name], labels, False, False, name, "linux-arm64", "0.2.0", now, now)
 
 
 def _time(node: Node, target: str) -> Iterator[float]:
@@ -141,10 +150,14 @@ async def _idle_agent(port: int, invitation: Invitation, slots: asyncio.Semaphor
         assert head.startswith(b"HTTP/1.1 101"), head
     with closing(writer):
         while True:
-            _, size = await reader.readexactly(2)
+            kind, size = await reader.readexactly(2)
             frame = await reader.readexactly(size)
-            if frame.startswith(b"\0\2\0\1"):  # a yamux ping, whose answer goes in a WebSocket frame with a mask of 0
-                writer.write(b"\x82\x8c\0\0\0\0" + b"\0\2\0\2" + frame[4:12])
+            # The pings of WebSocket and of yamux. The answers have a mask of 0.
+            if kind == 0x89:
+                writer.write(bytes([0x8A, 0x80 | size, 0, 0, 0, 0]) + frame)
+            for start in range(0, size * (kind == 0x82), 12):
+                if frame.startswith(b"\0\2\0\1", start):
+                    writer.write(b"\x82\x8c\0\0\0\0\0\2\0\2" + frame[start + 4 : start + 12])
 
 
 async def _join(port: int, invitation: Invitation) -> dict[str, str]:
