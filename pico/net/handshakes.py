@@ -1,7 +1,7 @@
 """Gives new connections a bounded share of each turn of the reactor, so that a crowd of them delays nothing else.
 
 A *step* of a handshake is the creation of a connection's protocol, or one of the connection's first reads. Steps run at
-once until they have used their share. Further steps wait for later turns, in this order:
+once unless a turn has become long. Further steps wait for later turns, in this order:
 
 - Groups take turns. A group is a port and a TLS server name, so visitors, probes and other nodes do not wait behind
   thousands of agents, even on a shared port.
@@ -18,7 +18,7 @@ import socket
 import sys
 from collections import OrderedDict, deque
 from collections.abc import Callable, Hashable
-from typing import Final, TypeVar
+from typing import Final
 
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
@@ -28,7 +28,10 @@ from pico.wire.client_hello import ClientHello, ClientHelloReader
 
 _log: Final = Logger(namespace="net")
 
-#: Seconds of each turn for handshakes. If the rest of a turn is long, they get half as much as the rest, up to
+#: Seconds after the first step of a turn from which steps wait. Waiting costs system calls, so it is only for crowds.
+LONG_TURN: Final = 0.02
+
+#: Seconds of each turn for waiting steps. If the rest of a turn is long, they get half as much as the rest, up to
 #: :data:`MAX_SHARE`, so that a busy node still accepts connections.
 SHARE: Final = 0.005
 MAX_SHARE: Final = 0.05
@@ -45,14 +48,13 @@ _DIALOGUES: Final = (b"\x16\x03", *(b"GET " + path for path in TUNNEL_PATHS))
 #: The number of bytes that are searched for a server name.
 _PEEKED: Final = 4096
 
-_Result = TypeVar("_Result")
 _Step = Callable[[], object]
 
 
 class HandshakeQueue:
     """The steps of all handshakes of one reactor that wait for their turn.
 
-    :ivar has_time: whether a step may run at once.
+    :ivar deadline: the time until which steps may run in this turn. The reactor sets it to 0 when a turn begins.
     :ivar room: how many more accepted sockets may wait.
     """
 
@@ -60,22 +62,24 @@ class HandshakeQueue:
         self._clock = clock
         #: For each group, the steps of the connections that have begun, and of those that have not.
         self._groups: OrderedDict[Hashable, tuple[deque[_Step], deque[_Step]]] = OrderedDict()
+        self._is_paused = False
         self._paused_at = 0.0
-        self._spent = 0.0
-        self.has_time = True
+        self.deadline = 0.0
         self.room = max_waiting
 
-    def run(self, step: Callable[[], _Result]) -> _Result:
-        """Run a step now, and count its time against the share."""
-        began = self._clock.seconds()
-        result = step()
-        self._spent += self._clock.seconds() - began
-        if self._spent >= SHARE and self.has_time:
+    def has_time(self) -> bool:
+        """Return whether a step may run at once. If not, the caller must :meth:`add` it."""
+        if self._is_paused:
+            return False
+        if not self.deadline:
+            self.deadline = self._clock.seconds() + LONG_TURN
+        elif self._clock.seconds() >= self.deadline:
             self._pause()
-        return result
+            return False
+        return True
 
     def add(self, group: Hashable, step: _Step, *, has_begun: bool) -> None:
-        """Run a step in a later turn. Call this only while :attr:`has_time` is false."""
+        """Run a step in a later turn."""
         steps = self._groups.get(group)
         if steps is None:
             steps = self._groups[group] = deque(), deque()
@@ -83,7 +87,7 @@ class HandshakeQueue:
         self.room -= not has_begun
 
     def _pause(self) -> None:
-        self.has_time = False
+        self._is_paused = True
         self._paused_at = self._clock.seconds()
         self._clock.callLater(0, self._continue)
 
@@ -103,7 +107,7 @@ class HandshakeQueue:
         if groups:
             self._pause()
         else:
-            self.has_time, self._spent = True, 0.0
+            self._is_paused = False
 
 
 def server_name_of(accepted: socket.socket) -> str:

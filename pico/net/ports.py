@@ -259,17 +259,23 @@ class DirectPort(tcp.Port):
             _log.failure("accepting a client failed")  # The reactor would close the port.
 
     def _accept(self, handshakes: HandshakeQueue) -> None:
-        attempts = range(min(_MAX_ACCEPTS, handshakes.room))
-        # Twisted's function recovers from a lack of file descriptors, during which it must not log.
-        with tcp._BuffersLogs(self._logger.namespace, self._logger.observer) as log:
-            for accepted, peer in tcp._accept(log, attempts, self.socket, tcp._reservedFD):
-                if handshakes.has_time:
-                    handshakes.run(partial(self._connect, accepted, peer, handshakes, ""))
-                else:
-                    accepted.setblocking(False)
-                    name, self._waiting[accepted] = server_name_of(accepted), peer
-                    step = partial(self._connect_waiting, accepted, handshakes, name)
-                    handshakes.add((self, name), step, has_begun=False)
+        for _ in range(min(_MAX_ACCEPTS, handshakes.room)):
+            try:
+                accepted, peer = self.socket.accept()
+            except BlockingIOError:
+                return
+            except OSError:
+                self.numberAccepts = 1
+                tcp.Port.doRead(self)  # which logs the error, and recovers from a lack of file descriptors
+                return
+            if handshakes.has_time():
+                self._connect(accepted, peer, handshakes, "")
+            else:
+                accepted.setblocking(False)
+                name, self._waiting[accepted] = server_name_of(accepted), peer
+                handshakes.add(
+                    (self, name), partial(self._connect_waiting, accepted, handshakes, name), has_begun=False
+                )
 
     def _connect_waiting(self, accepted: socket.socket, handshakes: HandshakeQueue, name: str = "") -> None:
         peer = self._waiting.pop(accepted, None)

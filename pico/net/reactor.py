@@ -91,6 +91,7 @@ class ShortEPollReactor(epollreactor.EPollReactor):
             if error.errno == errno.EINTR:
                 return
             raise
+        self.handshakes.deadline = 0.0
         count = 0
         for fd, event in events:
             count += 1

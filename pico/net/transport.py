@@ -199,7 +199,6 @@ class DirectConnection(tcp.Connection):
         self.disconnecting = False
         self._resets_on_exit = False
         self.handshake_reads = 0
-        self._is_reading_step = False
         self.producer = None
         self.streamingProducer = False
 
@@ -296,8 +295,8 @@ class DirectConnection(tcp.Connection):
     # Twisted's mixin declares the type of the function that it assigns here to abort a connection.
     def doRead(self) -> ConnectionLost | ConnectionDone | None:  # type: ignore[override]
         """Read from the socket once, and pass the data to the protocol."""
-        if self.handshake_reads and not self._is_reading_step:
-            return self._read_in_handshake()
+        if self.handshake_reads and self._must_wait():
+            return None
         try:
             data = self.socket.recv(self._read_next)
         except OSError as error:
@@ -318,7 +317,8 @@ class DirectConnection(tcp.Connection):
             self._read_next = max(size // 4, self.least_read_size)
         return None
 
-    def _read_in_handshake(self) -> ConnectionLost | ConnectionDone | None:
+    def _must_wait(self) -> bool:
+        """Count a read as a step of a handshake, or queue it and return true."""
         raise NotImplementedError
 
 
@@ -336,6 +336,9 @@ class DirectServer(DirectConnection, tcp.Server):
 
     #: Whether the reactor does not watch the socket, because the next read waits in the queue of handshakes.
     _is_queued = False
+
+    #: Whether the current read comes from that queue.
+    _has_turn = False
 
     def __init__(
         self,
@@ -362,32 +365,26 @@ class DirectServer(DirectConnection, tcp.Server):
         self._is_queued = False
         self.reactor.removeReader(self)
 
-    def _read_in_handshake(self) -> ConnectionLost | ConnectionDone | None:
-        if self._handshakes.has_time:
-            return self._handshakes.run(self._read_step)
+    def _must_wait(self) -> bool:
+        if self._has_turn or self._handshakes.has_time():
+            self.handshake_reads -= 1
+            return False
         self.stopReading()
         self._is_queued = True
         self._handshakes.add(self._group, self._read_queued, has_begun=True)
-        return None
-
-    def _read_step(self) -> ConnectionLost | ConnectionDone | None:
-        self.handshake_reads = max(0, self.handshake_reads - 1)
-        self._is_reading_step = True
-        try:
-            return self.doRead()
-        finally:
-            self._is_reading_step = False
+        return True
 
     def _read_queued(self) -> None:
         """Do what the reactor does for a readable socket, unless the connection was paused or closed meanwhile."""
         if not self._is_queued:
             return
-        self._is_queued = False
+        self._is_queued, self._has_turn = False, True
         self.startReading()
         why: Exception | None = CONNECTION_LOST  # if the protocol raises an exception
         try:
-            why = self._read_step()
+            why = self.doRead()
         finally:
+            self._has_turn = False
             if why:
                 self.reactor._disconnectSelectable(self, why, True)  # type: ignore[attr-defined]  # the epoll reactor's
 

@@ -10,7 +10,7 @@ import ssl
 from twisted.internet.protocol import Protocol, ServerFactory
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.net.handshakes import HANDSHAKE_READS, MAX_SHARE, SHARE, HandshakeQueue
+from pico.net.handshakes import HANDSHAKE_READS, LONG_TURN, MAX_SHARE, SHARE, HandshakeQueue
 from pico.net.ports import listen_tcp
 from pico.net.reactor import ShortEPollReactor
 from pico.net.transport import end_handshake
@@ -76,9 +76,18 @@ class HandshakeTests(SynchronousTestCase):
     def test_crowd_is_served_in_order_and_in_short_turns(self):
         for number in range(100):
             self.connect(b"%d" % number)
-        self.assertLess(self.turn(100), 2 * (SHARE + COST))
+        self.assertLess(self.turn(), LONG_TURN + 2 * COST)
+        self.assertLess(self.turn(50), SHARE + COST)
+        self.turn(50)
         self.assertEqual(sorted(map(int, self.reads)), list(range(100)))
         self.assertLess(self.reads.index(b"10"), self.reads.index(b"90"))
+
+    def test_few_clients_in_each_turn_never_wait(self):
+        for turn in range(1, 20):
+            for _ in range(4):
+                self.connect(b"x")
+            self.turn()
+            self.assertEqual((len(self.connections), len(self.reads)), (4 * turn, 4 * turn - 4))
 
     def test_established_connections_are_read_in_the_next_turn(self):
         tunnel, busy = self.connect(b"x"), self.connect(b"x")
@@ -105,30 +114,32 @@ class HandshakeTests(SynchronousTestCase):
         self.assertLess(len(self.reads), 20)
 
     def test_clients_that_have_given_up_cost_nothing_but_half_closed_requests_are_served(self):
-        for _ in range(10):
+        for _ in range(20):
             self.connect(b"crowd")
         for first in (client_hello("example.com"), b"GET /pico/v1/upstream/e HTTP/1.1\r\n", b"GET / HTTP/1.0\r\n\r\n"):
             self.connect(first).shutdown(socket.SHUT_WR)
         self.turn(20)
-        self.assertEqual((len(self.connections), self.reads[10:]), (11, [b"GET / HTTP/1.0\r\n\r\n"]))
+        self.assertEqual((len(self.connections), self.reads[20:]), (21, [b"GET / HTTP/1.0\r\n\r\n"]))
 
     def test_queued_read_respects_a_pause_and_an_abort(self):
-        for number in range(10):
-            self.connect(b"%d" % number)
-        self.turn(2)
+        clients = [self.connect(b"") for _ in range(20)]
+        self.turn(20)
+        for client in clients:
+            client.sendall(b"x")
+        self.turn()
         paused, aborted = (each.transport for each in self.connections[-2:])
         paused.pauseProducing(), aborted.abortConnection()
         self.turn(20)
-        self.assertEqual(len(self.reads), 8)
+        self.assertEqual(len(self.reads), 18)
         paused.resumeProducing()
         self.turn(2)
-        self.assertEqual(len(self.reads), 9)
+        self.assertEqual(len(self.reads), 19)
 
     def test_protocol_that_fails_in_a_queued_read_loses_only_its_connection(self):
-        clients = [self.connect(b"fail" if number == 8 else b"x") for number in range(10)]
+        clients = [self.connect(b"fail" if number == 18 else b"x") for number in range(20)]
         self.turn(20)
-        self.assertEqual((len(self.flushLoggedErrors(ValueError)), len(self.reads)), (1, 10))
-        self.assertEqual(select.select(clients, [], [], 0)[0], [clients[8]])
+        self.assertEqual((len(self.flushLoggedErrors(ValueError)), len(self.reads)), (1, 20))
+        self.assertEqual(select.select(clients, [], [], 0)[0], [clients[18]])
 
     def test_closing_port_serves_the_clients_that_it_has_accepted(self):
         for _ in range(20):
@@ -139,13 +150,13 @@ class HandshakeTests(SynchronousTestCase):
         self.assertEqual((len(self.connections), len(self.reads)), (20, 20))
 
     def test_clients_beyond_the_limit_wait_in_the_backlog(self):
-        self.reactor.handshakes = handshakes = HandshakeQueue(self.reactor, 5)
-        for _ in range(30):
+        self.reactor.handshakes = handshakes = HandshakeQueue(self.reactor, 15)
+        for _ in range(50):
             self.connect(b"x")
         self.turn(3)
         self.assertEqual(handshakes.room, 0)
-        self.turn(40)
-        self.assertEqual((len(self.reads), handshakes.room), (30, 5))
+        self.turn(60)
+        self.assertEqual((len(self.reads), handshakes.room), (50, 15))
 
     def test_share_grows_with_the_rest_of_the_turn_up_to_a_limit(self):
         for _ in range(100):

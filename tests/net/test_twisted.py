@@ -24,8 +24,6 @@ from tests.source import SOURCE, syntax_nodes
 #: Functions that Pico calls or overrides, with their parameters.
 FUNCTIONS = [
     (tcp, "_getsockname", ["skt"]),
-    (tcp, "_accept", ["logger", "accepts", "listener", "reservedFD"]),
-    (tcp, "_BuffersLogs", ["namespace", "observer", "logs"]),
     (tcp.Port, "_fromListeningDescriptor", ["reactor", "fd", "addressFamily", "factory"]),
     (tcp.Port, "_buildAddr", ["self", "address"]),
     (tcp.Connector, "_makeTransport", ["self"]),
@@ -79,12 +77,8 @@ STDIO = ["_writer"]
 #: Attributes of a listening port.
 PORT = ["_preexistingSocket", "_shouldShutdown"]
 
-#: Objects of the module ``tcp``.
-TCP = ["_reservedFD"]
-
 #: All of these names.
 KNOWN = {name for _, name, _ in FUNCTIONS} | {*CONNECTION, *REACTOR, *LINES, *PORT, *SSH, *STDIO, *TLS, *TLS_FACTORY}
-KNOWN |= {*TCP}
 
 
 def _private(names: set[str]) -> set[str]:
@@ -105,9 +99,6 @@ class TwistedTests(SynchronousTestCase):
         reactor = EPollReactor()
         self.addCleanup(reactor._poller.close)  # noqa: SLF001
         self.assertEqual([name for name in REACTOR if not hasattr(reactor, name)], [])
-
-    def test_tcp_module_has_the_known_objects(self) -> None:
-        self.assertEqual([name for name in TCP if not hasattr(tcp, name)], [])
 
     def test_tls_connection_has_the_known_attributes(self) -> None:
         self.assertEqual([name for name in TLS if not hasattr(TLSMemoryBIOProtocol, name)], [])
