@@ -90,6 +90,10 @@ CASES: Mapping[str, Sequence[Use]] = {
         wrong("x 4000 --timeout=soon", "--timeout: 'soon' is not a duration"),
         wrong("x 4000 --rewrite-host=perhaps", "--rewrite-host: 'perhaps' is not a boolean"),
     ),
+    "join": (
+        Use("pico1_AAAA", 1, "", "^pico: the invitation is incomplete or was changed; .*\n$"),
+        wrong("-o xml", "Invalid value for '-o'"),
+    ),
     "login": (
         Use("127.0.0.1:{free}", 1, "", "^pico: cannot connect to .*connection refused; .*\n$"),
         wrong("", "Missing argument 'NODE'"),
