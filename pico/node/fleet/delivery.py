@@ -60,7 +60,7 @@ class Courier:
     """Sends events to one receiver.
 
     :ivar destination: the receiver's settings, which a reload may replace.
-    :ivar problem: why this node's last attempt failed; empty if it succeeded.
+    :ivar problem: why an attempt of this node has failed; empty once no failed delivery is left.
     """
 
     def __init__(
@@ -116,6 +116,10 @@ class Courier:
         receiver = self.destination
         claims = await self._ledger.run(partial(_claim, receiver, self._clock.seconds() - self._created))
         if not claims:
+            # Another node may have made the attempt that succeeded.
+            if self.problem and not await self._ledger.run(partial(_has_failed, receiver.id), read_only=True):
+                _log.info("{receiver} has no failed deliveries any more", receiver=receiver.name)
+                self.problem = ""
             return False
         sending = [Deferred.fromCoroutine(self.send(claim.event)) for claim in claims]
         try:
@@ -133,9 +137,11 @@ class Courier:
                 receiver=self.destination.name,
                 problem=problem,
             )
-        elif self.problem and not problem:
-            _log.info("{receiver} accepts events again", receiver=self.destination.name)
-        self.problem = problem
+        self.problem = problem or self.problem
+
+
+def _has_failed(receiver: str, transaction: Transaction) -> bool:
+    return bool(transaction.execute("SELECT 1 FROM deliveries WHERE receiver = ? AND attempts > 0 LIMIT 1", receiver))
 
 
 def _claim(receiver: Destination, age: float, transaction: Transaction) -> list[_Claim]:

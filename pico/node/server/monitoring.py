@@ -85,7 +85,7 @@ class Monitoring(Part):
         self.pages = AgentPages(ledger, self._prepare, lambda: self._presence.offline_after)
         node.metrics.gauges(
             "pico_notify_failing_receivers",
-            "Receivers of events that refused this node's last delivery. Only nodes with receivers have this metric.",
+            "Receivers to which this node could not deliver an event. Only nodes with receivers have this metric.",
             [],
             lambda: [((), sum(bool(each.problem) for each in self._couriers.values()))] if self._couriers else [],
         )

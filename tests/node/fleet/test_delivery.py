@@ -49,6 +49,22 @@ class DeliveryTests(HistoryTestCase):
         fleet.advance(100)
         self.assertEqual([event["data"]["name"] for event in fleet.receiver.attempts], ["x", "y", "z"])
 
+    def test_no_node_reports_a_problem_once_any_node_has_delivered_the_event(self):
+        fleet = self.start("abc")
+        fleet.receiver.respond = lambda event: 500
+        fleet.device("x")
+        fleet.advance(20)
+        (failing, *_) = (
+            node for node in "abc" if f"node {node}1: events" in str(fleet.call("/status/cluster/problems"))
+        )
+        fleet.disconnect_database(failing)
+        fleet.receiver.respond = lambda event: 204
+        fleet.advance(60)
+        self.assertEqual(fleet.receiver.types("x"), [JOINED])
+        fleet.connect_database(failing)
+        fleet.advance(20)
+        self.assertEqual(fleet.call("/status/cluster/problems"), [])
+
     def test_slow_receiver_delays_no_other_and_a_new_receiver_gets_no_old_events(self):
         fleet = self.start()
         fleet.receiver.respond = lambda event: None
