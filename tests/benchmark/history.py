@@ -82,6 +82,8 @@ def _fill(url: str, count: int) -> None:
             host, system, version, ? FROM agents""",
             msgspec.json.encode(AgentState(True, transaction.now, transaction.now)).decode(),
         )
+        if url.startswith("postgresql"):
+            transaction.execute("ANALYZE")  # as its autovacuum would within a minute
     connection.close()
 
 
@@ -177,7 +179,10 @@ async def _join(port: int, invitation: Invitation) -> dict[str, str]:
 
 
 def measure_instructions(bench: Bench) -> None:
-    """Count the instructions of the node and the agent for small requests on one connection, with callgrind."""
+    """Count the instructions of the node and the agent for small requests on one connection, with callgrind.
+
+    The node has no database. It counts usage all the same, and callgrind would magnify what it writes at intervals.
+    """
     for name, program in bench.builds.items():
         if not bench.round and name != "Piko" and bench.seconds != QUICK[0]:
             counts = _count_instructions(bench, program, 2000)
@@ -190,8 +195,6 @@ def _count_instructions(bench: Bench, program: str, requests: int) -> dict[str, 
     callgrind = [tool("valgrind"), "--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file={directory}/%p.out"]
     command = ["env", "PYTHONHASHSEED=0", *callgrind, program]
     node = Node(bench.testbed, {"proxy.access_log.disable": True}, command=[*command, "server"])
-    # This creates the database, so that the node records usage. Builds without a fleet respond with 404.
-    fetch(node.admin, "/fleet/usage", endpoint=None)
     config = directory / "counted.yaml"
     listener = {"endpoint_id": "e", "addr": f"127.0.0.1:{bench.origin}", "access_log": {"disable": True}}
     config.write_text(json.dumps({"listeners": [listener]}))
