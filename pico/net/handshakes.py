@@ -6,6 +6,8 @@ once unless a turn has become long. Further steps wait for later turns, in this 
 - Groups take turns. A group is a port and a TLS server name, so visitors, probes and other nodes do not wait behind
   thousands of agents, even on a shared port.
 - Within a group, connections that have begun go before those that have not.
+- Of the others, the oldest goes first. If it has waited for long, the newest does: in a queue that stays long, the
+  oldest client is always about to give up, and would do so in the middle of its handshake.
 
 A connection that has not begun is only an accepted socket. It has no timeout yet, and if its client gives up meanwhile,
 it costs no TLS handshake.
@@ -36,6 +38,11 @@ LONG_TURN: Final = 0.02
 SHARE: Final = 0.005
 MAX_SHARE: Final = 0.05
 
+#: The newest client goes first while the oldest has waited between these numbers of seconds. After the second, the
+#: oldest is served, or more likely skipped, so that its socket does not stay for ever.
+LONG_WAIT: Final = 5.0
+MAX_WAIT: Final = 30.0
+
 #: How many reads of a connection count as its handshake. An SSH client needs about this many to log in.
 HANDSHAKE_READS: Final = 8
 
@@ -50,6 +57,9 @@ _PEEKED: Final = 4096
 
 _Step = Callable[[], object]
 
+#: Steps, each with the time at which it was added.
+_Steps = deque[tuple[float, _Step]]
+
 
 class HandshakeQueue:
     """The steps of all handshakes of one reactor that wait for their turn.
@@ -61,7 +71,7 @@ class HandshakeQueue:
     def __init__(self, clock: IReactorTime, max_waiting: int = MAX_WAITING) -> None:
         self._clock = clock
         #: For each group, the steps of the connections that have begun, and of those that have not.
-        self._groups: OrderedDict[Hashable, tuple[deque[_Step], deque[_Step]]] = OrderedDict()
+        self._groups: OrderedDict[Hashable, tuple[_Steps, _Steps]] = OrderedDict()
         self._is_paused = False
         self._paused_at = 0.0
         self.deadline = 0.0
@@ -83,7 +93,7 @@ class HandshakeQueue:
         steps = self._groups.get(group)
         if steps is None:
             steps = self._groups[group] = deque(), deque()
-        steps[0 if has_begun else 1].append(step)
+        steps[0 if has_begun else 1].append((self._clock.seconds(), step))
         self.room -= not has_begun
 
     def _pause(self) -> None:
@@ -97,7 +107,8 @@ class HandshakeQueue:
         while groups and self._clock.seconds() < end:
             group, (begun, new) = groups.popitem(last=False)
             self.room += not begun
-            step = (begun or new).popleft()
+            is_late = not begun and LONG_WAIT < now - new[0][0] < MAX_WAIT
+            _, step = new.pop() if is_late else (begun or new).popleft()
             if begun or new:
                 groups[group] = begun, new
             try:

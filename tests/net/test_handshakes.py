@@ -10,7 +10,7 @@ import ssl
 from twisted.internet.protocol import Protocol, ServerFactory
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.net.handshakes import HANDSHAKE_READS, LONG_TURN, MAX_SHARE, SHARE, HandshakeQueue
+from pico.net.handshakes import HANDSHAKE_READS, LONG_TURN, LONG_WAIT, MAX_SHARE, MAX_WAIT, SHARE, HandshakeQueue
 from pico.net.ports import listen_tcp
 from pico.net.reactor import ShortEPollReactor
 from pico.net.transport import end_handshake
@@ -81,6 +81,16 @@ class HandshakeTests(SynchronousTestCase):
         self.turn(50)
         self.assertEqual(sorted(map(int, self.reads)), list(range(100)))
         self.assertLess(self.reads.index(b"10"), self.reads.index(b"90"))
+
+    def test_newest_client_goes_first_after_a_long_wait_but_not_for_ever(self):
+        for number in range(200):
+            self.connect(b"%d" % number)
+        self.turn()
+        for seconds, served, waiting in ((LONG_WAIT, b"199", b"20"), (MAX_WAIT, b"20", b"100")):
+            self.now += seconds
+            self.turn(15)
+            self.assertIn(served, self.reads)
+            self.assertNotIn(waiting, self.reads)
 
     def test_few_clients_in_each_turn_never_wait(self):
         for turn in range(1, 20):
