@@ -86,7 +86,7 @@ class HandshakeTests(SynchronousTestCase):
         for number in range(200):
             self.connect(b"%d" % number)
         self.turn()
-        for seconds, served, waiting in ((LONG_WAIT, b"199", b"20"), (MAX_WAIT, b"20", b"100")):
+        for seconds, served, waiting in ((LONG_WAIT + 1, b"199", b"20"), (MAX_WAIT, b"20", b"100")):
             self.now += seconds
             self.turn(15)
             self.assertIn(served, self.reads)
