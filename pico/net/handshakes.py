@@ -39,7 +39,7 @@ SHARE: Final = 0.005
 MAX_SHARE: Final = 0.05
 
 #: The newest client goes first while the oldest has waited between these numbers of seconds. After the second, the
-#: oldest is served, or more likely skipped, so that its socket does not stay for ever.
+#: oldest is served, or more likely skipped, so that its socket is closed at last.
 LONG_WAIT: Final = 5.0
 MAX_WAIT: Final = 30.0
 

@@ -82,7 +82,7 @@ class HandshakeTests(SynchronousTestCase):
         self.assertEqual(sorted(map(int, self.reads)), list(range(100)))
         self.assertLess(self.reads.index(b"10"), self.reads.index(b"90"))
 
-    def test_newest_client_goes_first_after_a_long_wait_but_not_for_ever(self):
+    def test_newest_client_goes_first_after_a_long_wait_but_not_forever(self):
         for number in range(200):
             self.connect(b"%d" % number)
         self.turn()

@@ -28,6 +28,15 @@ class PlanTests(SynchronousTestCase):
             ("http://[fd00::2]:81", "rewrite", HealthConfig(path="/up"), ["otter"]),
         )
 
+    def test_container_can_be_sticky_or_a_standby(self):
+        for labels, expected in (
+            ({}, (False, False)),
+            ({"pico.sticky": "true"}, (True, False)),
+            ({"pico.standby": "true"}, (False, True)),
+        ):
+            found = decide(container("a", labels)).listeners["a"]
+            self.assertEqual((found.sticky, found.standby), expected)
+
     def test_invalid_labels_are_refused_with_the_reason(self):
         for key, value, reason in [
             ("pico.addr", "10.0.0.1:22", "unknown label"),
@@ -44,6 +53,7 @@ class PlanTests(SynchronousTestCase):
             ("pico.password", "otter", "must be true or false"),
             ("pico.password", "true", "needs a password"),
             ("pico.host_header", "a\r\nb: c", "must be one line"),
+            ("pico.standby", "maybe", "true or false"),
             ("pico.health.status", "200", "needs a path"),
             ("pico.health.interval", "1ms", "is too short"),
         ]:
