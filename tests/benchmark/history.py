@@ -35,6 +35,9 @@ from tests.system.http_client import AsyncClient, fetch, request_bytes
 from tests.system.postgres import PostgreSQL
 from tests.system.processes import eventually
 
+#: The number of batches of requests whose instructions are counted.
+_BATCHES = 5
+
 #: What is timed with many agents on record.
 _READS = {
     "first page of the list": "/fleet/agents",
@@ -185,7 +188,7 @@ def measure_instructions(bench: Bench) -> None:
     """
     for name, program in bench.builds.items():
         if not bench.round and name != "Piko" and bench.seconds != QUICK[0]:
-            counts = _count_instructions(bench, program, 2000)
+            counts = _count_instructions(bench, program, 500)
             for part, count in {**counts, "node and agent": sum(counts.values())}.items():
                 bench.add(f"instructions per request, {part}", name, count)
 
@@ -194,7 +197,8 @@ def _count_instructions(bench: Bench, program: str, requests: int) -> dict[str, 
     directory = bench.testbed.directory
     callgrind = [tool("valgrind"), "--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file={directory}/%p.out"]
     command = ["env", "PYTHONHASHSEED=0", *callgrind, program]
-    node = Node(bench.testbed, {"proxy.access_log.disable": True}, command=[*command, "server"])
+    quiet = {"proxy.access_log.disable": True, "cluster.gossip.interval": "10s"}
+    node = Node(bench.testbed, quiet, command=[*command, "server"])
     config = directory / "counted.yaml"
     listener = {"endpoint_id": "e", "addr": f"127.0.0.1:{bench.origin}", "access_log": {"disable": True}}
     config.write_text(json.dumps({"listeners": [listener]}))
@@ -210,10 +214,14 @@ def _count_instructions(bench: Bench, program: str, requests: int) -> dict[str, 
             )
 
     with node.client() as client:
-        for count, step in ((requests // 10, "--instr=on"), (requests // 10, "--zero"), (requests, "--dump")):
-            assert {client.get("/").status for _ in range(count)} == {200}
+        for step in ("--instr=on", *["--dump"] * (1 + _BATCHES)):
+            assert {client.get("/").status for _ in range(requests)} == {200}
             control(step)
-    counts = {name: _total(directory / f"{each.pid}.out.1") / requests for name, each in programs.items()}
+    # The first dump is for warming up. Timers add most to the batches that other programs have slowed down.
+    counts = {
+        name: min(_total(directory / f"{each.pid}.out.{2 + batch}") for batch in range(_BATCHES)) / requests
+        for name, each in programs.items()
+    }
     for each in programs.values():
         each.kill()
     return counts
