@@ -22,7 +22,7 @@ SYSTEM_JOBS := $(filter-out $(SYSTEM_ALONE),$(patsubst tests/system/%.py,system-
 # check nearly the same faster, and only developers need the benchmark.
 LATE_JOBS := $(addprefix system-test_,agent_ready agent_upgrade benchmark former_release scaling sdk security_rolling)
 COMPAT_JOBS := test-lowest test-pythons test-programs interop test-install test-package test-systemd \
-  test-containers test-kubernetes $(LATE_JOBS) $(addprefix system-test_,fleet_api replace rolling sharing)
+  test-containers test-kubernetes test-standalone test-arm test-windows $(LATE_JOBS) $(addprefix system-test_,fleet_api replace rolling sharing)
 COMPILED_JOBS := compiled-units $(addprefix compiled-test_,bodies endings failures nginx sharing streaming upgrade)
 # Parallel jobs need separate ports, so each runs in a network namespace. That requires Linux and root; without them,
 # jobs run one at a time.
@@ -76,7 +76,7 @@ help:
 	@printf "make %-17s%s\n" types "check types"
 	@printf "make %-17s%s\n" coverage "measure the branch coverage of the unit tests"
 	@printf "make %-17s%s\n" bench "compare with nginx (needs nginx, wrk, h2load, redis); QUICK=1, ONLY=requests, BASE=/path/to/other/pico, FRP=/path/to/folder"
-	@printf "make %-17s%s\n" compat "run the tests for a release (the next nine, and rolling upgrades with 100,000 requests each)"
+	@printf "make %-17s%s\n" compat "run the tests for a release (the next twelve, and rolling upgrades with 100,000 requests each)"
 	@printf "make %-17s%s\n" test-lowest "run the unit tests with the lowest allowed versions of all dependencies"
 	@printf "make %-17s%s\n" test-pythons "run the unit tests and serve a request with Python 3.11 to 3.14 (on PATH, or PYTHONS=...)"
 	@printf "make %-17s%s\n" test-programs "run Jupyter, Django, Vite and others behind Pico, and testssl.sh (needs npm, busybox)"
@@ -86,6 +86,10 @@ help:
 	@printf "make %-17s%s\n" test-systemd "run the package's units under systemd, in a clean root (needs root, mmdebstrap)"
 	@printf "make %-17s%s\n" test-containers "build and run the image, the Compose demo and pico agent docker (needs root; see tests/containers/__init__.py)"
 	@printf "make %-17s%s\n" test-kubernetes "run the Helm charts in a cluster of their own (needs root; see tests/kubernetes/__init__.py) or in KUBE_CONTEXT"
+	@printf "make %-17s%s\n" test-standalone "install the program for Linux in roots without Python (needs root, mmdebstrap, micromamba)"
+	@printf "make %-17s%s\n" test-arm "run the program for ARM64 under QEMU (needs the same, and qemu-user-static)"
+	@printf "make %-17s%s\n" test-windows "run the program for Windows and the agent's unit tests under Wine (needs root, mmdebstrap, micromamba)"
+	@printf "make %-17s%s\n" standalone "build the programs that need no Python in dist (needs micromamba; PLATFORMS=windows-amd64)"
 	@printf "make %-17s%s\n" image "build the container image, pico:latest (needs docker)"
 	@printf "make %-17s%s\n" deb "build the Debian package in dist (needs a C compiler, unless PICO_COMPILE=0 or PICO_WHEEL=/path/to/wheel)"
 	@printf "make %-17s%s\n" wheels "build compiled wheels in dist, and one that is not compiled (needs a C compiler; PYTHONS=...)"
@@ -356,6 +360,39 @@ test-systemd: $(SYSTEM_STAMP) $(SYSTEMD_ROOT) .clean-root/package $(FORMER) $(RE
 	@SYSTEMD_ROOT=$(abspath $(SYSTEMD_ROOT)) $(TEST_PACKAGE) FORMER_PACKAGE=$$(ls $(abspath $(FORMER))/*.deb) \
 	  REPLACEABLE_PACKAGE=$$(ls $(abspath $(REPLACEABLE))/*.deb) $(BIN)/python -m twisted.trial --reporter=verbose tests.systemd
 
+.PHONY: standalone test-standalone test-arm test-windows
+standalone: $(SYSTEM_STAMP)
+	@$(BIN)/python -m tests.release.standalone dist $(PLATFORMS)
+
+STANDALONE := .clean-root/standalone
+$(STANDALONE)/SHA256SUMS: setup.cfg tests/release/standalone.py $(wildcard etc/standalone/* etc/docker/*.txt) $(SOURCES) | $(SYSTEM_STAMP)
+	@$(BIN)/python -m tests.release.standalone $(STANDALONE)
+
+# Systems without Python. Debian 13 has Wine 10.
+.clean-root/no-python.tar: ROOT := --variant=minbase --include=systemd-sysv,dbus,curl,ca-certificates bookworm
+.clean-root/arm64.tar: ROOT := --variant=extract --arch=arm64 --include=libc6,libgcc-s1 bookworm
+.clean-root/wine.tar: ROOT := --variant=apt --include=wine,wine64,ca-certificates trixie
+.clean-root/no-python.tar .clean-root/arm64.tar .clean-root/wine.tar:
+	@command -v mmdebstrap >/dev/null || { echo "mmdebstrap is missing: apt install mmdebstrap"; exit 1; }
+	@echo "creating $@ ..."
+	@mkdir -p $(dir $@) && mmdebstrap --quiet $(ROOT) $@
+
+# The oldest glibc that the program supports.
+.clean-root/old-glibc: CONDA := sysroot_linux-64=2.28 libgcc
+.clean-root/powershell: CONDA := powershell
+.clean-root/old-glibc .clean-root/powershell:
+	@micromamba create --yes --quiet --override-channels --channel=conda-forge --prefix=$(abspath $@) $(CONDA)
+
+.clean-root/windows-packages: setup.cfg | $(SYSTEM_STAMP)
+	@rm -rf $@ && UV_NATIVE_TLS=1 $(BIN)/uv pip install --quiet --python-platform=windows --python-version=3.13 --only-binary=:all: \
+	  --link-mode=copy --target=$@ --constraint=etc/docker/requirements.txt --requirement=setup.cfg --extra=test
+
+test-standalone: .clean-root/no-python.tar .clean-root/old-glibc
+test-arm: .clean-root/arm64.tar
+test-windows: .clean-root/wine.tar .clean-root/windows-packages .clean-root/powershell
+test-standalone test-arm test-windows: test-%: $(SYSTEM_STAMP) $(STANDALONE)/SHA256SUMS
+	@PLATFORM_TESTS=1 $(NAMESPACE) $(BIN)/python $(TRIAL) --reporter=timing tests.platforms.test_$*$(if $(ONLY),.$(ONLY))
+
 # Locks the packages in the image, and those that build its wheel, with hashes.
 LOCK := .venv-lock
 LOCKED := --quiet --generate-hashes --strip-extras --allow-unsafe --no-header --no-emit-index-url --no-emit-options --upgrade
@@ -363,6 +400,8 @@ lock:
 	@test -x $(LOCK)/bin/pip-compile || { $(PYTHON) -m venv $(LOCK) && $(LOCK)/bin/pip install -q --disable-pip-version-check pip-tools; }
 	@$(LOCK)/bin/pip-compile $(LOCKED) --extra postgres --output-file etc/docker/requirements.txt setup.cfg
 	@cd etc/docker && ../../$(LOCK)/bin/pip-compile $(LOCKED) --output-file build-requirements.txt build-requirements.in
+	@$(LOCK)/bin/pip install -q --disable-pip-version-check uv && $(LOCK)/bin/uv pip compile --quiet --generate-hashes --no-header --no-annotate \
+	  --python-platform windows --python-version 3.13 --constraint etc/docker/requirements.txt setup.cfg >etc/standalone/windows-requirements.txt
 
 clean:
 	@find pico twisted tests -name __pycache__ -prune -exec rm -rf {} +

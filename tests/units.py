@@ -5,9 +5,24 @@ That is everything but system tests, long simulations, and tests that need other
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
-_EXCLUDED = {"system", "compat", "containers", "interop", "simulation", "install", "kubernetes", "package", "systemd"}
+_EXCLUDED = {
+    "system",
+    "compat",
+    "containers",
+    "interop",
+    "simulation",
+    "install",
+    "kubernetes",
+    "package",
+    "platforms",
+    "systemd",
+}
+
+#: Modules that test what agents cannot do on Windows.
+_NEED_POSIX = {"tests.agent.mcp.test_process"}
 
 
 def units() -> list[str]:
@@ -19,5 +34,11 @@ def units() -> list[str]:
     )
 
 
+def agent_units() -> list[str]:
+    """Return the modules that test agents and the SDKs, which have to pass on Windows and macOS, too."""
+    found = [name for name in units() if name.split(".")[1] in ("agent", "aio", "client")]
+    return [name for name in found if name not in _NEED_POSIX]
+
+
 if __name__ == "__main__":
-    print(*units())
+    print(*(agent_units() if sys.argv[1:] == ["agents"] else units()))

@@ -23,7 +23,7 @@ from pico.base.names import HALF_CLOSE
 from pico.config.addresses import NodeURL
 from pico.config.sections import ClientTLS
 from pico.errors import ConfigError, PicoError, describe_errno
-from pico.net.blocking_tls import advice_for, describe_tls_error
+from pico.net.blocking_tls import advice_for, default_context, describe_tls_error
 from pico.net.find_proxy import Proxy, ProxyResponseReader
 from pico.tunnel.endpoint import machine_name
 from pico.tunnel.handshake import (
@@ -66,7 +66,7 @@ class DialSettings:
     tenant: str = ""
     timeout: float = 30.0
     keepalive: tuple[float, float] = (5.0, 5.0)
-    tls: Callable[[], ssl.SSLContext] = ssl.create_default_context
+    tls: Callable[[], ssl.SSLContext] = default_context
     find_proxy: Callable[[NodeURL], Proxy | None] = lambda url: None
     token_interval: float = inf
     tls_settings: ClientTLS = attrs.field(factory=ClientTLS)

@@ -21,7 +21,6 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
-from tempfile import mkstemp
 from typing import Final, Generic, TypeVar
 
 import msgspec
@@ -32,6 +31,8 @@ from pico.errors import PicoError, StateUnavailable
 
 if sys.platform == "win32":
     import msvcrt
+
+    from pico.base.windows_files import create_private_directory, create_private_file
 else:
     import fcntl
 
@@ -251,9 +252,16 @@ def write_private(path: Path, content: bytes) -> None:
             _write(directory / FORMAT_FILE, f"{FORMAT}\n".encode())
 
 
+def create_private(path: Path) -> int:
+    """Create a new file that only its owner can read from the start, and return a descriptor for writing."""
+    if sys.platform == "win32":
+        return create_private_file(path)
+    return os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600)
+
+
 def _write(path: Path, content: bytes) -> None:
-    # Only the owner can read such a file from the start.
-    descriptor, temporary = mkstemp(prefix=f".{path.name[:100]}.", dir=path.parent)
+    temporary = path.with_name(f".{path.name[:100]}.{os.urandom(6).hex()}")
+    descriptor = create_private(temporary)
     try:
         with os.fdopen(descriptor, "wb") as file:
             file.write(content)
@@ -341,6 +349,9 @@ def _check_format(directory: Path) -> bool:
 def _make_directory(path: Path) -> None:
     if not path.is_dir():
         _make_directory(path.parent)
+        if sys.platform == "win32":
+            with suppress(FileExistsError):
+                create_private_directory(path)
         path.mkdir(mode=0o700, exist_ok=True)
         _give_to_owner(path, path.parent)
 

@@ -12,7 +12,7 @@ from urllib.parse import SplitResult, quote, urlsplit
 
 import click
 
-from pico.cli.command import Command, Decorated, Group, argument, option, output_flag, print_result
+from pico.cli.command import Command, Decorated, Group, argument, has_keyboard, option, output_flag, print_result
 from pico.cli.options import FILE_FLAGS, warn
 from pico.config.access import AccessRule, given_rules, simple_rules
 from pico.config.passwords import (
@@ -159,7 +159,7 @@ def hash_command(output: str) -> None:
     """
     from pico.access.authenticators.password_check import SALT_SIZE, hash_password
 
-    if sys.stdin.isatty():
+    if has_keyboard():
         password = click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True)
     else:
         password = sys.stdin.buffer.read(8 * MAX_PASSWORD).decode("utf-8", "surrogateescape")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -16,7 +17,14 @@ _OF_UNITS: Final = Path("/var/lib/private/pico-agent")
 
 
 def state_directories() -> Sequence[str]:
-    """Return this user's state directory, followed by those of the packaged units, which only root can list."""
+    """Return this user's state directory, followed by those of services, which only administrators can list."""
+    if sys.platform == "win32":
+        from pico.base.windows_files import has_trusted_owner, service_directory
+
+        with suppress(OSError):
+            if has_trusted_owner(service_directory()) and os.listdir(service_directory()):
+                return [state_directory(), str(service_directory())]
+        return [state_directory()]
     try:
         return [state_directory(), *sorted(map(str, _OF_UNITS.iterdir()))]
     except OSError:
@@ -33,7 +41,7 @@ def store_of(tenant: str, endpoint: str) -> AccessStore:
     own, *others = state_directories()
     directory = next((each for each in others if store_in(each).load(tenant, endpoint) is not None), None)
     if directory is None or sys.platform == "win32":
-        return store_in(own)
+        return store_in(directory or own)
     os.chdir(directory)  # The unit's user cannot pass through /var/lib/private.
     owner = os.stat(".")
     os.setgroups([])

@@ -25,7 +25,7 @@ from pico.node.parent.plan import Reloaded
 from pico.node.parent.reloads import Outcome
 
 if sys.platform == "linux":
-    from pico.cli.reload import make_reload, protection_of
+    from pico.cli.node_reload import make_reload, protection_of
     from pico.net.reactor import ShortEPollReactor
     from pico.node.parent.processes import LATE_SIGNALS
 

@@ -265,6 +265,16 @@ def is_terminal(stream: TextIO, environment: Mapping[str, str] = os.environ) -> 
     return stream.isatty() and environment.get("TERM", "") not in ("", "dumb")
 
 
+def has_keyboard() -> bool:
+    """Whether a person can type into standard input."""
+    if sys.platform == "win32" and sys.stdin.isatty():  # which NUL claims, too
+        from ctypes import byref, c_ulong, c_void_p, windll
+        from msvcrt import get_osfhandle
+
+        return bool(windll.kernel32.GetConsoleMode(c_void_p(get_osfhandle(0)), byref(c_ulong())))
+    return sys.stdin.isatty()
+
+
 def printable(text: str) -> str:
     """Replace all characters that are unsafe on a terminal."""
     return "".join(char if char.isprintable() else "\N{REPLACEMENT CHARACTER}" for char in text)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from pico.cli.command import Command, argument, option, output_flag, print_result, printable
+from pico.cli.command import Command, argument, has_keyboard, option, output_flag, print_result, printable
 from pico.cli.options import SettingsCommand, load_config, options_of, settings_in, warn
 from pico.config.agent import AgentConfig, Connect
 from pico.config.keys import FILE_LEAVES, keys_of
@@ -104,7 +104,7 @@ def _read_invitation(words: Sequence[str], flags: dict[str, str]) -> str:
         return ""
     if words and list(words) != ["-"]:
         text = "".join(words)  # A mail program may have wrapped the line.
-    elif sys.stdin.isatty():
+    elif has_keyboard():
         text = str(click.prompt("Invitation", hide_input=True, err=True))
     else:
         text = decode_secret(sys.stdin.buffer.read(4 * MAX_SIZE))

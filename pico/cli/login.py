@@ -14,7 +14,7 @@ import click
 import yaml
 
 from pico.agent.connect.settings import MAX_CONFIG, MAX_SECRET, identity_path, profiles_path, read_secret, read_text
-from pico.cli.command import Command, argument, printable
+from pico.cli.command import Command, argument, has_keyboard, printable
 from pico.config.addresses import PROXY_PORT, parse_node_url
 from pico.config.agent import AgentConfig, Connect
 from pico.config.keys import PROFILE
@@ -83,7 +83,7 @@ def login(url: str | None, profile: str, root_cas: str | None) -> None:
 
 
 def _ask_for_token() -> str:
-    if sys.stdin.isatty():
+    if has_keyboard():
         text = click.prompt(
             "Token (none if the node needs none)", default="", show_default=False, hide_input=True, err=True
         )

@@ -54,7 +54,7 @@ _GROUPS = {
         "undrain": "Cancel a drain.",
     },
     "Operate agents and nodes": {
-        "service": "Start an agent or node at boot, as a systemd service.",
+        "service": "Start an agent or node at boot, as a systemd or Windows service.",
         "reload": "Reload the configuration of a node or agent.",
         "health": "Check the health of a node or agent.",
         "config": "Check or show a configuration, or describe all settings.",
@@ -83,8 +83,8 @@ _MODULES = {
 }
 
 
-#: Commands that run or control a node on this machine, which are not available on Windows.
-_FOR_NODES = ("server", "reload", "demo")
+#: Commands that run a node on this machine, which are not available on Windows.
+_FOR_NODES = ("server", "demo")
 
 if sys.platform == "win32":
     _COMMANDS = {name: text for name, text in _COMMANDS.items() if name not in _FOR_NODES}

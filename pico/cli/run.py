@@ -39,6 +39,9 @@ from pico.tools.doctor.open_files import OpenFiles, judge_open_files
 
 _log = Logger(namespace="main")
 
+if sys.platform == "win32":
+    from pico.tools.service.windows_host import HOSTED, READY
+
 #: The signal that a process receives when its terminal is closed.
 if sys.platform == "win32":
     _HANGUP: Final = signal.SIGBREAK
@@ -198,11 +201,30 @@ def run_service(
     return_free_memory_regularly(cast(IReactorTime, reactor))
     service.startService()
     if sys.platform == "win32":
-        waking = LoopingCall(lambda: None)
+        waking = LoopingCall(_greet_host() if os.environ.pop(HOSTED, "") else lambda: None)
         waking.clock = cast(IReactorTime, reactor)
         waking.start(_SIGNAL_INTERVAL)
     reactor.run(installSignalHandlers=False)
     return status[0]
+
+
+if sys.platform == "win32":
+
+    def _greet_host() -> Callable[[], None]:
+        """Tell the host of a Windows service that the program has started. Return a function that stops the program if
+        the host asks for that.
+        """
+        import _winapi
+        import msvcrt
+
+        def check() -> None:
+            try:
+                _winapi.PeekNamedPipe(msvcrt.get_osfhandle(0), 0)
+            except OSError:
+                signal.raise_signal(_HANGUP)
+
+        os.write(1, READY)
+        return check
 
 
 def reopen_on_signal(log: Log, reactor: Reactor) -> None:

@@ -8,6 +8,7 @@ from importlib.util import find_spec
 
 import click
 
+from pico.base.standalone import RUNTIME
 from pico.cli.access import access_flags
 from pico.cli.agent import ServiceCommand, run_listener
 from pico.cli.agent_process import output_flags
@@ -34,6 +35,11 @@ def run(app: str, name: str | None, reload: bool, factory: bool, **values: objec
       pico run main:app
       pico run main:app --name my-app --reload
     """
+    if RUNTIME is not None:
+        raise ConfigError(
+            "the standalone program cannot load your Python code; install Pico with the extra run into your "
+            "application's environment, or start the application yourself and use: pico agent http PORT"
+        )
     if any(find_spec(package) is None for package in ("uvicorn", "a2wsgi", *(["watchfiles"] if reload else []))):
         raise ConfigError(
             f"pico run needs further packages; in the directory with Pico's source, run: {_installer()} '.[run]'"

@@ -72,7 +72,7 @@ def _load(flags: Mapping[str, str]) -> ServerConfig:
     sources = gather(flags)
     loaded = sources.load(ServerConfig)
     if former := os.environ.pop(FORMER_PROTECTION, ""):
-        from pico.cli.reload import check_not_emptied
+        from pico.cli.node_reload import check_not_emptied
 
         check_not_emptied(sources, loaded.config, set(former.split()))
     warn(loaded.warnings)
@@ -90,7 +90,7 @@ def _serve(config: ServerConfig, flags: Mapping[str, str], briefing: Briefing | 
     from twisted.logger import Logger
 
     from pico.base.metrics import Metrics
-    from pico.cli.reload import accept_reloads, fit_to_file_limit, make_reload
+    from pico.cli.node_reload import accept_reloads, fit_to_file_limit, make_reload
     from pico.net.process import watch_log
     from pico.node.server.node import PORTS, make_server
     from pico.node.server.preload import import_all

@@ -1,4 +1,4 @@
-"""The command ``pico service``, which runs the agent or the node as a systemd service."""
+"""The command ``pico service``, which runs the agent or the node as a service of systemd or Windows."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import click
 from pico.cli.command import Command, Group, argument, option, output_flag
 from pico.cli.options import FILE_FLAGS, warn
 from pico.config.agent import AgentConfig
-from pico.config.directories import AGENT_FILE
+from pico.config.directories import AGENT_FILE, configuration_directory
 from pico.config.keys import FILE_LEAVES, FORWARD, PROFILE
 from pico.errors import PicoError
 from pico.tools.service.systemd import Manager, is_root, require_systemd
@@ -29,7 +29,7 @@ _which = argument(
 
 @click.group("service", cls=Group)
 def service() -> None:
-    """Run the agent or the node of this installation as a systemd service that starts at boot.
+    """Run the agent or the node of this installation as a service that starts at boot, with systemd or on Windows.
 
     \b
     Example:
@@ -49,8 +49,8 @@ def service() -> None:
 def install(arguments: Sequence[str], file: str) -> None:
     """Install and start a service that runs as you, with your identity from pico join, saved login and state.
 
-    With sudo, this installs a system service, and otherwise a user service. Run the command again to change the
-    service.
+    With sudo, this installs a system service, and otherwise a user service. On Windows, run it as an
+    administrator; the service gets an account of its own there. Run the command again to change the service.
 
     \b
     Examples:
@@ -65,7 +65,8 @@ def install(arguments: Sequence[str], file: str) -> None:
     from pico.tools.service.install import install as install_service
 
     if sys.platform == "win32":
-        require_systemd()
+        _install_on_windows(arguments, file)
+        return
     caller, manager = Caller.find(os.environ), Manager(is_system=is_root())
     if not arguments or list(arguments) == ["agent"]:
         require_systemd()
@@ -81,6 +82,30 @@ def install(arguments: Sequence[str], file: str) -> None:
     warn(warnings_about(plan))
     if not manager.is_system:
         warn(start_at_boot(caller))
+
+
+if sys.platform == "win32":
+    from pico.tools.service import windows
+
+    def _install_on_windows(arguments: Sequence[str], file: str) -> None:
+        from pico.cli.service_command import examine
+
+        if list(arguments) in ([], ["agent"], ["agent", "start"]):
+            default = os.path.join(configuration_directory(os.environ, os.path.exists), AGENT_FILE)
+            arguments = _arguments_for(file or default)
+        _refuse_variables()
+        windows.install(examine(arguments, click.get_current_context().find_root(), os.environ))
+        click.echo(f"the service runs as {windows.ACCOUNT}; see 'pico service status' and 'pico service logs'")
+
+    @service.command("host", cls=Command, hidden=True)
+    def host() -> None:
+        """Run the installed service. Windows calls this command."""
+        from pico.tools.service.windows_host import serve
+
+        try:
+            serve()
+        except OSError:
+            raise PicoError("only Windows runs this command; see: pico service install --help") from None
 
 
 def _arguments_for(file: str) -> Sequence[str]:
@@ -133,19 +158,10 @@ def status(program: str | None, output: str) -> None:
     Example:
       pico service status
     """
-    records = []
-    for unit, manager in _installed(program):
-        found = manager.properties(unit, "ActiveState", "StatusText", "UnitFileState", "MainPID")
-        records.append(
-            {
-                "unit": unit,
-                "file": str(manager.directory / unit),
-                "state": found["ActiveState"],
-                "status": found["StatusText"],
-                "enabled": found["UnitFileState"] == "enabled",
-                "pid": int(found["MainPID"]),
-            }
-        )
+    if sys.platform == "win32":
+        records = [windows.describe()]
+    else:
+        records = [manager.describe(unit) for unit, manager in _installed(program)]
     if output == "json":
         click.echo(json.dumps(records, indent=2))
     else:
@@ -165,6 +181,10 @@ def logs(program: str | None, follow: bool, lines: int) -> None:
     Example:
       pico service logs --follow
     """
+    if sys.platform == "win32":
+        for text in windows.read_log(lines, follow=follow):
+            click.echo(text, nl=False)
+        return
     unit, manager = _only_one(program)
     command = [*manager.journal(unit), f"--lines={lines}", *(["--follow"] if follow else [])]
     try:
@@ -176,12 +196,16 @@ def logs(program: str | None, follow: bool, lines: int) -> None:
 @service.command("uninstall", cls=Command)
 @_which
 def uninstall(program: str | None) -> None:
-    """Stop a service and remove its unit. The configuration, the saved login and the state stay.
+    """Stop a service and remove it. The configuration, the saved login and the state stay.
 
     \b
     Example:
       pico service uninstall
     """
+    if sys.platform == "win32":
+        windows.uninstall()
+        click.echo("removed the service; the configuration and the state are kept")
+        return
     unit, manager = _only_one(program)
     from pico.tools.service.install import uninstall as uninstall_service
 

@@ -90,10 +90,11 @@ def examine(arguments: Sequence[str], root: click.Context, environment: Mapping[
     file = flags.get(FILE_LEAVES[0].dotted, "")
     if not file and parsed.name == "start":
         file = flags[FILE_LEAVES[0].dotted] = os.path.join(directory, AGENT_FILE)
-    config = None
+    config, secret_files = None, list[str]()
     if arguments[0] == "agent":
         with suppress(ConfigError):  # The service reports this when it starts, as the user that it really runs as.
-            config = gather(flags, environment).load(AgentConfig).config
+            loaded = gather(flags, environment).load(AgentConfig)
+            config, secret_files = loaded.config, list(loaded.files.values())
     server = list(parsed.after[parsed.after.index("--") + 1 :]) if parsed.name == "mcp" and "--" in parsed.after else []
     paths = [*_paths(parsed), *([file] if file else [])]
     helpers = [server, *(map(shlex.split, [config.connect.token_command]) if config else ())]
@@ -110,6 +111,7 @@ def examine(arguments: Sequence[str], root: click.Context, environment: Mapping[
             *([os.path.join(directory, "profiles.yaml")] if arguments[0] == "agent" else []),
             *(each for helper in helpers for each in _files_of(helper, environment)),
         ],
+        read_files=[each for each in (*paths, *secret_files) if os.path.isfile(each)],
         # Any argument of another program could be a relative path.
         needs_directory=bool(server) or not all(map(os.path.isabs, paths)) or any(map(_RELATIVE.search, arguments)),
         reloads=parsed.name == "server" or (bool(file) and parsed.name in ("agent", "start")),

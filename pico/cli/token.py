@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from pico.base.state_files import create_private
 from pico.cli.command import (
     Command,
     Group,
@@ -79,9 +80,9 @@ def keys(name: str, algorithm: str, output: str) -> None:
     private, public = Path(f"{name}.key").absolute(), Path(f"{name}.pub").absolute()
     if made.public and public.exists():
         raise PicoError(f"{public} exists already; choose another name")
-    _write(private, made.private, 0o600)
+    _write(private, made.private, is_private=True)
     if made.public:
-        _write(public, made.public, 0o644)
+        _write(public, made.public, is_private=False)
     setting, verifying = _SETTINGS.get(algorithm, "ecdsa_public_key_file"), public if made.public else private
     text = (
         f"{private}: signs tokens; keep it secret\n"
@@ -299,9 +300,9 @@ def _read(path: str) -> str:
         ) from None
 
 
-def _write(path: Path, text: str, mode: int) -> None:
+def _write(path: Path, text: str, *, is_private: bool) -> None:
     try:
-        with os.fdopen(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, mode), "w") as file:
+        with os.fdopen(create_private(path), "w") if is_private else open(path, "x") as file:
             file.write(text if text.endswith("\n") else f"{text}\n")
     except FileExistsError:
         raise PicoError(f"{path} exists already; choose another name") from None

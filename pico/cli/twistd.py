@@ -43,7 +43,7 @@ from pico.node.server.node import PORTS, make_server
 from pico.node.server.preload import import_all
 
 if sys.platform != "win32":
-    from pico.cli.reload import accept_reloads, fit_to_file_limit, make_reload
+    from pico.cli.node_reload import accept_reloads, fit_to_file_limit, make_reload
     from pico.cli.server import server
 
 assert sys.platform != "win32"  # see pico.cli.main

@@ -52,7 +52,9 @@ def state_directory(
 
     Root gets the directory of the unit in ``etc/systemd``, so the service finds the files of ``sudo pico server``.
     """
-    first = environment.get("STATE_DIRECTORY", "").partition(":")[0]  # of systemd.exec(5)
+    first = environment.get("STATE_DIRECTORY", "").partition(";" if platform == "win32" else ":")[
+        0
+    ]  # of systemd.exec(5)
     if first:
         return first, "STATE_DIRECTORY"
     if platform == "linux" and environment.get("HOME") == "/root":

@@ -13,7 +13,14 @@ from pico.config.sections import ClientTLS
 from pico.errors import ConfigError
 from pico.net.tls_advice import UNKNOWN_ISSUER, handshake_advice, trust_advice
 
-_MACOS_AUTHORITIES = "/etc/ssl/cert.pem"
+#: Where Debian, Red Hat, SUSE and macOS keep their trusted CAs.
+_BUNDLES = (
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+)
 
 BAD_FLEET_CA = "the certificate of the fleet's CA is not valid; check fleet.ca_file on the node"
 
@@ -113,9 +120,22 @@ def settings_of(context: ssl.SSLContext | None) -> ClientTLS:
 def load_system_authorities(context: ssl.SSLContext) -> None:
     """Load the system's trusted CA certificates into a context."""
     context.load_default_certs()
-    if sys.platform == "darwin" and not context.get_ca_certs() and os.path.exists(_MACOS_AUTHORITIES):
-        # Some builds of Python look for them elsewhere.
-        context.load_verify_locations(_MACOS_AUTHORITIES)
+    if bundle := overlooked_bundle():
+        context.load_verify_locations(bundle)
+
+
+def overlooked_bundle() -> str:
+    """Return the system's file of CAs if Python was built for another system and so does not find it; else ``""``."""
+    paths = ssl.get_default_verify_paths()
+    is_chosen = paths.openssl_cafile_env in os.environ or paths.openssl_capath_env in os.environ
+    if is_chosen or paths.cafile or (paths.capath and sys.platform != "darwin") or sys.platform == "win32":
+        return ""
+    return next(filter(os.path.isfile, _BUNDLES), "")
+
+
+def default_context() -> ssl.SSLContext:
+    """Create a client's context that trusts the system's CAs."""
+    return ssl.create_default_context(cafile=overlooked_bundle() or None)
 
 
 def make_context(tls: ClientTLS, setting: str) -> ssl.SSLContext:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import shlex
-import ssl
 import warnings
 from collections.abc import Sequence
 from contextlib import suppress
@@ -28,6 +27,7 @@ from cryptography.x509.oid import AuthorityInformationAccessOID
 from OpenSSL.SSL import Context, Error
 
 from pico.errors import ConfigError
+from pico.net.blocking_tls import default_context
 
 #: The maximum number of characters of an issuer's name in a message.
 _MAX_SHOWN = 100
@@ -210,7 +210,7 @@ def _known_authorities() -> frozenset[bytes]:
     with warnings.catch_warnings():
         # Some old authorities have a serial number of 0, which cryptography does not like.
         warnings.simplefilter("ignore")
-        for each in ssl.create_default_context().get_ca_certs(binary_form=True):
+        for each in default_context().get_ca_certs(binary_form=True):
             with suppress(ValueError):
                 names.add(load_der_x509_certificate(each).subject.public_bytes())
     return frozenset(names)

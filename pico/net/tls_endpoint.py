@@ -53,7 +53,7 @@ from zope.interface import implementer
 from pico.base.log.text import printable as printable_text
 from pico.config.sections import ClientTLS
 from pico.errors import ConfigError, PicoError, describe_error
-from pico.net.blocking_tls import BAD_FLEET_CA, load_system_authorities
+from pico.net.blocking_tls import BAD_FLEET_CA, load_system_authorities, overlooked_bundle
 from pico.net.certificate_files import name_in, printable, read_certificates, read_key_pair, reason_of
 from pico.net.http.transport import IStreamTransport, hand_over
 from pico.net.pinned_keys import explain_mismatch
@@ -306,9 +306,9 @@ def _trust_certificates(certificates: Sequence[bytes]) -> CertificateOptions:
 
 
 def _system_authorities() -> Sequence[Certificate]:
-    """Return the system's trusted CAs. The list is empty on Linux, where OpenSSL finds them itself."""
+    """Return the system's trusted CAs. The list is empty on Linux if OpenSSL finds them itself."""
     found: list[Certificate] = []
-    if sys.platform != "linux":
+    if sys.platform != "linux" or overlooked_bundle():
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         load_system_authorities(context)
         with warnings.catch_warnings():

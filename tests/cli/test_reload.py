@@ -7,7 +7,8 @@ from unittest import skipUnless
 
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
-from pico.cli.reload import Outcome, ask, make_reload, name_processes
+from pico.cli.node_reload import make_reload
+from pico.cli.reload import Outcome, ask, name_processes
 from pico.cli.sources import gather
 from pico.config.server import ServerConfig
 from tests.cli.invoking import invoke

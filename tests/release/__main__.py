@@ -49,6 +49,9 @@ def release(interpreters: Sequence[Interpreter], clean_root: Path, helm: str, pu
     announce("writing the software bill of materials")
     builder.bill_of_materials(package)
 
+    announce("building the standalone programs")
+    install.try_standalone(builder.standalone_programs())
+
     announce("building the image")
     image = builder.image(None if pull else clean_root)
     announce(f"running {image.name} in Docker")

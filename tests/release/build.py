@@ -16,6 +16,7 @@ from pathlib import Path
 from pico import __version__
 from tests.containers.image import build_image
 from tests.deploy.clean_root import Root
+from tests.release.standalone import PLATFORMS, build_all
 from tests.release.steps import Interpreter, ReleaseError, run
 from tests.system.processes import ROOT
 
@@ -71,6 +72,11 @@ class Builder:
         shutil.copytree(self._source, root.inside("/source"))
         package = root.run(["/source/etc/debian/build", "/dist"]).splitlines()[-1]
         return Path(shutil.copy(root.inside(package), self._dist))
+
+    def standalone_programs(self) -> Path:
+        """Build the archives for all platforms, and return the one that runs on this machine."""
+        build_all(self._source, self._dist)
+        return self._built(PLATFORMS["linux-amd64"].archive)
 
     def bill_of_materials(self, package: Path) -> Path:
         """List the Python packages in the Debian package, in CycloneDX format. The image has the same versions."""

@@ -41,6 +41,13 @@ def try_debian_package(package: Path, clean_root: Path) -> None:
         smoke_test(*root.command(["pico"]))
 
 
+def try_standalone(archive: Path) -> None:
+    with tempfile.TemporaryDirectory(prefix="pico-install-") as folder:
+        run("tar", "-xf", archive, cwd=Path(folder))
+        _require_build(f"{folder}/pico/pico", compiled=True)
+        smoke_test(f"{folder}/pico/pico")
+
+
 def try_image(archive: Path) -> None:
     run(*in_new_network(sys.executable, "-m", "tests.release.install", archive), cwd=ROOT)
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import builtins
-import fcntl
 import os
 import pkgutil
 import select
@@ -37,6 +36,9 @@ MISSING = {
     "twisted.internet.stdio",
 }
 
+#: Pico's modules that call Windows itself, and so see Linux here. ``make test-windows`` runs their code for Windows.
+_NEED_WINDOWS = {"pico.base.state_files", "pico.cli.agent_state", "pico.cli.command", "pico.cli.service"}
+
 #: Names that are missing in a module; ``*`` stands for any end or beginning.
 MISSING_NAMES: Mapping[ModuleType, str] = {
     os: """
@@ -64,16 +66,6 @@ class View(ModuleType):
         super().__init__(module.__name__)
         names = {name for name in dir(module) if any(_fits(name, pattern) for pattern in missing.split())}
         self.__dict__.update({name: value for name, value in vars(module).items() if name not in names}, **changes)
-
-
-class MSVCRT(ModuleType):
-    """Python's module of this name, as far as Pico uses it."""
-
-    LK_NBLCK, LK_UNLCK = 1, 0
-
-    @staticmethod
-    def locking(descriptor: int, mode: int, length: int) -> None:
-        fcntl.lockf(descriptor, fcntl.LOCK_EX if mode else fcntl.LOCK_UN, length)
 
 
 def _fits(name: str, pattern: str) -> bool:
@@ -120,14 +112,13 @@ def install() -> None:
         sys: {"platform": "win32"},
     }
     views = {module.__name__: View(module, names, **changes.get(module, {})) for module, names in MISSING_NAMES.items()}
-    views["msvcrt"] = MSVCRT("msvcrt")
     for name in ("sendmsg", "recvmsg", "recvmsg_into"):
         setattr(socket.socket, name, property(_no_method))
     real = builtins.__import__
 
     def as_seen(name, globals=None, locals=None, fromlist=(), level=0):  # noqa: A002 - Python's names
         importer = str((globals or {}).get("__name__"))
-        if importer.partition(".")[0] == "pico":
+        if importer.partition(".")[0] == "pico" and importer not in _NEED_WINDOWS:
             if name in MISSING:
                 raise ModuleNotFoundError(f"No module named {name!r}", name=name)
             if name in views:

@@ -32,12 +32,13 @@ class Machine:
     :ivar root: its files, as they are before it boots.
     """
 
-    def __init__(self, base: Path, directory: Path) -> None:
+    def __init__(self, base: Path, directory: Path, *, own_network: bool = True) -> None:
         """:param base: tar file of a system with systemd.
         :param directory: a new directory for its files.
         """
         self.root = Root.unpacked(base, directory)
         self.root.inside("/etc/hosts").write_text("127.0.0.1 localhost\n")
+        self._namespaces = [name for name in _NAMESPACES if own_network or name != "net"]
         self._group = Path()
         self._hierarchy = ""
         self._pid = 0
@@ -48,7 +49,9 @@ class Machine:
         subprocess.run(["mount", "-t", "cgroup2", "cgroup2", self._hierarchy], check=True)
         self._group = Path(tempfile.mkdtemp(prefix="pico-test-", dir=self._hierarchy))
         self._group.chmod(0o755)  # The service managers of users create control groups below it.
-        enter = f"echo 0 > {self._group}/cgroup.procs; exec unshare {' '.join(f'--{each}' for each in _NAMESPACES)} "
+        enter = (
+            f"echo 0 > {self._group}/cgroup.procs; exec unshare {' '.join(f'--{each}' for each in self._namespaces)} "
+        )
         command = ["bash", "-c", f'{enter} --fork --kill-child bash -ec "$0" "$1"', _BOOT, str(self.root.path)]
         self._program = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         eventually(self._find_init, "systemd to start")
@@ -69,17 +72,17 @@ class Machine:
 
     def try_run(self, script: str) -> subprocess.CompletedProcess[str]:
         """Run a shell script as root."""
-        return subprocess.run(self._command(script), capture_output=True, text=True, check=False)
+        return subprocess.run(self.command(script), capture_output=True, text=True, check=False)
 
     def run(self, script: str) -> str:
         """Run a shell script as root, and return its output.
 
         :raises StepFailed: its status is not 0.
         """
-        return Root.checked(self._command(script))
+        return Root.checked(self.command(script))
 
-    def _command(self, script: str) -> list[str]:
-        enter = ["nsenter", f"--target={self._pid}", *(f"--{name}" for name in _NAMESPACES), "--root", "--wd"]
+    def command(self, script: str) -> list[str]:
+        enter = ["nsenter", f"--target={self._pid}", *(f"--{name}" for name in self._namespaces), "--root", "--wd"]
         return [
             *enter,
             "env",

@@ -6,6 +6,7 @@ import http.client
 import os
 import socket
 import ssl
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
@@ -20,7 +21,7 @@ from pico.config.agent import Connect, ListenerConfig
 from pico.config.sections import ClientTLS
 from pico.errors import ConfigError
 from pico.net.addresses import format_host_port
-from pico.net.blocking_tls import advice_for, describe_tls_error, make_context, settings_of
+from pico.net.blocking_tls import advice_for, default_context, describe_tls_error, make_context, settings_of
 from pico.net.find_proxy import find_proxy
 from pico.net.tls_advice import UNKNOWN_ISSUER, handshake_advice
 from pico.net.tls_endpoint import issuer_of, make_trust
@@ -40,6 +41,9 @@ _NO_VERSION = "255"
 _MAX_BODY = 1024
 
 _WRONG_PORT = "connect.url must be the upstream port (8001 by default), not the proxy or admin port"
+
+#: The command that resolves a name as programs do.
+_LOOK_UP = "getent hosts" if sys.platform == "linux" else "nslookup"
 
 
 class ConnectError(Exception):
@@ -79,7 +83,7 @@ def _connect(
     except (socket.gaierror, UnicodeError) as error:
         text = reason_of(error) if isinstance(error, OSError) else "not a valid name"
         problem = f"cannot look up {host}: {text}"
-        raise ConnectError(fail(subject, problem, f"correct the name, or check DNS: getent hosts {host}")) from None
+        raise ConnectError(fail(subject, problem, f"correct the name, or check DNS: {_LOOK_UP} {host}")) from None
     last: OSError = TimeoutError()
     for family, kind, protocol, _, name in found:
         connection = socket.socket(family, kind, protocol)
@@ -205,7 +209,7 @@ def _connect_to_node(settings: DialSettings, limit: float) -> socket.socket:
     connection = _connect(
         address.host,
         address.port,
-        tls=ssl.create_default_context() if address.scheme == "https" else None,
+        tls=default_context() if address.scheme == "https" else None,
         limit=limit,
         subject="node",
         advice="correct the URL of the proxy: connect.proxy_url or HTTPS_PROXY",

@@ -11,6 +11,7 @@ from typing import Final
 import attrs
 
 from pico.agent.connect.settings import identity_path
+from pico.base.standalone import RUNTIME, lasting_command
 from pico.base.state_files import FORMAT_FILE
 from pico.config.directories import configuration_directory
 from pico.errors import PicoError
@@ -23,7 +24,7 @@ from pico.tools.service.units import UNIT_NAMES, ServiceCommand, ServicePlan, re
 _SYSTEM_STATE: Final = Path("/var/lib/pico")
 
 #: The variables that say where the saved login, the state, programs, certificate authorities and proxies are.
-_INHERITED: Final = (
+INHERITED: Final = (
     *("XDG_CONFIG_HOME", "XDG_STATE_HOME", "PICO_PROFILE", "PATH", "SSL_CERT_FILE", "SSL_CERT_DIR", "DOCKER_HOST"),
     *("HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "NO_PROXY", "no_proxy"),
 )
@@ -58,7 +59,7 @@ class Caller:
         """Return the environment variables for the systemd unit, so that it finds this user's saved token and state:
         ``HOME``, and a few that are copied from ``own``, the current environment.
         """
-        return {"HOME": self.home, **{name: own[name] for name in _INHERITED if name in own}}
+        return {"HOME": self.home, **{name: own[name] for name in INHERITED if name in own}}
 
     def configuration_directory(self, own: Mapping[str, str]) -> str:
         return configuration_directory(self.environment(own), os.path.exists)
@@ -84,8 +85,7 @@ def make_plan(command: ServiceCommand, caller: Caller, manager: Manager) -> Serv
         variables["PATH"] = ":".join(dict.fromkeys(folders))
     private = {name: value for name, value in variables.items() if _has_password(name, value)}
     return ServicePlan(
-        # With -P, Python imports nothing from the working directory.
-        pico=(sys.executable, "-P", "-m", "pico"),
+        pico=lasting_command(),
         command=command,
         directory=directory,
         environment={name: value for name, value in variables.items() if name not in private},
@@ -121,7 +121,7 @@ def warnings_about(plan: ServicePlan) -> Iterator[str]:
 
 def _check_ownership(files: Sequence[str]) -> None:
     trees = [
-        str(Path(__file__).parents[2]),
+        str(RUNTIME or Path(__file__).parents[2]),
         *(path for path in sys.path if path.startswith((sys.prefix, sys.base_prefix))),
     ]
     writable = find_writable([sys.executable, os.path.join(sys.prefix, "pyvenv.cfg"), *files], trees)

@@ -18,7 +18,7 @@ from pico.tools.service.units import MARKER
 _BOOTED: Final = "/run/systemd/system"
 
 #: The section of ``docs/howto/start-at-boot.md`` for each system without systemd.
-_RECIPES: Final = {"darwin": "macos", "win32": "windows"}
+_RECIPES: Final = {"darwin": "macos"}
 
 
 def require_systemd() -> None:
@@ -73,6 +73,18 @@ class Manager:
         """Return properties of a unit, as ``systemctl show`` prints them."""
         lines = self.run("show", f"--property={','.join(names)}", unit).splitlines()
         return {name: value for name, _, value in (line.partition("=") for line in lines)}
+
+    def describe(self, unit: str) -> Mapping[str, object]:
+        """Return the state of a unit, for ``pico service status``."""
+        found = self.properties(unit, "ActiveState", "StatusText", "UnitFileState", "MainPID")
+        return {
+            "unit": unit,
+            "file": str(self.directory / unit),
+            "state": found["ActiveState"],
+            "status": found["StatusText"],
+            "enabled": found["UnitFileState"] == "enabled",
+            "pid": int(found["MainPID"]),
+        }
 
     def journal(self, unit: str) -> Sequence[str]:
         """Return the command that prints the log of a unit."""

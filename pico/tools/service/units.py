@@ -41,6 +41,7 @@ class ServiceCommand:
     :ivar arguments: the arguments of ``pico``, beginning with ``agent`` or ``server``.
     :ivar private: the positions of the arguments that are free text for another program, and so may contain secrets.
     :ivar trusted_files: the files that decide which code the service runs.
+    :ivar read_files: the files that the command and its configuration name, and that exist.
     :ivar needs_directory: whether the arguments may contain relative paths.
     :ivar reloads: whether the program has a configuration that ``systemctl reload`` can apply.
     :ivar ends_itself: whether a setting such as ``ttl`` ends the program on purpose.
@@ -50,6 +51,7 @@ class ServiceCommand:
     arguments: Sequence[str]
     private: Collection[int] = ()
     trusted_files: Sequence[str] = ()
+    read_files: Sequence[str] = ()
     needs_directory: bool = False
     reloads: bool = False
     ends_itself: bool = False

@@ -1,0 +1,72 @@
+# Installs or upgrades the standalone program of Pico on Windows:
+#
+#   powershell -ExecutionPolicy Bypass -File install.ps1 https://downloads.example.com/pico
+#
+# The address is that of a directory with the archives and SHA256SUMS of a release. An administrator installs into
+# Program Files, which a service needs. Other users install into their own folder.
+param([string]$Address, [string]$Directory, [switch]$KeepPath)
+
+$ErrorActionPreference = 'Stop'
+$ProgressPreference = 'SilentlyContinue'
+$archive = 'pico-windows-amd64.zip'
+
+function Test-Administrator {
+    $user = [Security.Principal.WindowsPrincipal][Security.Principal.WindowsIdentity]::GetCurrent()
+    $user.IsInRole([Security.Principal.WindowsBuiltInRole]::Administrator)
+}
+
+function Save-Download($Name) {
+    $response = Invoke-WebRequest "$($Address.TrimEnd('/'))/$Name" -UseBasicParsing -OutFile (Join-Path $scratch $Name) -PassThru
+    # PowerShell 7 refuses redirects to plain HTTP by itself, but PowerShell 5 follows them.
+    if ($response.BaseResponse.ResponseUri.Scheme -eq 'http') { throw "$Name was redirected to plain HTTP" }
+}
+
+if ($Address -notmatch '^https://.') {
+    throw "give the HTTPS address of the release's directory, as in: install.ps1 https://example.com/pico"
+}
+if (-not $Directory) {
+    $parent = if (Test-Administrator) { $env:ProgramW6432 } else { Join-Path $env:LOCALAPPDATA 'Programs' }
+    $Directory = Join-Path $parent 'Pico'
+}
+$Directory = (New-Item -ItemType Directory -Force $Directory).FullName
+$scratch = (New-Item -ItemType Directory (Join-Path $Directory "download-$([guid]::NewGuid())")).FullName
+try {
+    [Net.ServicePointManager]::SecurityProtocol = [Net.ServicePointManager]::SecurityProtocol -bor 'Tls12'
+    Save-Download 'SHA256SUMS'
+    Save-Download $archive
+    $checksum = (Get-FileHash -LiteralPath (Join-Path $scratch $archive) -Algorithm SHA256).Hash
+    if ((Get-Content -LiteralPath (Join-Path $scratch 'SHA256SUMS')) -notcontains "$checksum  $archive") {
+        throw "$archive does not have the checksum in SHA256SUMS, so nothing was changed; try again"
+    }
+    Add-Type -AssemblyName System.IO.Compression.FileSystem
+    [IO.Compression.ZipFile]::ExtractToDirectory((Join-Path $scratch $archive), $scratch)
+
+    $runtime = Get-ChildItem -LiteralPath (Join-Path $scratch 'pico') -Filter 'runtime-*'
+    if (-not (Test-Path -LiteralPath (Join-Path $Directory $runtime.Name))) { $runtime | Move-Item -Destination $Directory }
+    # A running program cannot be replaced, but it can be renamed.
+    $program = Join-Path $Directory 'pico.exe'
+    if (Test-Path -LiteralPath $program) { Rename-Item -LiteralPath $program "former-$([guid]::NewGuid()).exe" }
+    Move-Item -LiteralPath (Join-Path $scratch 'pico/pico.exe') $program
+} finally {
+    Remove-Item -LiteralPath $scratch -Recurse -Force
+}
+
+# A program keeps the files of the version with which it started. Windows refuses to delete a program while it runs.
+Get-ChildItem -LiteralPath $Directory -Filter 'former-*.exe' | Remove-Item -ErrorAction SilentlyContinue
+foreach ($old in Get-ChildItem -LiteralPath $Directory -Filter 'runtime-*' | Where-Object Name -ne $runtime.Name) {
+    $python = Join-Path $old.FullName 'python.exe'
+    Remove-Item -LiteralPath $python -ErrorAction SilentlyContinue
+    if (-not (Test-Path -LiteralPath $python)) { $old | Remove-Item -Recurse -Force }
+}
+
+if (-not $KeepPath) {
+    # Going through the registry keeps variables such as %SystemRoot% in the other entries.
+    $scope = if (Test-Administrator) { 'Machine' } else { 'User' }
+    $key = if ($scope -eq 'User') { 'HKCU:\Environment' } else { 'HKLM:\SYSTEM\CurrentControlSet\Control\Session Manager\Environment' }
+    $entries = @((Get-Item $key).GetValue('Path', '', 'DoNotExpandEnvironmentNames') -split ';' -ne '')
+    if ($entries -notcontains $Directory) {
+        Set-ItemProperty $key Path -Type ExpandString -Value (($entries + $Directory) -join ';')
+        [Environment]::SetEnvironmentVariable('_PICO_INSTALL', $null, $scope)  # This notifies running programs.
+    }
+}
+"installed $program; open a new terminal to use it. Running agents use it after their next restart."

@@ -1,0 +1,169 @@
+"""The process of the agent's Windows service. It runs the agent as its child, restarts it, and keeps its log.
+
+The agent writes :data:`READY` to its standard output when it has started. It stops gracefully when its standard input
+is closed, which also happens if this process is killed.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+#: The files in the service's directory.
+PLAN_FILE: Final = "service.json"
+LOG_FILE: Final = "agent.log"
+
+#: The variable that tells an agent that it runs under this host.
+HOSTED: Final = "_PICO_HOSTED"
+READY: Final = b"\0ready\n"
+
+#: The argument with which ``pico service install`` starts the service. An agent that cannot start is then not retried.
+FIRST_START: Final = "first"
+
+#: Seconds before a failed agent is restarted, and seconds after which a stopping agent is killed.
+RESTART_DELAY: Final = 3.0
+STOP_TIMEOUT: Final = 90.0
+
+#: The size at which the log is renamed. One earlier file is kept.
+MAX_LOG_BYTES: Final = 10 * 1024 * 1024
+
+#: The exit status of a usage error, which restarting does not fix.
+_USAGE: Final = 2
+
+
+class HostPlan(msgspec.Struct):
+    """The content of :data:`PLAN_FILE`.
+
+    :ivar directory: the working directory; empty if the arguments have no relative paths.
+    """
+
+    arguments: list[str]
+    directory: str
+    environment: dict[str, str]
+    restarts: bool
+
+
+class Host:
+    """Runs the agent until :meth:`stop` is called. This part does not depend on Windows."""
+
+    def __init__(self, directory: Path, pico: Sequence[str], restart_delay: float = RESTART_DELAY) -> None:
+        self._directory = directory
+        self._pico = pico
+        self._restart_delay = restart_delay
+        self._stopping = threading.Event()
+        self._agent: subprocess.Popen[bytes] | None = None
+
+    def run(self, on_running: Callable[[], object], *, must_start: bool) -> int:
+        """Return the agent's last exit status.
+
+        :param must_start: whether to give up if the first attempt ends before the agent has started. Otherwise, the
+            service counts as running at once.
+        """
+        started = threading.Event()
+
+        def running() -> None:
+            if not started.is_set() and not self._stopping.is_set():
+                started.set()
+                on_running()
+
+        if not must_start:
+            running()
+        while True:
+            status, restarts = self._attempt(running)
+            if status in (0, _USAGE) or not (restarts and started.is_set()) or self._stopping.is_set():
+                return status
+            self._log(f"pico: the agent has ended with status {status}, and is restarted\n".encode())
+            if self._stopping.wait(self._restart_delay):
+                return 0
+
+    def _attempt(self, on_ready: Callable[[], object]) -> tuple[int, bool]:
+        try:
+            plan = msgspec.json.decode((self._directory / PLAN_FILE).read_bytes(), type=HostPlan)
+            agent = self._agent = subprocess.Popen(
+                [*self._pico, *plan.arguments],
+                cwd=plan.directory or self._directory,
+                env={**os.environ, **plan.environment, HOSTED: "1"},
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+            )
+        except (OSError, ValueError) as error:
+            self._log(f"pico: cannot start the agent: {error}\n".encode())
+            return 1, True
+        with agent:
+            if self._stopping.is_set():
+                self.stop()
+            for line in agent.stdout or ():
+                if line.startswith(READY[:-1]):
+                    on_ready()
+                else:
+                    self._log(line)
+        return agent.returncode, plan.restarts
+
+    def stop(self) -> None:
+        """Let the agent finish its requests. Any thread may call this."""
+        self._stopping.set()
+        if (agent := self._agent) is not None and agent.stdin is not None:
+            agent.stdin.close()
+            timer = threading.Timer(STOP_TIMEOUT, agent.kill)
+            timer.daemon = True
+            timer.start()
+
+    def _log(self, line: bytes) -> None:
+        """Append a line. A full disk loses the line, but does not stop the agent."""
+        path = self._directory / LOG_FILE
+        with suppress(OSError):
+            with path.open("ab") as file:
+                file.write(line)
+                is_full = file.tell() > MAX_LOG_BYTES
+            if is_full:
+                path.replace(path.with_name(f"{LOG_FILE}.1"))
+
+
+if sys.platform == "win32":
+
+    def serve() -> None:
+        """Connect to Windows' service manager, and return when the service has stopped.
+
+        :raises OSError: the service manager has not started this process.
+        """
+        import servicemanager
+        import win32service
+        import win32serviceutil
+
+        from pico.base.windows_files import SERVICE, os_errors, service_directory
+
+        class Service(win32serviceutil.ServiceFramework):
+            _svc_name_ = SERVICE
+
+            def __init__(self, arguments: Sequence[str]) -> None:
+                super().__init__(arguments)
+                self._is_first = FIRST_START in arguments
+                self._host = Host(service_directory(), [sys.executable, "-X", "utf8", "-P", "-m", "pico"])
+
+            def SvcRun(self) -> None:  # noqa: N802 - pywin32's name
+                self.ReportServiceStatus(win32service.SERVICE_START_PENDING, waitHint=60_000)
+                status = self._host.run(
+                    lambda: self.ReportServiceStatus(win32service.SERVICE_RUNNING), must_start=self._is_first
+                )
+                # 1066 is ERROR_SERVICE_SPECIFIC_ERROR.
+                self.ReportServiceStatus(win32service.SERVICE_STOPPED, 0, 1066 if status else 0, status & 0xFFFF)
+
+            def SvcStop(self) -> None:  # noqa: N802
+                self.ReportServiceStatus(win32service.SERVICE_STOP_PENDING, waitHint=int(STOP_TIMEOUT * 1000))
+                self._host.stop()
+
+            SvcShutdown = SvcStop
+
+        with os_errors():
+            servicemanager.Initialize()
+            servicemanager.PrepareToHostSingle(Service)
+            servicemanager.StartServiceCtrlDispatcher()

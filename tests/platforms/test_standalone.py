@@ -1,0 +1,139 @@
+"""The program for Linux on x86-64, on systems without Python."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import shutil
+import subprocess
+from pathlib import Path
+
+from tests.platforms.case import FILES, STANDALONE, Downloads, PlatformTestCase
+from tests.release.smoke import serve_request
+from tests.systemd.machine import Machine
+
+_ARCHIVE = "pico-linux-amd64.tar.gz"
+
+
+def unpack(directory: Path) -> Path:
+    subprocess.run(["tar", "-xf", STANDALONE / _ARCHIVE, "-C", directory], check=True)
+    return directory / "pico"
+
+
+class InstallationTests(PlatformTestCase):
+    def command(self, arguments):
+        return self.machine.command(" ".join(["pico", *arguments]))
+
+    def install(self, address, *, succeeds=True):
+        done = self.machine.try_run(f"sh /install.sh {address}")
+        self.assertEqual(done.returncode == 0, succeeds, done.stderr)
+        return done.stdout + done.stderr
+
+    def publish_another_version(self):
+        (folder := self.testbed.directory / "next").mkdir()
+        runtime = next(unpack(folder).glob("runtime-*"))
+        runtime.rename(runtime.with_name("runtime-next"))
+        runtime.with_name("python").unlink()
+        runtime.with_name("python").symlink_to("runtime-next/bin/python3")
+        subprocess.run(
+            ["tar", "-cf", self.downloads.directory / _ARCHIVE, "-I", "gzip -1", "pico"], cwd=folder, check=True
+        )
+
+    def runtimes(self):
+        return sorted(path.name for path in self.machine.root.inside("/usr/local/lib/pico").glob("runtime-*"))
+
+    def test_installed_agent_joins_and_survives_a_reboot_and_an_upgrade(self):
+        self.start_node()
+        self.downloads = self.testbed.run(Downloads(self.testbed.directory / "downloads", self.authority, _ARCHIVE))
+        self.machine = Machine(FILES / "no-python.tar", self.testbed.directory / "machine", own_network=False)
+        self.machine.root.inside("/etc/ssl/certs/ca-certificates.crt").write_bytes(self.authority.certificate)
+        shutil.copy(STANDALONE / "install.sh", self.machine.root.path)
+        with self.machine:
+            self.assertNotEqual(self.machine.try_run("command -v python3").returncode, 0)
+            self.assertIn(
+                "give the HTTPS address", self.install(self.downloads.url.replace("https", "http"), succeeds=False)
+            )
+            self.assertIn("cannot download", self.install(f"{self.downloads.url}/missing", succeeds=False))
+            self.assertIn("as /usr/local/bin/pico", self.install(self.downloads.url))
+            self.assertTrue(json.loads(self.pico("version", "-o", "json"))["compiled"])
+            self.assertIn("cannot load your Python code", self.pico("run", "main:app", status=1))
+            self.join()
+            self.pico("service", "install", "agent", "http", "web", str(self.service.port))
+            self.assert_echoes("web")
+        self.node.wait_for_tunnels("web", 0)
+        with self.machine:
+            self.assert_echoes("web")
+            (first,), process = self.runtimes(), json.loads(self.pico("service", "status", "-o", "json"))[0]["pid"]
+            self.publish_another_version()
+            self.assertIn("does not have the checksum", self.install(self.downloads.url, succeeds=False))
+            self.assertEqual(self.runtimes(), [first])
+            digest = hashlib.sha256((self.downloads.directory / _ARCHIVE).read_bytes()).hexdigest()
+            (self.downloads.directory / "SHA256SUMS").write_text(f"{digest}  {_ARCHIVE}\n")
+            self.install(self.downloads.url)
+            self.assertEqual(self.runtimes(), [first, "runtime-next"])
+            self.assertEqual(json.loads(self.pico("service", "status", "-o", "json"))[0]["pid"], process)
+            self.assert_echoes("web")
+            self.machine.run("systemctl restart pico-agent")
+            self.install(self.downloads.url)
+            self.assertEqual(self.runtimes(), ["runtime-next"])
+            self.assert_echoes("web")
+
+
+class OldSystemTests(PlatformTestCase):
+    """A root that has nothing but glibc 2.28, libgcc, and a file of CAs."""
+
+    def command(self, arguments):
+        return [
+            "env",
+            "-i",
+            "HOME=/home",
+            shutil.which("chroot"),
+            str(self.root),
+            "/pico/python",
+            "-m",
+            "pico",
+            *arguments,
+        ]
+
+    def test_agent_runs_with_glibc_2_28_and_finds_the_cas_of_red_hat_and_of_debian(self):
+        self.root = self.testbed.directory / "root"
+        shutil.copytree(FILES / "old-glibc/x86_64-conda-linux-gnu/sysroot/lib64", self.root / "lib64", symlinks=True)
+        shutil.copy(FILES / "old-glibc/lib/libgcc_s.so.1", self.root / "lib64")
+        self.assertTrue((self.root / "lib64/libc-2.28.so").exists())
+        unpack(self.root)
+        self.start_node(**{"fleet.ca_file": ""})
+        invitation = self.fleet("invite", "device", "--endpoint=*")["invitation"]
+        self.assertIn("not trusted", self.pico("join", invitation, status=1))
+        for name in ("etc/pki/tls/certs/ca-bundle.crt", "etc/ssl/certs/ca-certificates.crt"):
+            (self.root / name).parent.mkdir(parents=True)
+            (self.root / name).write_bytes(self.authority.certificate)
+            self.assertIn("joined", self.pico("join", invitation))
+            agent = self.start("agent", "http", "web", f"127.0.0.1:{self.service.port}")
+            self.assert_echoes("web")
+            agent.terminate()
+            self.assertEqual(agent.wait(), 0)
+            (self.root / name).unlink()
+
+
+class CommandTests(PlatformTestCase):
+    def setUp(self):
+        super().setUp()
+        self.program = str(unpack(self.testbed.directory) / "pico")
+
+    def command(self, arguments):
+        return ["env", "PYTHONHOME=/nowhere", f"PYTHONPATH={self.testbed.directory}", self.program, *arguments]
+
+    def test_node_and_agent_serve_a_request(self):
+        (self.testbed.directory / "click.py").write_text("raise SystemExit('a package of the user was imported')")
+        serve_request(self.command([]))
+
+    def test_commands_that_start_further_processes_work(self):
+        node = self.start("server", "--workers=1")
+        node.wait_for_log("ready: ")
+        self.assertIn("reloaded", self.pico("reload"))
+        node.terminate()
+        self.assertEqual(node.wait(), 0)
+        demo = self.start("demo")
+        demo.wait_for_log("Ctrl-C", 120)
+        demo.terminate()
+        demo.wait()
