@@ -55,17 +55,17 @@ def listen_for_reloads(name: str, reload: Callable[[], Outcome], reactor: object
 
     :param name: the start of the socket's name, which the process ID follows.
     """
-    name += str(os.getpid())
+    name, port = f"{name}{os.getpid()}", None
     try:
         if sys.platform == "linux":
-            factory = ServerFactory.forProtocol(partial(_UnixProtocol, reload))
+            factory = ServerFactory.forProtocol(lambda: _UnixProtocol(reload))
             factory.noisy = False
-            return cast(IReactorUNIX, reactor).listenUNIX(f"\0{name}", factory)
-        if state_directory():
-            return _listen_on_loopback(Path(state_directory(), _PORTS, name), reload, reactor)
+            port = cast(IReactorUNIX, reactor).listenUNIX(f"\0{name}", cast(ServerFactory, factory))
+        elif state_directory():
+            port = _listen_on_loopback(Path(state_directory(), _PORTS, name), reload, reactor)
     except (CannotListenError, OSError) as error:
         _log.debug("'pico reload' cannot reach this process: {reason}", reason=str(error))
-    return None
+    return port
 
 
 class _UnixProtocol(Protocol):
@@ -83,7 +83,7 @@ class _UnixProtocol(Protocol):
 def _listen_on_loopback(path: Path, reload: Callable[[], Outcome], reactor: object) -> IListeningPort:
     key = secrets.token_hex(16)
     factory = _KeyFactory(path, partial(_KeyProtocol, key.encode(), reload, cast(IReactorTime, reactor)))
-    port = cast(IReactorTCP, reactor).listenTCP(0, factory, interface="127.0.0.1")  # type: ignore[call-arg]  # has defaults
+    port = cast(IReactorTCP, reactor).listenTCP(0, factory, interface="127.0.0.1")
     try:
         write_private(path, f"{port_of(port.getHost())} {key}".encode())
     except OSError:
@@ -140,9 +140,11 @@ def find_processes(name: str) -> Sequence[int]:
         except OSError:
             raise PicoError("name the process ID of the node; this system does not list them") from None
         found = {int(number) for number in re.findall(rf"@{name}([0-9]+)$", sockets, re.MULTILINE)}
-        return sorted(process for process in found if os.geteuid() in (0, _user_of(process)))
-    numbers = (path.name.removeprefix(name) for path in _port_files(f"{name}*"))
-    return sorted({int(number) for number in numbers if number.isdecimal()})
+        found = {process for process in found if os.geteuid() in (0, _user_of(process))}
+    else:
+        numbers = (path.name.removeprefix(name) for path in _port_files(f"{name}*"))
+        found = {int(number) for number in numbers if number.isdecimal()}
+    return sorted(found)
 
 
 def _port_files(pattern: str) -> list[Path]:

@@ -2,7 +2,8 @@
 
 Each archive holds conda-forge's build of CPython without the parts that Pico does not need, the locked wheels, and a
 launcher. Nothing is frozen or unpacked at run time, so ``sys.executable`` is an ordinary Python. No program of the
-target platform has to run, so all archives are built on Linux for x86-64::
+target platform has to run, so Linux on x86-64 builds all archives. The exception is the untested one for
+macOS, whose programs have to be signed on a Mac::
 
     pico/
       pico or pico.exe      the launcher
@@ -79,6 +80,10 @@ class Platform:
         return self.conda == "win-64"
 
     @property
+    def is_linux(self) -> bool:
+        return self.conda.startswith("linux-")
+
+    @property
     def archive(self) -> str:
         return f"pico-{self.name}.{'zip' if self.is_windows else 'tar.gz'}"
 
@@ -89,8 +94,12 @@ PLATFORMS = {
         Platform("linux-amd64", "linux-64", "x86_64-manylinux_2_28"),
         Platform("linux-arm64", "linux-aarch64", "aarch64-manylinux_2_28"),
         Platform("windows-amd64", "win-64", "x86_64-pc-windows-msvc"),
+        Platform("macos-arm64", "osx-arm64", "aarch64-apple-darwin"),
     )
 }
+
+#: The platforms of a release.
+RELEASED = ("linux-amd64", "linux-arm64", "windows-amd64")
 
 
 def create_environment(path: Path, *arguments: str) -> Path:
@@ -122,7 +131,8 @@ class StandaloneBuilder:
         """:param source: the source tree, which is not changed."""
         self._source = source
         self._scratch = scratch
-        binutils = [f"binutils_impl_{each.conda}" for each in PLATFORMS.values() if not each.is_windows]
+        binutils = [f"binutils_impl_{each.conda}" for each in PLATFORMS.values() if each.is_linux]
+        binutils = binutils if sys.platform == "linux" else []
         self._python = create_environment(scratch / "host", "pip", *binutils) / "bin/python"
         locks = [f"--requirement={source}/etc/docker/{name}.txt" for name in ("requirements", "build-requirements")]
         run(self._python, "-m", "pip", "install", "--quiet", "--require-hashes", "--only-binary=:all:", *locks)
@@ -132,8 +142,8 @@ class StandaloneBuilder:
         folder = self._scratch / platform.name
         python = create_environment(folder / "python", f"--platform={platform.conda}", f"--relocate-prefix={_PREFIX}")
         runtime = folder / "pico/runtime"
-        (_copy_windows_python if platform.is_windows else _copy_linux_python)(python, runtime)
-        if not platform.is_windows:
+        (_copy_windows_python if platform.is_windows else _copy_unix_python)(python, runtime)
+        if platform.is_linux:
             strip = self._python.with_name(f"{platform.wheels.partition('-')[0]}-conda-linux-gnu-strip")
             run(strip, "--strip-unneeded", runtime / "bin/python3", *runtime.glob("lib/**/*.so*"))
         self._add_packages(platform, runtime, self._wheel(compiled and platform.name == "linux-amd64"))
@@ -200,11 +210,15 @@ class StandaloneBuilder:
         runtime.with_name("pico.exe").write_bytes(stub.read_bytes() + line + script.getvalue())
 
 
-def _copy_linux_python(python: Path, runtime: Path) -> None:
+def _copy_unix_python(python: Path, runtime: Path) -> None:
     shutil.copytree(python / f"lib/python{PYTHON}", runtime / f"lib/python{PYTHON}", ignore=_UNUSED)
     (runtime / "bin").mkdir()
     shutil.copy(python / f"bin/python{PYTHON}", runtime / "bin/python3")
-    libraries = [path for path in python.glob("lib/*.so.*") if not path.name.startswith("libpython")]
+    libraries = [
+        path
+        for path in (*python.glob("lib/*.so.*"), *python.glob("lib/*.dylib"))
+        if not path.name.startswith("libpython")
+    ]
     _copy_libraries([runtime / "bin/python3", *runtime.rglob("*.so")], libraries, runtime / "lib")
 
 
@@ -232,9 +246,7 @@ def _copy_libraries(programs: Iterable[Path], libraries: Sequence[Path], target:
 def _copy_licences(python: Path, runtime: Path) -> None:
     """Copy the licences of the conda packages that have contributed a program or a library. Wheels have their own."""
     used = {
-        path.name
-        for pattern in ("*.so*", "*.dll", "lib/*.so*", "lib/*/lib-dynload/*")
-        for path in runtime.glob(pattern)
+        path.name for pattern in ("*.so*", "*.dll", "lib/*", "lib/*/lib-dynload/*") for path in runtime.glob(pattern)
     }
     for record in map(json.loads, map(Path.read_text, python.glob("conda-meta/*.json"))):
         licences = Path(record["extracted_package_dir"], "info/licenses")
@@ -272,7 +284,7 @@ def _write_archive(folder: Path, path: Path) -> Path:
     return path
 
 
-def build_all(source: Path, dist: Path, names: Iterable[str] = PLATFORMS, *, compiled: bool = True) -> list[Path]:
+def build_all(source: Path, dist: Path, names: Iterable[str] = RELEASED, *, compiled: bool = True) -> list[Path]:
     """Write the archives of some platforms, and the scripts that install them."""
     dist.mkdir(parents=True, exist_ok=True)
     archives = []
@@ -293,13 +305,15 @@ def main() -> None:
         prog="python -m tests.release.standalone", description="Build standalone programs."
     )
     parser.add_argument("dist", type=Path, metavar="DIRECTORY")
-    parser.add_argument("platforms", nargs="*", metavar="PLATFORM", help=f"{', '.join(PLATFORMS)}; by default, all")
+    parser.add_argument(
+        "platforms", nargs="*", metavar="PLATFORM", help=f"{', '.join(PLATFORMS)}; by default, all but macOS"
+    )
     parser.add_argument("--plain", action="store_true", help="save the time for compiling modules")
     options = parser.parse_args()
     if unknown := set(options.platforms) - set(PLATFORMS):
         parser.error(f"unknown platform {unknown.pop()}; choose from {', '.join(PLATFORMS)}")
     try:
-        archives = build_all(ROOT, options.dist.absolute(), options.platforms or PLATFORMS, compiled=not options.plain)
+        archives = build_all(ROOT, options.dist.absolute(), options.platforms or RELEASED, compiled=not options.plain)
     except ReleaseError as error:
         sys.exit(str(error))
     write_checksums(options.dist)

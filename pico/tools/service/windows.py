@@ -161,7 +161,7 @@ def _settled_state(service: Any) -> int:
 
 def _start(service: Any) -> bool:
     win32service.StartService(service, [FIRST_START])
-    return _settled_state(service) == win32service.SERVICE_RUNNING
+    return bool(_settled_state(service) == win32service.SERVICE_RUNNING)
 
 
 def _stop(service: Any) -> None:

@@ -141,7 +141,7 @@ if sys.platform == "win32":
 
         from pico.base.windows_files import SERVICE, os_errors, service_directory
 
-        class Service(win32serviceutil.ServiceFramework):
+        class Service(win32serviceutil.ServiceFramework):  # type: ignore[misc]  # pywin32 has no types
             _svc_name_ = SERVICE
 
             def __init__(self, arguments: Sequence[str]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
 import msgspec
@@ -96,4 +97,4 @@ class IdentityTests(SynchronousTestCase):
     def test_identity_is_hidden_in_served_folders_and_root_keeps_it_away_from_the_node(self):
         self.connect(token="t")
         self.assertIn(str(self.file), PRIVATE_PATHS)
-        self.assertEqual(identity_path({"HOME": "/root"}), SYSTEM_IDENTITY)
+        self.assertEqual(identity_path({"HOME": "/root"}) == SYSTEM_IDENTITY, sys.platform == "linux")

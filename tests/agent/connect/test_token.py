@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
-import os
+import socket
+import sys
 from base64 import urlsafe_b64encode
 from functools import partial
 
@@ -179,6 +181,11 @@ class RenewingTokenTests(SynchronousTestCase):
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
 
+def python(code: str) -> str:
+    """Return a command that runs on every system."""
+    return f"'{sys.executable}' -I -S -c 'import os, subprocess, sys; {code}'"
+
+
 class TokenCommandTests(SynchronousTestCase):
     def run_command(self, command: str) -> Deferred[str]:
         self.clock = Clock()
@@ -190,13 +197,16 @@ class TokenCommandTests(SynchronousTestCase):
             self.clock.advance(0.0001)
 
     def test_output_is_the_token(self) -> None:
-        running = self.run_command("""sh -c 'echo "\\"a.b.c\\""; sleep 100 &'""")
+        background = 'subprocess.Popen([sys.executable, "-c", "import time; time.sleep(30)"])'
+        running = self.run_command(python(f'print(chr(34) + "a.b.c" + chr(34), flush=True); {background}'))
         self.finish(running)
         self.assertEqual(self.successResultOf(running), "a.b.c")
 
     def test_agent_runs_the_command_when_it_needs_a_token(self) -> None:
         self.clock = Clock()
-        token = make_token(Connect(token_command="echo a.b.c"), "", clock=self.clock, time_of_day=lambda: 0.0)
+        token = make_token(
+            Connect(token_command=python('print("a.b.c")')), "", clock=self.clock, time_of_day=lambda: 0.0
+        )
         assert isinstance(token, RenewingToken)
         running = Deferred.fromCoroutine(token.get())
         self.finish(running)
@@ -204,23 +214,23 @@ class TokenCommandTests(SynchronousTestCase):
 
     def test_failure_is_explained(self) -> None:
         for command, reason in (
-            ("/no/program x", "cannot run /no/program: no such file or directory"),
-            ("sh -c 'echo secret; echo not logged in >&2; exit 3'", "sh failed with status 3: not logged in"),
-            ("false", "false failed with status 1"),
+            ("/no/program x", "^cannot run /no/program: .*(no such file or directory|not f[io]u?nd)"),
+            (python('print("secret"); sys.exit("not logged in")'), " failed with status 1: not logged in$"),
+            (python("sys.exit(3)"), " failed with status 3$"),
         ):
             running = self.run_command(command)
             self.finish(running)
-            self.assertEqual(str(self.failureResultOf(running, PicoError).value), reason)
+            self.assertRegex(str(self.failureResultOf(running, PicoError).value), reason)
 
     def test_program_that_does_not_end_is_killed(self) -> None:
-        path = self.mktemp()
-        running = self.run_command(f"sh -c 'echo $$ > {path}; exec sleep 1000'")
-        while not os.path.exists(path) or not os.path.getsize(path):
-            self.clock.advance(0.0001)
+        server = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        port = server.getsockname()[1]
+        running = self.run_command(python(f'import socket; socket.create_connection(("127.0.0.1", {port})).recv(1)'))
+        connection = self.enterContext(server.accept()[0])
         running.cancel()
         self.failureResultOf(running, CancelledError)
-        with open(path) as file, self.assertRaises(ProcessLookupError):
-            os.kill(int(file.read()), 0)
+        with contextlib.suppress(ConnectionResetError):
+            self.assertEqual(connection.recv(1), b"")
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_malformed_command_is_refused(self) -> None:
