@@ -21,8 +21,8 @@ _EXCLUDED = {
     "systemd",
 }
 
-#: Modules that test what agents cannot do on Windows.
-_NEED_POSIX = {"tests.agent.mcp.test_process"}
+#: Modules that need what Windows lacks: an MCP server as a child process, or a complete node.
+_NEED_POSIX = {"tests.agent.mcp.test_bridge", "tests.agent.mcp.test_process", "tests.agent.test_fleet"}
 
 
 def units() -> list[str]:

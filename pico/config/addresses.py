@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import ntpath
+import posixpath
 import re
 from ipaddress import IPv6Address, ip_address
-from posixpath import join
+from pathlib import PurePath, PureWindowsPath
 from urllib.parse import unquote, urlsplit
 
 import attrs
@@ -172,6 +174,11 @@ _UNIX = "unix:"
 
 #: The start of a folder's path. A bare name is not a folder, because it could be a host whose port was forgotten.
 _FOLDER = re.compile(r"(?:\.\.?|~)(?:[/\\]|\Z)|/(?!/)|[A-Za-z]:(?:\\|/(?!/))|file:///")
+
+
+#: The functions of ``os.path`` that need no disk.
+_PATHS = ntpath if isinstance(PurePath(), PureWindowsPath) else posixpath
+dirname, join = _PATHS.dirname, _PATHS.join
 
 
 def is_folder(text: str) -> bool:

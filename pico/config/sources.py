@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from posixpath import dirname, join
 from typing import Protocol, TypeVar
 
 import attrs
 import msgspec
 
 from pico.config.access import EndpointRules
-from pico.config.addresses import locate_service, parse_service_of, protocol_in
+from pico.config.addresses import dirname, join, locate_service, parse_service_of, protocol_in
 from pico.config.agent import ListenerConfig
 from pico.config.faults import Fault
 from pico.config.fields import Leaf, Path, Tree, parse_value, sections

@@ -9,6 +9,7 @@ from pico.agent.files.folder import Folder
 from pico.agent.files.private import agent_files, words_in
 from pico.cli.sources import gather
 from pico.config.agent import AgentConfig
+from tests.agent.files.support import make_link
 
 CONFIGURATION = """
 connect: {token_file: overridden, tls: {cert: node.pem, key: node.key, root_cas: ca.pem}}
@@ -41,13 +42,13 @@ class PrivateFileTests(SynchronousTestCase):
         served = ["agent.yamlx", "my-agent.yaml", "sub/agent.yaml.orig", "agent.yaml-guide"]
         view = self.hiding("agent.yaml")
         self.assertEqual(self.served(view, *hidden, "agent.yaml-20300101", *served), served)
-        (self.root / "link").symlink_to("agent.yaml.orig")
+        make_link(self.root / "link", "agent.yaml.orig")
         self.assertIsNone(view.find(["link"]))
 
     def test_file_is_hidden_while_it_is_created_or_replaced(self):
         (self.root / "token").touch()
         os.link(self.root / "token", self.root / "old")  # The disk must not reuse the inode for a public file.
-        (self.root / "link").symlink_to("target")
+        make_link(self.root / "link", "target")
         view = self.hiding("token", "later/key", "state", "link")
         self.assertEqual(self.served(view, "token", "later/key", "state/a/b", "target", "later/a"), ["later/a"])
 
@@ -60,11 +61,11 @@ class PrivateFileTests(SynchronousTestCase):
         for version in (old, new):
             (self.root / version).mkdir()
             (self.root / version / "token").touch()
-        (self.root / "..data").symlink_to(old)
-        (self.root / "token").symlink_to("..data/token")
+        make_link(self.root / "..data", old)
+        make_link(self.root / "token", "..data/token")
         view = self.hiding("token")
         (self.root / "..data").unlink()
-        (self.root / "..data").symlink_to(new)
+        make_link(self.root / "..data", new)
         self.assertIsNone(view.find(["token"]))
 
     def test_words_of_the_token_command_hide_files_but_no_directories(self):

@@ -15,8 +15,9 @@ from pico.agent.files.responses import MAX_ENTRIES, FileResponse, Listing, Site
 from pico.config.access import AccessRule
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import HeaderCache
+from tests.agent.files.support import make_link
 
-FILES = ("index.html", "a b.js", "x.tar.gz", "docs/index.html", "sub/<b>.txt", "sub/.env", ".git/config", "agent.yaml")
+FILES = ("index.html", "a b.js", "x.tar.gz", "docs/index.html", "sub/&b;.txt", "sub/.env", ".git/config", "agent.yaml")
 MODIFIED, EARLIER = "Sun, 09 Sep 2001 01:46:40 GMT", "Sat, 08 Sep 2001 01:46:40 GMT"
 EVERYONE = AccessRule(allow=("everyone",))
 
@@ -76,7 +77,7 @@ class SiteTests(FolderTestCase):
 
     def test_hidden_and_outside_files_are_not_found_by_any_name(self) -> None:
         for name, target in [("out", "../site-outside"), ("git", ".git"), ("own", "agent.yaml"), ("loop", "loop")]:
-            (self.root / name).symlink_to(target)
+            make_link(self.root / name, target)
         os.link(self.root / "agent.yaml", self.root / "hard")
         os.mkfifo(self.root / "fifo")
         self.serve(listings=True)
@@ -94,11 +95,11 @@ class SiteTests(FolderTestCase):
         view = self.site.folder.view()
         found = view.find(["docs", "index.html"])
         (self.root / "docs").rename(self.root.parent / "moved")
-        (self.root / "docs").symlink_to(self.root.parent / "moved")
+        make_link(self.root / "docs", self.root.parent / "moved")
         self.assertRaises(OSError, view.open, found)
 
     def test_link_inside_the_folder_works_unless_it_bypasses_a_rule(self) -> None:
-        (self.root / "latest").symlink_to("docs")
+        make_link(self.root / "latest", "docs")
         self.assertEqual(self.get("/latest/"), (200, "docs/index.html"))
         self.serve(AccessRule(password="otter", path=("/docs/*",)), AccessRule(allow=("everyone",)))
         self.assertEqual(self.get("/latest/")[0], 404)
@@ -106,7 +107,7 @@ class SiteTests(FolderTestCase):
     def test_listing_is_opt_in_and_escaped(self) -> None:
         self.assertEqual(self.get("/sub/")[0], 404)
         self.serve(listings=True)
-        self.assertIn('<a href="./%3Cb%3E.txt">&lt;b&gt;.txt</a>', self.get("/sub/")[1])
+        self.assertIn('<a href="./%26b%3B.txt">&amp;b;.txt</a>', self.get("/sub/")[1])
 
     def test_single_page_application_answers_pages_but_not_missing_assets(self) -> None:
         self.serve(spa=True)
@@ -196,12 +197,12 @@ class SiteTests(FolderTestCase):
     def test_release_that_is_removed_during_a_request_is_replaced_by_the_next_one(self) -> None:
         self.write("old/a.txt", "new/a.txt")
         current = self.root / "current"
-        current.symlink_to("old")
+        make_link(current, "old")
 
         def deploy() -> list[str]:
             if (self.root / "old").exists():
                 current.unlink()
-                current.symlink_to("new")
+                make_link(current, "new")
                 (self.root / "old").rename(self.root / "removed")
             return []
 
@@ -212,7 +213,7 @@ class SiteTests(FolderTestCase):
         version = "..2030_01_01_00_00_00.123"
         self.write(f"sub/{version}/a.txt", f"sub/{version}/b/c.txt", f"sub/{version}/.env")
         for name, target in [("..data", version), ("a.txt", "..data/a.txt"), ("b", "..data/b"), ("e", "..data/.env")]:
-            (self.root / "sub" / name).symlink_to(target)
+            make_link(self.root / "sub" / name, target)
         self.serve(AccessRule(deny=("everyone",), path=("/admin/*",)), EVERYONE, listings=True)
         self.assertEqual([self.get(each)[0] for each in ("/sub/a.txt", "/sub/b/c.txt")], [200, 200])
         self.assertIn("c.txt", self.get("/sub/b/")[1])
@@ -304,7 +305,7 @@ class StaticSiteTests(FolderTestCase):
             self.assertEqual(self.get(target, "Accept-Encoding: gzip"), expected, (protected, target))
 
     def test_rule_for_a_short_url_covers_the_index_file_and_links_to_a_compressed_copy(self) -> None:
-        (self.root / "latest.js.gz").symlink_to("a.js.gz")
+        make_link(self.root / "latest.js.gz", "a.js.gz")
         (self.root / "latest.js").write_text("own")
         os.utime(self.root / "latest.js", (1, 1))
         self.serve(AccessRule(deny=("everyone",), path=("/docs", "/a.js")), EVERYONE, static_site=True)
