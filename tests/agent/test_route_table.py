@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.route_table import route_warnings, with_index_rules
@@ -32,7 +34,8 @@ class RouteTableTests(SynchronousTestCase):
             ("/etc/agent.yaml", ["/etc/site", "unix:8080", "unix:/etc/a", "/etc/../up"]),
         ]:
             listeners = load(AgentConfig, yaml_text=text, yaml_source=source).config.listeners
-            self.assertEqual([service.addr for each in listeners for service in each.services], expected)
+            addresses = [service.addr.replace(os.sep, "/") for each in listeners for service in each.services]
+            self.assertEqual(addresses, expected)
 
     def test_path_in_a_listener_points_to_routes(self) -> None:
         text = "listeners: [{endpoint_id: a, addr: 1, path: /api/*}]"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
 import selectors
 from collections.abc import Callable, Coroutine
@@ -64,7 +65,10 @@ class Loop(asyncio.SelectorEventLoop):
             await connecting.asFuture(self)
         except ConnectError as error:
             # As asyncio does if a name has several addresses.
-            failed = [f"[Errno 111] Connect call failed ('{address}', {port})" for address in ("::1", "127.0.0.1")]
+            failed = [
+                f"[Errno {errno.ECONNREFUSED}] Connect call failed ('{address}', {port})"
+                for address in ("::1", "127.0.0.1")
+            ]
             raise OSError(f"Multiple exceptions: {', '.join(failed)}") from error
         return end, end.get_protocol()
 

@@ -34,7 +34,7 @@ def wine_root() -> Root:
     atexit.register(shutil.rmtree, directory)
     root = Root.unpacked(FILES / "wine.tar", directory / "root")
     root.inside("/etc/hosts").write_text("127.0.0.1 localhost\n")
-    root.variables.update(HOME="/root", WINEPREFIX="/new", WINEDEBUG="-all", XDG_RUNTIME_DIR="/tmp")
+    root.variables.update(HOME="/root", WINEPREFIX="/new", WINEDEBUG="-all", LANG="C.UTF-8", XDG_RUNTIME_DIR="/tmp")
     root.run(["sh", "-c", f"{_WINE}/wine64 wineboot --init; {_WINE}/wineserver --wait"])
     with zipfile.ZipFile(STANDALONE / "pico-windows-amd64.zip") as archive:
         archive.extractall(root.inside("/new/drive_c/Program Files"))
@@ -52,12 +52,12 @@ class WineTestCase(PlatformTestCase):
         self.runtime = next(self.drive.glob("Program Files/pico/runtime-*"))
         self.root.directory = "/prefix/drive_c/users/root"
         self.home = self.root.inside(self.root.directory)
-        self.boot()
         self.addCleanup(self.power_off)
+        self.boot()
 
     def boot(self):
         self.execute(self.root.command([f"{_WINE}/wineserver", "--persistent"]))
-        self.execute(self.wine("wineboot"))
+        self.execute(self.root.command([f"{_WINE}/wine64", "wineboot"]))
 
     def power_off(self):
         self.execute(self.root.command(["sh", "-c", f"{_WINE}/wineserver --kill; {_WINE}/wineserver --wait"]))
@@ -78,7 +78,8 @@ class WineTestCase(PlatformTestCase):
             with (self.runtime / "python._pth").open("a") as paths:
                 paths.write("C:\\source\n")
         return self.execute(
-            self.wine(f"C:\\Program Files\\Pico\\{self.runtime.name}\\python.exe", *arguments), timeout=timeout
+            self.wine(f"C:\\Program Files\\Pico\\{self.runtime.name}\\python.exe", "-Xutf8", *arguments),
+            timeout=timeout,
         )
 
 

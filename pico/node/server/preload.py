@@ -12,8 +12,8 @@ _PACKAGES = ("pico.access", "pico.base", "pico.config", "pico.net", "pico.node",
 #: SSH takes long to import, and turning it on needs a new process anyway.
 _SSH = ("pico.node.ssh", "pico.node.server.ssh")
 
-#: These modules are skipped: they need optional packages, and SSH tunnels never run WSGI or ASGI applications.
-_APPLICATIONS = ("pico.agent.apps",)
+#: These modules are skipped: they need optional packages or Windows. SSH tunnels never run WSGI or ASGI applications.
+_NEVER = ("pico.agent.apps", "pico.base.windows_files")
 
 
 def import_all() -> None:
@@ -21,7 +21,7 @@ def import_all() -> None:
     if sys.platform == "linux":  # Some of the modules exist only for Linux.
         has_ssh = _SSH[0] in sys.modules
         for package in (*_PACKAGES, "pico.agent") if has_ssh else _PACKAGES:
-            _import_tree(package, _APPLICATIONS if has_ssh else _SSH)
+            _import_tree(package, _NEVER if has_ssh else _NEVER + _SSH)
 
 
 def _import_tree(name: str, skipped: tuple[str, ...]) -> None:
