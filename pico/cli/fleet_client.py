@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 import time
 from collections.abc import Iterable, Sequence
@@ -64,6 +65,8 @@ def split_name(text: str, tenant: str = "") -> tuple[str, str]:
     named, slash, name = text.rpartition("/")
     if not name or (slash and not named):
         raise click.UsageError(f"{text!r} is not the name of an agent; write NAME or TENANT/NAME")
+    if not re.fullmatch("[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?", name):
+        raise click.UsageError(f"{name!r}: an agent's name has up to 63 lowercase letters, digits and inner hyphens")
     if named and tenant and named != tenant:
         raise click.UsageError(f"{text!r} and --tenant name different tenants")
     return named or tenant, name

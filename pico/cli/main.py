@@ -232,7 +232,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     :param arguments: the command-line arguments; by default, ``sys.argv[1:]``.
     """
     for stream in (sys.stdout, sys.stderr):
-        if isinstance(stream, TextIOWrapper) and stream.errors == "strict":
+        if isinstance(stream, TextIOWrapper) and (stream.errors == "strict" or sys.platform == "win32"):
             # Files and pipes on Windows, and old terminals, have few characters.
             stream.reconfigure(errors="replace")
     if "_PICO_COMPLETE" in os.environ:

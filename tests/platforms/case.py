@@ -22,7 +22,7 @@ FILES = ROOT / ".clean-root"
 STANDALONE = FILES / "standalone"
 
 #: Seconds for each step. Emulation is slow.
-TIMEOUT = 120
+TIMEOUT = 60
 
 
 class PlatformTestCase(SystemTestCase):

@@ -161,7 +161,7 @@ class AgentTests(WineTestCase):
         self.assertIn("/echo", self.pico("requests"))
 
         (agent,) = {path.name.partition("-")[0] for path in self.drive.glob("ProgramData/pico/agents/*")}
-        self.execute(self.wine("taskkill", "/f", "/pid", agent))
+        self.execute(self.root.command([f"{_WINE}/wine64", "taskkill", "/f", "/pid", agent]))
         eventually(lambda: "is restarted" in self.pico("service", "logs"), "the log", timeout=TIMEOUT)
         self.assert_echoes("web")
         failure = self.pico("service", "install", "agent", "start", "-c", "missing.yaml", status=1)

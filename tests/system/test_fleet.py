@@ -8,6 +8,8 @@ import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
+import psycopg
+
 from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH
 from tests.node.fleet.support import Device
 from tests.system.case import pico
@@ -96,6 +98,11 @@ class FleetTests(FleetTestCase):
         self.assertEqual(ask(node, device).json()["id"], joined["id"])
         doctor = ["doctor", "server", "-o", "json", f"--database.url={server.url}"]
         self.assertIn("responds, and has 1 agent", pico(*doctor).stdout)
+        with psycopg.connect(server.url, autocommit=True) as connection:
+            connection.execute("ALTER DATABASE postgres SET default_transaction_read_only = on")
+            connection.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pico'")
+        eventually(lambda: node.metrics()["pico_database_up"] == 0, "the node to notice", interval=0.2)
+        self.assertIn("read-only", self.command("database", "status").stderr)
         server.stop()
         report = pico(*doctor).stdout
         self.assertEqual(("check the database and database.url" in report, PASSWORD in report), (True, False), report)

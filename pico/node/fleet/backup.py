@@ -58,7 +58,9 @@ def _connected(address: DatabaseAddress) -> Iterator[Connection]:
         try:
             yield connection
         except DatabaseUnavailable as error:
-            raise PicoError(f"cannot use the database {address!r}: {error}") from None
+            is_damaged = address.path and ("not a database" in str(error) or "malformed" in str(error))
+            advice = "; to restore a backup in its place, stop the node and move the file away" if is_damaged else ""
+            raise PicoError(f"cannot use the database {address!r}: {error}{advice}") from None
 
 
 def _check_version(address: DatabaseAddress, version: int) -> None:

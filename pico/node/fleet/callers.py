@@ -177,6 +177,7 @@ class Callers:
             return ""
         try:
             read_or_create(self._key)
-        except OSError:
-            return ""
+        except OSError as error:
+            detail = f"the node cannot write {self._key.path}: {error.strerror}; correct that, or use a token"
+            raise RemoteProtocolError(401, "missing authorization", detail) from None
         return str(self._key.path)

@@ -167,7 +167,9 @@ class Joining:
         """Check everything that needs no database, the cheapest first."""
         proof, now = _parse(request), self._clock.seconds()
         if not hmac.compare_digest(proof.database.encode(), self._ledger.mark.id.encode()):
-            raise RemoteProtocolError(503, "other fleet", "this node has the database of another fleet")
+            raise RemoteProtocolError(
+                503, "other fleet", "this node has another fleet's database, or is not sure which"
+            )
         if proof.secret and self._blocked.get(network_of(request.peer), now) > now:
             raise RemoteProtocolError(429, "too many attempts", "this address has tried too many invalid invitations")
         self._tokens.check_challenge(proof.challenge)

@@ -61,6 +61,11 @@ class Mark(msgspec.Struct, frozen=True):
     id: str = _NOTHING
     changes: int = 0
 
+    @property
+    def is_lost(self) -> bool:
+        """Whether the file was damaged. It may have had any count, so the mark stands for a database that is gone."""
+        return self.id.startswith("lost-")
+
 
 class Health(enum.Enum):
     """What a node has last found out about its database."""
@@ -123,7 +128,6 @@ class Ledger:
         self._is_default = is_default
         self._saver = saver
         self._time_of_day = time_of_day
-        # A damaged file may have had any count, so it stands for a database that no longer exists.
         self._file = json_file(Path(state_dir) / MARK_FILE, Mark, lambda modified: Mark(f"lost-{modified:.0f}", 1))
         self._has_file = bool(state_dir)
         self.mark = (self._file.load() if state_dir else None) or Mark()
@@ -135,6 +139,8 @@ class Ledger:
         #: The count up to which the database's removals have become facts.
         self._learned = 0
         self._next_tidy = inf
+        #: Whether a transaction has failed, so that the next check has to prove that the database can be written.
+        self._has_failed = False
         self._timer = deadlines.watch(self.check)
         self._checking: Deferred[None] | None = None
         self._is_running = False
@@ -205,6 +211,7 @@ class Ledger:
         try:
             return await self._database.run(noting_id, timeout=timeout, create=create, read_only=read_only)
         except DatabaseUnavailable as error:
+            self._has_failed = True
             if isinstance(error, NoRecords):
                 self._reached = _NOTHING
                 if self.mark.changes:
@@ -233,9 +240,12 @@ class Ledger:
 
     async def _check(self) -> None:
         facts, learned, now = self._removals.unrecorded(), self._learned, self._clock.seconds()
-        tidies = now >= self._next_tidy
+        tidies, must_write, self._has_failed = now >= self._next_tidy, self._has_failed, False
 
         def exchange(transaction: Transaction) -> tuple[int, list[AgentRecord]]:
+            if must_write:
+                # SQLite would skip a write that changes nothing.
+                transaction.execute_many("UPDATE fleet SET changes = changes + ?", [(1,), (-1,)])
             record_facts(transaction, facts, self.notify)
             if tidies:
                 forget_old(transaction, ephemeral=True)
@@ -272,9 +282,11 @@ class Ledger:
         self._others = published
         for text in published.values():
             name, changes, *_ = [*text.split(" "), ""]
-            is_ours = name == self.mark.id or not self.mark.changes
-            if is_ours and changes.isdigit() and int(changes) > self.mark.changes:
-                self._remember(Mark(name, int(changes)))
+            other = Mark(name, int(changes) if changes.isdigit() else 0)
+            is_later = other.id == self.mark.id and other.changes > self.mark.changes
+            is_better = not self.mark.changes or (self.mark.is_lost and not other.is_lost)
+            if is_later or (is_better and other.changes):
+                self._remember(other)
 
     def check_shared(self) -> None:
         """Refuse an operator's command unless all active nodes use one database.
@@ -320,6 +332,11 @@ def _lost_changes(transaction: Transaction, known: Mark) -> int:
 
 def _check(transaction: Transaction, known: Mark, now: float) -> None:
     lost = _lost_changes(transaction, known)
+    if lost and known.is_lost:
+        raise Distrusted(
+            f"{MARK_FILE} in state_dir was damaged, so the node cannot tell whether an old backup was restored; check "
+            f"'pico fleet list', and run {_ACCEPT}"
+        )
     if lost and transaction.id != known.id:
         raise Distrusted(
             "the database is not the one that the nodes remember; correct database.url, copy the fleet's records into "

@@ -170,10 +170,14 @@ class Management:
         return DatabaseStatus(self._ledger.health, "" if caller.tenant else self._ledger.problem)
 
     async def accept_database(self, caller: Caller, _: Arguments) -> Acceptance:
-        """Let agents join and renew again after a backup was restored. This withdraws all open invitations."""
+        """Let agents join and renew again after a backup was restored. This withdraws all open invitations, and
+        disconnects the agents that the backup lacks.
+        """
         if caller.tenant or not caller.covers(["*"], ports=True):
             detail = "this needs a token without a tenant, for the endpoint * and with the rights fleet and ports"
             raise RemoteProtocolError(403, "not permitted", detail)
         if not self._ledger.mark.changes:
             raise RemoteProtocolError(409, "nothing to accept", "the nodes remember no changes of the fleet")
-        return Acceptance(*await self._ledger.accept())
+        accepted = await self._ledger.accept()
+        await self._order(*self._removals.plan_renewal(self._ledger.mark.changes))
+        return Acceptance(*accepted)

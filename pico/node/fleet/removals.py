@@ -5,7 +5,8 @@ Invariants:
 - A removal is recorded under the agent's name, because only the database knows which ID has that name. It refuses the
   tokens whose *generation* is lower than the fact's. An agent that takes the name later starts at that generation. No
   token's time of issue is involved, so a renewal that races with the removal gains nothing.
-- When an agent loses a permission, a second kind of fact refuses its tokens with a lower *revision*.
+- When an agent loses a permission, a second kind of fact refuses its tokens with a lower *revision*. After a
+  restore, such a fact covers all agents, so that agents which the database no longer has cannot keep their tokens.
 - Facts and database complete each other. Whichever of them has a removal passes it to the other, so a node that is
   killed between the two steps loses nothing.
 - A fact outlasts every token that it covers, and does not expire while the database lacks the removal.
@@ -32,6 +33,9 @@ from pico.node.fleet.records import (
 )
 
 _KINDS: Final = (FactKind.REMOVED_AGENT, FactKind.RESTRICTED_AGENT)
+
+#: The fact that outdates the tokens of all agents. No agent has such an ID.
+_ALL_AGENTS: Final = FactKey(FactKind.RESTRICTED_AGENT, "", "all agents")
 
 #: Seconds for which a fact lasts at least. This allows for clocks that differ by days.
 LIFETIME: Final = 2 * TOKEN_LIFETIME
@@ -63,7 +67,16 @@ class Removals:
 
     def revision_of(self, tenant: str, agent_id: str) -> int:
         """Return the lowest revision that is accepted for an agent."""
-        return self._recorded(FactKey(FactKind.RESTRICTED_AGENT, tenant, agent_id))
+        return max(self._recorded(FactKey(FactKind.RESTRICTED_AGENT, tenant, agent_id)), self.lowest_revision)
+
+    @property
+    def lowest_revision(self) -> int:
+        """The lowest revision that is accepted for any agent."""
+        return self._recorded(_ALL_AGENTS)
+
+    def plan_renewal(self, changes: int) -> tuple[FactKey, Period]:
+        """Return the fact that makes all agents get a new token, given the database's count of changes."""
+        return _ALL_AGENTS, Period(changes, int(self._time_of_day()) + LIFETIME)
 
     def _recorded(self, key: FactKey) -> int:
         period = self._facts.get(key)

@@ -138,7 +138,7 @@ class MemberTokens:
             ports=agent.ports,
             ephemeral=agent.ephemeral,
             generation=agent.generation,
-            revision=agent.revision,
+            revision=max(agent.revision, self._removals.lowest_revision),
         )
         if agent.removed is not None or self._is_removed(claims):
             raise RemoteProtocolError(410, "agent removed", REMOVED, claims)
@@ -166,7 +166,7 @@ class MemberTokens:
             raise RemoteProtocolError(401, "agent removed", REMOVED, claims)
         self._check_revocation(claims, 401)
         if claims.revision < self._removals.revision_of(claims.tenant, claims.sub):
-            raise TokenOutdated(401, "invalid token", "an operator has restricted this agent; get a new token", claims)
+            raise TokenOutdated(401, "invalid token", "the agent's record has changed; get a new token", claims)
         if claims.exp <= now:
             raise TokenExpired(401, "expired token", "get a new token, or correct the node's clock", claims)
         if claims.exp > now + TOKEN_LIFETIME + 86_400:

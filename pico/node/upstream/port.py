@@ -298,7 +298,10 @@ class UpstreamPort(Application):
             identity = self._verifier.verify(partial(header_value, head.headers))
             step = "endpoint"
             if not identity.may_use(endpoint):
-                detail = f"pico.endpoints of the token does not contain {endpoint!r}; get a token for it"
+                advice = (
+                    "get a token for it" if identity.member is None else "an operator can add it with pico fleet change"
+                )
+                detail = f"pico.endpoints of the token does not contain {endpoint!r}; {advice}"
                 raise RemoteProtocolError(401, "endpoint not permitted", detail, identity)
             step = "path"
             key = EndpointKey(identity.tenant, endpoint)

@@ -119,6 +119,23 @@ class RestoreTests(FleetTestCase):
         self.assert_refused(self.fleet.join(Device(self.invitation)), 403, "invitation withdrawn")
         self.assert_refused(self.fleet.api("POST", "/fleet/database/accept"), 409, "nothing to accept")
 
+    def test_accepting_disconnects_only_the_agents_that_the_backup_lacks(self):
+        self.fleet.power_on("e", self.fleet.invite("e"))
+        backup = self.fleet.back_up()
+        _, token = self.fleet.member("newest")
+        tunnel = self.fleet.tunnel(token, "other", node="b")
+        self.fleet.restore(backup)
+        self.assertEqual(self.fleet.api("POST", "/fleet/database/accept").status, 200)
+        for _ in range(20):
+            self.fleet.advance(0.5)
+            self.assertEqual(self.fleet.get(node="b").status, 200)
+        self.assertEqual((bool(tunnel.lost), self.fleet.tunnel(token).status), (True, 401))
+
+    def test_node_with_a_damaged_count_learns_it_from_another_node(self):
+        (self.fleet.directory / "b" / MARK_FILE).write_text("{")
+        self.fleet.restart("b")
+        self.assertEqual(self.fleet.renew(self.kept, node="b").status, 200)
+
     def test_restore_is_noticed_after_all_nodes_were_down_and_one_has_lost_its_state(self):
         for machine in self.fleet.machines.values():
             machine.crash()
@@ -138,6 +155,7 @@ class RestoreTests(FleetTestCase):
             machine.start()
         self.fleet.advance(CHECK_INTERVAL)
         self.assertEqual(self.fleet.renew(self.kept).status, 503)
+        self.assertIn(MARK_FILE, json_of(self.fleet.api("GET", "/fleet/database"))["problem"])
         self.assertEqual(self.fleet.api("POST", "/fleet/database/accept").status, 200)
         self.fleet.advance(2 * CHECK_INTERVAL)
         for node in "ab":
