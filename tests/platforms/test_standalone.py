@@ -47,6 +47,7 @@ class InstallationTests(PlatformTestCase):
         self.downloads = self.testbed.run(Downloads(self.testbed.directory / "downloads", self.authority, _ARCHIVE))
         self.machine = Machine(FILES / "no-python.tar", self.testbed.directory / "machine", own_network=False)
         self.machine.root.inside("/etc/ssl/certs/ca-certificates.crt").write_bytes(self.authority.certificate)
+        self.machine.root.variables["HOME"] = "/root"
         shutil.copy(STANDALONE / "install.sh", self.machine.root.path)
         with self.machine:
             self.assertNotEqual(self.machine.try_run("command -v python3").returncode, 0)
@@ -103,7 +104,7 @@ class OldSystemTests(PlatformTestCase):
         unpack(self.root)
         self.start_node(**{"fleet.ca_file": ""})
         invitation = self.fleet("invite", "device", "--endpoint=*")["invitation"]
-        self.assertIn("not trusted", self.pico("join", invitation, status=1))
+        self.assertIn("certificate verify failed", self.pico("join", invitation, status=1))
         for name in ("etc/pki/tls/certs/ca-bundle.crt", "etc/ssl/certs/ca-certificates.crt"):
             (self.root / name).parent.mkdir(parents=True)
             (self.root / name).write_bytes(self.authority.certificate)
@@ -134,6 +135,6 @@ class CommandTests(PlatformTestCase):
         node.terminate()
         self.assertEqual(node.wait(), 0)
         demo = self.start("demo")
-        demo.wait_for_log("Ctrl-C", 120)
+        demo.wait_for_log("Paste these")
         demo.terminate()
         demo.wait()
