@@ -86,6 +86,7 @@ def install(arguments: Sequence[str], file: str) -> None:
 
 if sys.platform == "win32":
     from pico.tools.service import windows
+    from pico.tools.service.windows_host import serve
 
     def _install_on_windows(arguments: Sequence[str], file: str) -> None:
         from pico.cli.service_command import examine
@@ -100,8 +101,6 @@ if sys.platform == "win32":
     @service.command("host", cls=Command, hidden=True)
     def host() -> None:
         """Run the installed service. Windows calls this command."""
-        from pico.tools.service.windows_host import serve
-
         try:
             serve()
         except OSError:

@@ -37,7 +37,13 @@ MISSING = {
 }
 
 #: Pico's modules that call Windows itself, and so see Linux here. ``make test-windows`` runs their code for Windows.
-_NEED_WINDOWS = {"pico.base.state_files", "pico.cli.agent_state", "pico.cli.command", "pico.cli.service"}
+_NEED_WINDOWS = {
+    "pico.base.state_files",
+    "pico.cli.agent_state",
+    "pico.cli.command",
+    "pico.cli.service",
+    "pico.tools.service.windows_host",
+}
 
 #: Names that are missing in a module; ``*`` stands for any end or beginning.
 MISSING_NAMES: Mapping[ModuleType, str] = {

@@ -129,41 +129,40 @@ class Host:
 
 
 if sys.platform == "win32":
+    import servicemanager
+    import win32service
+    import win32serviceutil
+
+    from pico.base.windows_files import SERVICE, os_errors, service_directory
+
+    class _Service(win32serviceutil.ServiceFramework):  # type: ignore[misc]  # pywin32 has no types
+        _svc_name_ = SERVICE
+
+        def __init__(self, arguments: Sequence[str]) -> None:
+            super().__init__(arguments)
+            self._is_first = FIRST_START in arguments
+            self._host = Host(service_directory(), [sys.executable, "-X", "utf8", "-P", "-m", "pico"])
+
+        def SvcRun(self) -> None:  # noqa: N802 - pywin32's name
+            self.ReportServiceStatus(win32service.SERVICE_START_PENDING, waitHint=60_000)
+            status = self._host.run(
+                lambda: self.ReportServiceStatus(win32service.SERVICE_RUNNING), must_start=self._is_first
+            )
+            # 1066 is ERROR_SERVICE_SPECIFIC_ERROR.
+            self.ReportServiceStatus(win32service.SERVICE_STOPPED, 0, 1066 if status else 0, status & 0xFFFF)
+
+        def SvcStop(self) -> None:  # noqa: N802
+            self.ReportServiceStatus(win32service.SERVICE_STOP_PENDING, waitHint=int(STOP_TIMEOUT * 1000))
+            self._host.stop()
+
+        SvcShutdown = SvcStop
 
     def serve() -> None:
         """Connect to Windows' service manager, and return when the service has stopped.
 
         :raises OSError: the service manager has not started this process.
         """
-        import servicemanager
-        import win32service
-        import win32serviceutil
-
-        from pico.base.windows_files import SERVICE, os_errors, service_directory
-
-        class Service(win32serviceutil.ServiceFramework):  # type: ignore[misc]  # pywin32 has no types
-            _svc_name_ = SERVICE
-
-            def __init__(self, arguments: Sequence[str]) -> None:
-                super().__init__(arguments)
-                self._is_first = FIRST_START in arguments
-                self._host = Host(service_directory(), [sys.executable, "-X", "utf8", "-P", "-m", "pico"])
-
-            def SvcRun(self) -> None:  # noqa: N802 - pywin32's name
-                self.ReportServiceStatus(win32service.SERVICE_START_PENDING, waitHint=60_000)
-                status = self._host.run(
-                    lambda: self.ReportServiceStatus(win32service.SERVICE_RUNNING), must_start=self._is_first
-                )
-                # 1066 is ERROR_SERVICE_SPECIFIC_ERROR.
-                self.ReportServiceStatus(win32service.SERVICE_STOPPED, 0, 1066 if status else 0, status & 0xFFFF)
-
-            def SvcStop(self) -> None:  # noqa: N802
-                self.ReportServiceStatus(win32service.SERVICE_STOP_PENDING, waitHint=int(STOP_TIMEOUT * 1000))
-                self._host.stop()
-
-            SvcShutdown = SvcStop
-
         with os_errors():
             servicemanager.Initialize()
-            servicemanager.PrepareToHostSingle(Service)
+            servicemanager.PrepareToHostSingle(_Service)
             servicemanager.StartServiceCtrlDispatcher()
