@@ -82,12 +82,13 @@ def watch_log(metrics: Metrics, log: Log) -> None:
 def tune() -> None:
     """Configure garbage collection and memory allocation. Call this when all long-lived objects exist.
 
-    Requests leave no reference cycles, so the garbage collector can run rarely.
+    Requests leave no reference cycles, so the garbage collector can run rarely. It stops the process for a
+    microsecond or two per object, so the young generations must stay small while thousands of tunnels are added.
     """
     keep_large_buffers()
     gc.collect()
     gc.freeze()
-    gc.set_threshold(50_000, 20, 50)
+    gc.set_threshold(20_000, 2, 700)
 
 
 def keep_large_buffers() -> None:
