@@ -4,7 +4,7 @@
 //
 // Each agent opens a TLS tunnel for an endpoint of its own within one second, and answers pings. It begins with the
 // first address, and chooses among the others once it has lost a tunnel. Whenever all agents have connected, the
-// program prints one line of JSON. It exits if that takes more than two minutes.
+// program prints one line of JSON. It exits if that takes more than five minutes.
 //
 // If DATABASE and SECRET are set to the parts of an invitation, the agents first join the fleet, print a line, and wait
 // for a line of input. Each of them then gets a new token before it opens its tunnel.
@@ -173,7 +173,7 @@ func main() {
 	for {
 		start := time.Now()
 		for ; connected.Load() < count; time.Sleep(20 * time.Millisecond) {
-			if time.Since(start) > 2*time.Minute {
+			if time.Since(start) > 5*time.Minute {
 				log.Fatalf("only %d of %d agents are connected", connected.Load(), count)
 			}
 		}

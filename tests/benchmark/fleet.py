@@ -96,6 +96,7 @@ def _measure_renewal(bench: Bench, program: str, agents: int, add: _Add) -> None
             report = _next_report(process)
         add("longest wait of a request, ms", max(visitor.waits) * 1000)
         add("failed requests", visitor.failed)
+        add("failed attempts to connect", report["failed"])
         add("time until all agents are connected, s", report["seconds"])
 
 
