@@ -701,7 +701,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     ] = True
     workers: Annotated[
         Count,
-        "With 1, a reload starts a new worker process if needed, so that you can change any setting or upgrade "
+        "With 1, a reload starts a new worker process if needed, so that you can change almost any setting or upgrade "
         "Pico without closing connections. With 0, a reload applies only the settings that the running process "
         "can change.",
     ] = 0
