@@ -1,7 +1,7 @@
 """Pico: a self-hosted, clustered tunnelling reverse proxy.
 
-``docs/architecture.md`` describes the packages. Each package's docstring says what it may import and where to start
-reading.
+``docs/internals/architecture.md`` describes the packages. Each package's docstring says what it may import and
+where to start reading.
 """
 
 from importlib import import_module

@@ -1,4 +1,4 @@
-"""Checks which package imports which. ``docs/architecture.md`` explains the rules."""
+"""Checks which package imports which. ``docs/internals/architecture.md`` explains the rules."""
 
 from __future__ import annotations
 

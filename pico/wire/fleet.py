@@ -1,4 +1,4 @@
-"""The messages with which an agent joins a fleet and renews its token. Pure; ``docs/tunnel.md`` describes the exchange.
+"""The messages with which an agent joins a fleet and renews its token. Pure; see ``docs/internals/tunnel.md``.
 
 An agent proves who it is by signing a challenge from a node with its own Ed25519 key, so its clock does not matter.
 All binary values are written in URL-safe Base64 without padding.

@@ -22,7 +22,7 @@ The accepting node also opens one stream of its own, for notices about the other
 
 On a stream of kind UDP, each datagram is preceded by its length (2 bytes).
 
-See ``docs/node-links.md``.
+See ``docs/internals/node-links.md``.
 """
 
 from __future__ import annotations

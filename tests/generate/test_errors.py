@@ -12,7 +12,7 @@ from tests.generate.errors import ROOT, ErrorText, texts
 _DOCS = ROOT / "docs"
 
 #: Pages that explain error texts.
-_EXPLAINING = ("troubleshooting.md", "http.md", "tunnel.md", "admin.md")
+_EXPLAINING = ("troubleshooting.md", "http.md", "internals/tunnel.md", "admin.md")
 
 
 class ErrorTextTests(SynchronousTestCase):

@@ -70,7 +70,7 @@ class Recorder:
         if not self.frames or time.monotonic() - self.frames[-1][0] >= 0.5:
             table = self.text.splitlines()[-9:]
             failed = len(self.statuses) - self.statuses.count(200)
-            counts = f"A client meanwhile: {len(self.statuses)} requests, {failed} failed"
+            counts = f"Requests of a client meanwhile: {len(self.statuses)} sent, {failed} failed"
             self.frames.append((time.monotonic(), ["$ make demo", "...", *table, "", counts]))
 
     def _read(self) -> None:
@@ -86,7 +86,9 @@ def as_svg(frames: list[tuple[float, list[str]]]) -> str:
     for number, (second, lines) in enumerate(frames):
         steps.append(f"{100 * (second - start) / length:.1f}% {{ transform: translateY({-number * height}px) }}")
         for row, line in enumerate(lines, 1):
-            text = re.sub("|".join(_COLORS), lambda word: f'<tspan fill="{_COLORS[word[0]]}">{word[0]}</tspan>', escape(line))
+            text = re.sub(
+                "|".join(_COLORS), lambda word: f'<tspan fill="{_COLORS[word[0]]}">{word[0]}</tspan>', escape(line)
+            )
             texts += [f'<text x="16" y="{number * height + row * LINE_HEIGHT + 8}">{text}</text>'] if line else []
     return "\n".join(
         [
@@ -97,16 +99,16 @@ def as_svg(frames: list[tuple[float, list[str]]]) -> str:
             "@keyframes play {",
             *steps,
             "}</style>",
-            f'<rect width="800" height="{height}" rx="8" fill="#1c2128"/><g>',
+            f'<rect width="800" height="{height}" rx="8" fill="#1c2128"/><svg height="{height}"><g>',
             *texts,
-            "</g></svg>\n",
+            "</g></svg></svg>\n",
         ]
     )
 
 
 def take_picture() -> None:
     link = "http://localhost:8002/dashboard/agents"
-    visitor = Visitor([link], size=(1200, 420), dark=False, scripts=True)
+    visitor = Visitor([link], size=(1200, 270), dark=False, scripts=True)
     visitor.page.goto(link)
     visitor.page.wait_for_selector("text=plant-2")
     visitor.page.screenshot(path=PICTURES / "agents.png")
@@ -117,6 +119,7 @@ def main() -> None:
     try:
         number = demo.wait_for(r"pico-(\d)-\w+ +active +\d+ +[1-9]")[1]
         member = int(demo.wait_for(r"kill -STOP (\d+)")[1])
+        demo.wait_for(r"(?s)(has joined.*){3}Press")
         demo.record(2)
         demo.press(number)
         demo.wait_for(f"node {number} was killed")

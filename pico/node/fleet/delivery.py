@@ -177,7 +177,8 @@ def _queue(transaction: Transaction, receiver: Destination, configured: float) -
         "SELECT coalesce(min(number) - 1, ?) FROM events WHERE recorded >= ?", newest, configured
     )
     first, types = known[0][0], sorted(receiver.types)
-    last = min(newest, first + _MAX_QUEUED)
+    bound = f"SELECT number FROM events WHERE number > ? ORDER BY number LIMIT 1 OFFSET {_MAX_QUEUED}"
+    ((last,),) = transaction.execute(bound, first) or [(newest,)]
     transaction.execute(
         f"""INSERT INTO deliveries SELECT ?, number, agent, ?, 0, ? FROM events
         WHERE number > ? AND number <= ? AND type IN ({", ".join("?" * len(types))})""",

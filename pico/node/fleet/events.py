@@ -92,7 +92,9 @@ def record_events(transaction: Transaction, events: Sequence[NewEvent]) -> None:
     if not events:
         return
     transaction.lock()
-    ((last,),) = transaction.execute("UPDATE history SET last_event = last_event + ? RETURNING last_event", len(events))
+    # Numbers follow the clock, so that a restored backup does not use a number again that a reader has as its cursor.
+    last = max(last_event(transaction), int(transaction.now * 1000)) + len(events)
+    transaction.execute("UPDATE history SET last_event = ?", last)
     transaction.execute_many(
         "INSERT INTO events VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
         [

@@ -97,6 +97,8 @@ def make_destinations(receivers: Sequence[Receiver]) -> list[Destination]:
     for number, receiver in enumerate(receivers):
         setting, url = f"notify[{number}]", receiver.url.strip()
         host = _host_of(url, setting)
+        if "@" in urlsplit(url).netloc:
+            raise ConfigError(f"{setting}.url: a user and a password are not supported; use secret, or a query string")
         if url in found:
             raise ConfigError(f"{setting}.url: {found[url].name} has the same URL; list all its events there")
         kind = receiver.format or _format_of(host, urlsplit(url).path)

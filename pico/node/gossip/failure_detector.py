@@ -1,8 +1,8 @@
 """Failure detection: selects the members to probe, and decides when an unresponsive member becomes unreachable.
 
-This is SWIM (Das et al., 2002) with the extensions of Lifeguard (Dadgar et al., 2017); ``docs/gossip.md`` describes the
-algorithm. Members publish incarnations, suspicions and that they leave as internal keys, so these spread like all other
-changes.
+This is SWIM (Das et al., 2002) with the extensions of Lifeguard (Dadgar et al., 2017); ``docs/internals/gossip.md``
+describes the algorithm. Members publish incarnations, suspicions and that they leave as internal keys, so these spread
+like all other changes.
 
 :class:`FailureDetector` sends the probes. :class:`Probes` selects the members, and waits for their responses.
 :class:`SuspicionTracker` decides what follows from a failed probe.

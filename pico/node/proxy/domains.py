@@ -222,7 +222,7 @@ def access_lines(
     needs_token: bool,
     has_certificate: Callable[[str], bool] = lambda host: True,
 ) -> Sequence[bytes]:
-    """Return header lines that tell an agent how clients reach its endpoint; see ``docs/tunnel.md``.
+    """Return header lines that tell an agent how clients reach its endpoint; see ``docs/internals/tunnel.md``.
 
     :param domain: the public domain below which clients reach endpoints; empty if it is not known.
     :param has_certificate: returns whether the proxy port has a certificate for a host, or does not need any.

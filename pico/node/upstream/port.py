@@ -2,7 +2,7 @@
 
 A tunnel is registered in the reactor iteration in which its 101 response is written, and removed in the iteration in
 which its agent sends GOAWAY or its session ends. The response lists only capabilities that the agent has offered; see
-``docs/tunnel.md``.
+``docs/internals/tunnel.md``.
 """
 
 from __future__ import annotations

@@ -82,9 +82,10 @@ class DeliveryTests(HistoryTestCase):
         fleet.receiver.respond = lambda event: 500
         for name in "xy":
             fleet.device(name)
+        first = fleet.call("/fleet/events")["events"][0]["cursor"]
         self.change(
-            f"UPDATE deliveries SET queued = queued - {RETRY_PERIOD} + 3600 * (event - 1)",
-            f"UPDATE events SET recorded = recorded - {RETENTION} WHERE number = 1",
+            f"UPDATE deliveries SET queued = queued - {RETRY_PERIOD} + 3600 * (event > {first})",
+            f"UPDATE events SET recorded = recorded - {RETENTION} WHERE number = {first}",
         )
         fleet.advance(400)
         self.assertEqual(len([each for each in log.messages("fleet") if each.startswith("warn: gave up 1 ")]), 1)
@@ -117,10 +118,11 @@ class DeliveryTests(HistoryTestCase):
         fleet = self.start()
         for tenant, name in [("acme", "w"), ("globex", "x"), ("acme", "y"), ("globex", "z")]:
             fleet.device(name, tenant=tenant)
+        cursors = [0, *(event["cursor"] for event in fleet.call("/fleet/events")["events"])]
         for query, tenant, expected in [
             ("limit=3", "", ("wxy", 3, True)),
-            ("after=3", "", ("z", 4, False)),
-            ("after=4", "", ("", 4, False)),
+            (f"after={cursors[3]}", "", ("z", 4, False)),
+            (f"after={cursors[4]}", "", ("", 4, False)),
             ("newest=true&limit=2", "", ("yz", 4, False)),
             ("tenant=globex", "", ("xz", 4, False)),
             ("", "acme", ("wy", 4, False)),
@@ -128,5 +130,5 @@ class DeliveryTests(HistoryTestCase):
         ]:
             page = fleet.call(f"/fleet/events?{query}", tenant=tenant)
             names = "".join(event["data"]["name"] for event in page["events"])
-            self.assertEqual((names, page["cursor"], page["more"]), expected, query)
+            self.assertEqual((names, cursors.index(page["cursor"]), page["more"]), expected, query)
         self.assertEqual(fleet.ask("/fleet/events?tenant=globex", tenant="acme").status, 403)

@@ -163,6 +163,13 @@ class RestoreTests(FleetTestCase):
                 [self.fleet.renew(each, node=node).status for each in (self.kept, self.removed)], [200, 410]
             )
 
+    def test_reader_of_events_misses_none_of_those_after_a_restore(self):
+        cursor = json_of(self.fleet.api("GET", "/fleet/events"))["cursor"]
+        self.fleet.restore(self.backup)
+        self.fleet.api("POST", "/fleet/database/accept")
+        events = json_of(self.fleet.api("GET", f"/fleet/events?after={cursor}"))["events"]
+        self.assertEqual([(each["type"], each["data"]["name"]) for each in events], [("agent.removed", "removed")])
+
     def test_current_backup_needs_no_acceptance(self):
         self.fleet.restore(self.fleet.back_up())
         self.assertEqual(self.fleet.renew(self.kept).status, 200)
