@@ -76,6 +76,7 @@ class SettingsTests(SynchronousTestCase):
         for receivers, setting in [
             ([Receiver()], "notify[0].url"),
             ([Receiver(url="ftp://example.com/s3cret")], "notify[0].url"),
+            ([Receiver(url="https://user:s3cret@example.com/")], "notify[0].url"),
             ([Receiver(url="https://example.com:port/s3cret")], "notify[0].url"),
             ([Receiver(url=URL), Receiver(url=URL)], "notify[1].url"),
             ([Receiver(url=URL, format="teams")], "notify[0].format"),
