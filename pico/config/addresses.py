@@ -5,6 +5,7 @@ from __future__ import annotations
 import ntpath
 import posixpath
 import re
+from collections.abc import Callable
 from ipaddress import IPv6Address, ip_address
 from pathlib import PurePath, PureWindowsPath
 from urllib.parse import unquote, urlsplit
@@ -177,8 +178,9 @@ _FOLDER = re.compile(r"(?:\.\.?|~)(?:[/\\]|\Z)|/(?!/)|[A-Za-z]:(?:\\|/(?!/))|fil
 
 
 #: The functions of ``os.path`` that need no disk.
-_PATHS = ntpath if isinstance(PurePath(), PureWindowsPath) else posixpath
-dirname, join = _PATHS.dirname, _PATHS.join
+_IS_WINDOWS = isinstance(PurePath(), PureWindowsPath)
+dirname: Callable[[str], str] = ntpath.dirname if _IS_WINDOWS else posixpath.dirname
+join: Callable[[str, str], str] = ntpath.join if _IS_WINDOWS else posixpath.join
 
 
 def is_folder(text: str) -> bool:
