@@ -139,7 +139,7 @@ class PreambleTests(SynchronousTestCase):
 
     def test_fields_and_flags_of_later_versions_are_ignored(self) -> None:
         preamble, data = TABLE[1]
-        longer = bytearray(framed(data[4:] + field(b"192.0.2.1:443") + b"more of it"))
+        longer = bytearray(framed(data[4:] + field(b"192.0.2.1:443") + field(b"") + b"more of it"))
         longer[5] = 0xFF
         self.assertEqual(read([bytes(longer) + b"x"]), (attrs.evolve(preamble, server="192.0.2.1:443"), b"x"))
 

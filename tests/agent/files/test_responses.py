@@ -17,7 +17,16 @@ from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import HeaderCache
 from tests.agent.files.support import make_link
 
-FILES = ("index.html", "a b.js", "x.tar.gz", "docs/index.html", "sub/&b;.txt", "sub/.env", ".git/config", "agent.yaml")
+FILES = (
+    "index.html",
+    "a b.js",
+    "x.tar.gz",
+    "docs/index.html",
+    "sub/a&b c.txt",
+    "sub/.env",
+    ".git/config",
+    "agent.yaml",
+)
 MODIFIED, EARLIER = "Sun, 09 Sep 2001 01:46:40 GMT", "Sat, 08 Sep 2001 01:46:40 GMT"
 EVERYONE = AccessRule(allow=("everyone",))
 
@@ -107,7 +116,7 @@ class SiteTests(FolderTestCase):
     def test_listing_is_opt_in_and_escaped(self) -> None:
         self.assertEqual(self.get("/sub/")[0], 404)
         self.serve(listings=True)
-        self.assertIn('<a href="./%26b%3B.txt">&amp;b;.txt</a>', self.get("/sub/")[1])
+        self.assertIn('<a href="./a&amp;b%20c.txt">a&amp;b c.txt</a>', self.get("/sub/")[1])
 
     def test_single_page_application_answers_pages_but_not_missing_assets(self) -> None:
         self.serve(spa=True)
