@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import json
 import re
 import ssl
 import sys
@@ -15,7 +16,7 @@ import attrs
 from tests.deploy.charts import RENDERINGS
 from tests.deploy.pods import Pod, part, parts, pods
 from tests.net.tls import Authority
-from tests.system.case import Node, SystemTestCase, run
+from tests.system.case import Node, SystemTestCase, pico, run
 from tests.system.http_client import Client, fetch
 from tests.system.processes import PICO, Program, eventually, free_port
 from tests.system.services import HTTPService
@@ -31,6 +32,8 @@ _EXTENSIONS = re.compile(r"api version (monitoring\.coreos\.com|gateway\.network
 
 #: URLs of nodes in the renderings of the agent's chart.
 _URLS = ("http://pico-upstream:8001", "https://one.example.com", "https://two.example.com")
+
+_INVITATION = "/etc/pico/invitation/invitation"
 
 
 class SchemaTests(SystemTestCase):
@@ -87,6 +90,7 @@ class PodTestCase(SystemTestCase):
         variables: Mapping[str, str] | None = None,
         replaced: Mapping[str, str] | None = None,
         gossip: int | None = None,
+        invitation: str = "",
     ) -> Running:
         """Start a container with its arguments, variables and files, adapted to this machine.
 
@@ -112,10 +116,11 @@ class PodTestCase(SystemTestCase):
                 text = text.replace(f": :{old}\n", f": 127.0.0.1:{number}\n")
             return text
 
+        secrets = {"/etc/pico/database/url": f"sqlite://{self.testbed.directory}/fleet.db", _INVITATION: invitation}
         for path, text in pod.files.items():
             file = root / Path(path).relative_to("/etc/pico")
             file.parent.mkdir(parents=True, exist_ok=True)
-            file.write_text(here(text))
+            file.write_text(secrets.get(path) or here(text))
             file.chmod(0o440)
         if any(part(each, "mountPath") == "/etc/pico/secrets/tls" for each in parts(pod.container, "volumeMounts")):
             # Kubernetes names the files of such a secret.
@@ -185,12 +190,21 @@ class NodeTests(PodTestCase):
 
 
 class AgentTests(PodTestCase):
+    def invite(self, node: Node, url: str) -> str:
+        admin = f"--server.url=http://127.0.0.1:{node.admin}"
+        return json.loads(pico("fleet", "invite", "--endpoint=*", f"--url={url}", "-o", "json", admin).stdout)[
+            "invitation"
+        ]
+
     def test_agents_are_alive_without_a_node_and_ready_with_one(self) -> None:
         service = self.testbed.run(HTTPService("s"))
         for rendering in _AGENTS:
-            node = self.testbed.node()
             pod = pods(rendering.manifests())[0]
-            away = self.start(pod, replaced=dict.fromkeys(_URLS, "http://127.0.0.1:1"))
+            joins = _INVITATION in pod.files
+            node = self.testbed.node({"upstream.auth.hmac_secret_key": "k" * 40} if joins else {})
+            nowhere = "http://127.0.0.1:1"
+            invitation = self.invite(node, nowhere) if joins else ""
+            away = self.start(pod, replaced=dict.fromkeys(_URLS, nowhere), invitation=invitation)
             away.wait_for("livenessProbe")
             self.assertFalse(away.passes("readinessProbe"))
             away.program.terminate()
@@ -202,7 +216,7 @@ class AgentTests(PodTestCase):
                 "my-service:80": f"127.0.0.1:{service.port}",
                 "http://shop.default.svc:8080/app": f"http://127.0.0.1:{service.port}/app",
             }
-            agent = self.start(pod, replaced=replaced)
+            agent = self.start(pod, replaced=replaced, invitation=self.invite(node, url) if joins else "")
             agent.wait_for("readinessProbe")
             endpoint = "shop" if rendering.full else "my-endpoint"
 

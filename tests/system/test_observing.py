@@ -12,11 +12,13 @@ from urllib.parse import quote
 
 import yaml
 
+from pico.wire.fleet import CHALLENGE_PATH
 from tests.generate.grafana.dashboards import DASHBOARDS
 from tests.generate.grafana.parts import Dashboard
 from tests.net.tls import Authority
 from tests.prometheus.alerts import FOLDER, alerts
 from tests.system.case import Node, SharedTestbedTestCase, Testbed
+from tests.system.fleets import post
 from tests.system.http_client import Client, NoResponse
 from tests.system.processes import PICO, Program, eventually, free_port
 from tests.system.prometheus import Prometheus
@@ -77,8 +79,13 @@ class ObservingTests(SharedTestbedTestCase):
     def set_scene(cls, testbed: Testbed) -> None:
         service = testbed.run(HTTPService("s"))
         cls.tcp_port = free_port()
-        first = testbed.node({"cluster.node_id_prefix": "one-", "proxy.tcp_ports": f"{cls.tcp_port}/my-tcp"})
-        join = {"cluster.join": f"127.0.0.1:{first.gossip}"}
+        config = testbed.directory / "pico.yaml"
+        config.write_text(f"notify: [{{url: 'http://127.0.0.1:{service.port}/hook'}}]")
+        database = {"database.url": f"sqlite://{testbed.directory}/fleet.db", "config.path": config}
+        first = testbed.node(
+            {"cluster.node_id_prefix": "one-", "proxy.tcp_ports": f"{cls.tcp_port}/my-tcp", **database}
+        )
+        join = {"cluster.join": f"127.0.0.1:{first.gossip}", **database}
         cert, key = Authority().write_files(testbed.directory, "localhost")
         cls.nodes = [
             first,
@@ -121,6 +128,7 @@ class ObservingTests(SharedTestbedTestCase):
 
     def make_traffic(self) -> None:
         """Send requests of every kind to every node."""
+        post(self.nodes[0], CHALLENGE_PATH)
         for node in self.nodes:
             node.fetch("/x", endpoint="e")
             node.fetch("/x", "POST", endpoint="e", body=b"x" * 5000)
