@@ -389,7 +389,7 @@ $(STANDALONE)/SHA256SUMS: setup.cfg tests/release/standalone.py $(wildcard etc/s
 	@micromamba create --yes --quiet --override-channels --channel=conda-forge --prefix=$(abspath $@) $(CONDA)
 
 .clean-root/windows-packages: setup.cfg | $(SYSTEM_STAMP)
-	@rm -rf $@ && UV_NATIVE_TLS=1 $(BIN)/uv pip install --quiet --python-platform=windows --python-version=3.13 --only-binary=:all: \
+	@rm -rf $@ && UV_NATIVE_TLS=1 $(BIN)/uv pip install --quiet --python-platform=windows --python-version=3.13 \
 	  --link-mode=copy --target=$@ --constraint=etc/docker/requirements.txt --requirement=setup.cfg --extra=test
 
 test-standalone: .clean-root/no-python.tar .clean-root/old-glibc

@@ -91,7 +91,7 @@ class IdentityTests(SynchronousTestCase):
         self.assertEqual(self.connect().url, (OTHER,))
         credential.write_bytes(msgspec.json.encode(msgspec.structs.replace(IDENTITY, key=b"k" * 32)))
         self.assertEqual(self.connect().url, (FLEET,))
-        credential.write_text("\n")
+        credential.write_bytes(b"\n")
         self.assertEqual(self.connect().identity, "")
 
     def test_identity_is_hidden_in_served_folders_and_root_keeps_it_away_from_the_node(self):

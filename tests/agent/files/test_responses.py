@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.access.rules import make_rule
-from pico.agent.files.folder import Folder
+from pico.agent.files.folder import FileReplacedError, Folder
 from pico.agent.files.responses import MAX_ENTRIES, FileResponse, Listing, Site
 from pico.config.access import AccessRule
 from pico.wire.http1.events import RequestHead
@@ -199,6 +200,9 @@ class SiteTests(FolderTestCase):
         found = view.find(["index.html"])
         self.write("a longer file")
         (self.root / "a longer file").replace(self.root / "index.html")
+        if sys.platform == "win32":  # where a new file has to be looked up again
+            self.assertRaises(FileReplacedError, view.open, found)
+            found = view.find(["index.html"])
         descriptor, status = view.open(found)
         os.close(descriptor)
         self.assertEqual(status.st_size, len("a longer file"))
