@@ -41,7 +41,7 @@ class TokenTests(AsyncTestCase):
 class CommandTests(AsyncTestCase):
     def test_command_prints_the_token(self) -> None:
         async def get(code: str) -> str:
-            source = dial_settings(Connect(token_command=f'{sys.executable} -c "{code}"')).token
+            source = dial_settings(Connect(token_command=f'"{sys.executable}" -c "{code}"')).token
             assert not isinstance(source, str)
             token = source()
             assert not isinstance(token, str)
