@@ -62,7 +62,7 @@ def copy(source: str | None, target: str | None, replace: bool, output: str, **v
     ]
     counts = copy_database(*addresses, replace=replace)
     text = f"copied {addresses[0]!r} to {addresses[1]!r}: " + ", ".join(
-        f"{counts[table]} {table}" for table in ("agents", "invitations")
+        f"{counts[table]} {table[:-1] if counts[table] == 1 else table}" for table in ("agents", "invitations")
     )
     print_result(output, text, {"from": repr(addresses[0]), "to": repr(addresses[1]), "rows": counts})
 

@@ -55,7 +55,7 @@ class _Bucket:
 
 
 class Lane:
-    """One direction of a tenant's traffic.
+    """Limits the rate of one tenant's traffic in one direction, and shares that rate among the tenant's streams.
 
     :ivar rate: the limit in bytes per second; 0 for no limit.
     """

@@ -1,4 +1,6 @@
-"""The messages with which an agent joins a fleet and renews its token. Pure; see ``docs/internals/tunnel.md``.
+"""The messages with which an agent joins a fleet and renews its token.
+
+This module does no I/O. ``docs/internals/tunnel.md`` describes the exchange.
 
 An agent proves who it is by signing a challenge from a node with its own Ed25519 key, so its clock does not matter.
 All binary values are written in URL-safe Base64 without padding.

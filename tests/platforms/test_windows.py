@@ -168,6 +168,11 @@ class AgentTests(WineTestCase):
         self.assertIn("the previous service is restored", failure)
         self.assert_echoes("web")
 
+        (outdated,) = self.home.glob("AppData/Local/pico/identity.json")
+        outdated.write_text(json.dumps({**json.loads(outdated.read_text()), "url": "https://127.0.0.1:1"}))
+        self.pico("service", "install", "agent", "http", "web", f"127.0.0.1:{self.service.port}")
+        self.assert_echoes("web")
+
         self.power_off()
         self.node.wait_for_tunnels("web", 0)
         self.boot()

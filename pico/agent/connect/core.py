@@ -291,7 +291,7 @@ class RenewalPlan:
         self.deadline = now + _RENEWAL_GAP * jitter
 
     def token_refused(self, now: float) -> bool:
-        """Record that a tunnel needs another token, and return whether a renewal is due now."""
+        """Record that a node has refused the token, and return whether the backoff allows a renewal now."""
         self.deadline = min(self.deadline, max(now, self._not_before))
         return now >= self.deadline
 

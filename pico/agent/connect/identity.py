@@ -36,7 +36,8 @@ _TLS_OF_LOGIN: Final = ("root_cas", "server_name", "pinned_keys", "insecure_skip
 
 
 class Identity(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The content of the identity file. Until the agent has joined, only the fields for the next key are set.
+    """The content of an agent's identity file. Before the first join, only ``next_key`` and ``next_invitation`` are
+    set.
 
     :ivar key: the agent's private Ed25519 key.
     :ivar database: the ID of the fleet's database.
@@ -144,7 +145,8 @@ def use_identity(loaded: Loaded[AgentConfig], path: str, saved: Collection[str])
     has_url = "connect.url" in origins and "connect.url" not in saved
     if not fleet.url and chosen:
         raise ConfigError(
-            f"{origins[chosen]}: there is no identity in {path}; run pico join, or set connect.invitation"
+            f"{origins[chosen]}: there is no identity in {path}; get an invitation from the fleet's operator, and "
+            "give it to pico join or set connect.invitation"
         )
     if not chosen and (not fleet.url or (has_url and not _overlap(connect.url, (fleet.url, *fleet.other_urls)))):
         return loaded

@@ -115,7 +115,7 @@ class Member:
             )
 
     def must_renew(self, refused: str) -> bool:
-        """Return whether a tunnel has to wait for :meth:`refresh` before it calls :meth:`token`.
+        """Return whether the agent has no usable token, and should call :meth:`refresh` before it opens a tunnel.
 
         :param refused: a token that a node has just refused; empty before the first attempt.
         """

@@ -170,7 +170,7 @@ def _claim(receiver: Destination, age: float, transaction: Transaction) -> list[
 
 
 def _queue(transaction: Transaction, receiver: Destination, configured: float) -> None:
-    """Add the events that a receiver wants to its outbox. A new receiver gets no events from before it was added."""
+    """Queue deliveries of the new events that a receiver has subscribed to, except those from before its setup."""
     transaction.lock()
     now, newest = transaction.now, last_event(transaction)
     known = transaction.execute("SELECT last_event FROM receivers WHERE id = ?", receiver.id) or transaction.execute(

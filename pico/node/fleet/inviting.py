@@ -130,7 +130,7 @@ class InvitationID(Arguments, frozen=True):
 
 
 class Inviting:
-    """The handlers of the routes."""
+    """Handles the API routes that create, list and withdraw invitations."""
 
     def __init__(self, ledger: Ledger, terms_of: Callable[[str, Sequence[str], str], Terms]) -> None:
         """:param terms_of: takes an invitation's tenant, endpoints and URL. It raises :class:`RemoteProtocolError` if

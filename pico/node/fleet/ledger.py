@@ -76,7 +76,11 @@ class Health(enum.Enum):
     RESTORED = "restored"
 
 
-class Distrusted(RemoteProtocolError):
+class DatabaseProblem(RemoteProtocolError):
+    """The database cannot be used. The detail may name its address, so it is only for operators, not for tenants."""
+
+
+class Distrusted(DatabaseProblem):
     """The database responds, but has lost changes."""
 
     def __init__(self, detail: str) -> None:
@@ -218,7 +222,7 @@ class Ledger:
                     raise Distrusted(self._lost(f"cannot be used: {error}")) from None
             advice = "check state_dir" if self._is_default else "check the database and database.url"
             detail = f"cannot use the database {self.address!r}: {error}; {advice}"
-            raise RemoteProtocolError(503, "database unavailable", detail) from None
+            raise DatabaseProblem(503, "database unavailable", detail) from None
         finally:
             self._publish()
 

@@ -245,7 +245,7 @@ def summarize(transaction: Transaction, tenant: str, offline_after: float) -> Su
 
 
 class Listing:
-    """The handlers of the routes."""
+    """Handles the API routes that list and show the fleet's agents."""
 
     def __init__(self, ledger: Ledger, prepare: Callable[[], Awaitable[None]]) -> None:
         """:param prepare: writes this node's news to the database; refuses the request if there is no database."""

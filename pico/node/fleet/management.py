@@ -73,7 +73,7 @@ class Acceptance(msgspec.Struct):
 
 
 class Management:
-    """The handlers of the routes."""
+    """Handles the API routes that change and remove agents, and that check and accept the database."""
 
     def __init__(
         self, ledger: Ledger, removals: Removals, order: Callable[[FactKey, Period], Awaitable[Mapping[str, str]]]

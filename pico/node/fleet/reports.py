@@ -69,7 +69,7 @@ class ReceiverTests(msgspec.Struct):
 
 
 class Reports:
-    """The handlers of the routes."""
+    """Handles the API routes that read events and usage, and that test the receivers of events."""
 
     def __init__(
         self,

@@ -21,6 +21,7 @@ from pico.net.http.responses import Response
 from pico.net.pages.routes import MAX_FORM, json_page
 from pico.net.pages.site import PageRequest
 from pico.node.fleet.callers import Caller, Callers, KeyNeeded
+from pico.node.fleet.ledger import DatabaseProblem
 
 PREFIX: Final = "/fleet"
 DESCRIPTION: Final = f"{PREFIX}/openapi.json"
@@ -111,12 +112,15 @@ class API:
             refusal = json_page(Problem("method not allowed", f"use {' or '.join(routes)}"), 405)
             return attrs.evolve(refusal, lines=(*refusal.lines, b"Allow: " + ", ".join(routes).encode()))
         route = routes[method]
+        caller = Caller()
         try:
-            caller: Caller = self._callers.identify(request, changes=method != "GET")
+            caller = self._callers.identify(request, changes=method != "GET")
             return json_page(await route.handle(caller, *_parse(route, request)), route.status)
         except RemoteProtocolError as error:
             key_file = error.key_file if isinstance(error, KeyNeeded) else ""
-            return json_page(Problem(error.reason, error.detail, key_file), error.code)
+            is_private = caller.tenant and isinstance(error, DatabaseProblem)
+            detail = "try again later, or ask the node's operator" if is_private else error.detail
+            return json_page(Problem(error.reason, detail, key_file), error.code)
 
 
 def _parse(route: Route, request: PageRequest) -> list[Arguments]:

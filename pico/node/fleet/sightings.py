@@ -157,7 +157,9 @@ class Sightings(Generic[_Tunnel]):
                     del self._ended[each.who]
 
     def _describe_visit(self, visit: _Visit[_Tunnel], now: float) -> tuple[list[TunnelDetails], bool]:
-        """Describe the tunnels of a visit, and return whether the description will stay as it is."""
+        """Return the details of an agent's open tunnels, and whether those details are final. They are not final while
+        a new tunnel's health or round-trip time is still unknown.
+        """
         tunnels, is_final = [], True
         for tunnel, opened in visit.tunnels.items():
             details = self._describe(tunnel)

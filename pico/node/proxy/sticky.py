@@ -131,8 +131,8 @@ class StickyVisitors:
         return [*private_lines(lines), b"Set-Cookie: %b=%b; Path=/; HttpOnly; %b" % (agents.cookie, value, scope)]
 
     def _choose_again(self, exchange: Exchange, agent: str) -> Backend | None:
-        """Choose an upstream of an agent. The node that has failed the request gets one more chance, because the agent
-        may have reconnected to that node.
+        """Choose where to retry a request for a sticky agent. If only one attempt has failed, the same node may be
+        chosen again, because the agent may have reconnected to that node since.
         """
         upstream = self.choose(exchange.endpoint, exchange.tried, agent)
         if upstream is not None or len(exchange.tried) != 1:

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
+from pico.agent.connect.identity import read_identity
 from pico.agent.connect.settings import identity_path
 from pico.base.standalone import lasting_command
 from pico.base.state_files import write_private
@@ -115,9 +116,20 @@ def _files_for(command: ServiceCommand, directory: Path) -> dict[Path, bytes | N
     return {
         directory / PLAN_FILE: msgspec.json.encode(plan),
         directory / profiles.name: profiles.read_bytes() if profiles.is_file() else None,
-        # The service may have joined by itself, or through another administrator, and must not lose that identity.
-        **({directory / identity.name: identity.read_bytes()} if identity.is_file() else {}),
+        **_identity_files(identity, directory / identity.name),
     }
+
+
+def _identity_files(users: Path, services: Path) -> dict[Path, bytes]:
+    """Return the files that give the service the user's identity, unless the service has that identity already.
+
+    The service's copy has the newest token and address, so it stays. A different identity is kept in another file.
+    """
+    given = read_identity(str(users))
+    if not given.id or given.key == read_identity(str(services), must_be_valid=False).key:
+        return {}
+    former = {services.with_name(f"{services.name}.former"): services.read_bytes()} if services.exists() else {}
+    return {**former, services: users.read_bytes()}
 
 
 def _store(files: Mapping[Path, bytes | None]) -> None:

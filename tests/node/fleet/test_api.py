@@ -42,6 +42,14 @@ class CallerTests(FleetTestCase):
             response = fleet.api("POST", INVITATIONS, ALL, token=token)
             self.assertEqual((response.status, json_of(response).get("key_file")), (status, None), token)
 
+    def test_only_operators_learn_the_address_of_a_database_that_fails(self):
+        fleet = self.make_fleet()
+        fleet.set_database(works=False)
+        for tenant, is_named in (("", True), ("acme", False)):
+            for method, path, body in (("POST", INVITATIONS, ALL), ("GET", "/fleet/agents", None)):
+                response = fleet.api(method, path, body, token=admin_token("fleet", endpoints=("*",), tenant=tenant))
+                self.assertEqual((response.status, b"fleet.db" in response.body), (503, is_named), (tenant, path))
+
     def test_token_bounds_what_it_can_invite_change_and_remove(self):
         fleet, token = self.make_fleet(), admin_token("fleet", endpoints=("shop-*",), tenant="acme")
         for name, terms in {"own": {}, "wide": ALL, "public": {"ports": True}, "foreign": {"tenant": "globex"}}.items():
