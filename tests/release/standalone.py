@@ -27,7 +27,6 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 import attrs
-from uv import find_uv_bin
 
 from pico import __version__
 from pico.base.standalone import PACKAGES
@@ -122,7 +121,17 @@ def create_environment(path: Path, *arguments: str) -> Path:
 
 def install_wheels(target: Path, platform: Platform, *arguments: str | Path) -> None:
     options = [f"--python-platform={platform.wheels}", f"--python-version={PYTHON}", f"--python={sys.executable}"]
-    command = [find_uv_bin(), "pip", "install", "--quiet", "--link-mode=copy", "--only-binary=:all:", *options]
+    command = [
+        sys.executable,
+        "-m",
+        "uv",
+        "pip",
+        "install",
+        "--quiet",
+        "--link-mode=copy",
+        "--only-binary=:all:",
+        *options,
+    ]
     run(*command, f"--target={target}", *arguments, variables={"UV_NATIVE_TLS": "1"})
 
 
