@@ -26,7 +26,7 @@ class ExamineTests(SynchronousTestCase):
         return render(ServicePlan(pico=["/p"], command=self.examine(line), directory="/d", private_file="/e"))
 
     def test_argument_with_a_query_string_is_not_in_the_unit(self):
-        self.assertNotIn("otter", self.unit("agent http shop 3000 --health /ready?token=otter"))
+        self.assertNotIn("k9zq7", self.unit("agent http shop 3000 --health /ready?token=k9zq7"))
 
     def test_file_is_found_in_every_spelling_and_only_its_listeners_are_reloaded(self):
         for line, reloads in [
@@ -52,18 +52,18 @@ class ExamineTests(SynchronousTestCase):
 
     def test_free_text_is_not_in_the_unit(self):
         for line in (
-            "agent 3000 --connect.token-command 'echo otter'",
-            "agent '--connect.token-command=echo otter' start",
-            "agent 3000 --connect.token-command 'echo otter' --connect.token-command true",
-            "agent mcp tools -- env KEY=otter server --token otter",
+            "agent 3000 --connect.token-command 'echo k9zq7'",
+            "agent '--connect.token-command=echo k9zq7' start",
+            "agent 3000 --connect.token-command 'echo k9zq7' --connect.token-command true",
+            "agent mcp tools -- env KEY=k9zq7 server --token k9zq7",
         ):
-            self.assertNotIn("otter", self.unit(line))
+            self.assertNotIn("k9zq7", self.unit(line))
 
     def test_flags_with_secrets_are_refused(self):
-        for flags in ("--token otter", "--connect.token=otter", "--password", "--connect.url http://a:otter@node"):
+        for flags in ("--token k9zq7", "--connect.token=k9zq7", "--password", "--connect.url http://a:k9zq7@node"):
             error = self.assertRaises(click.UsageError, self.examine, f"agent http shop 3000 {flags}")
             self.assertRegex(error.message, "a service cannot keep this")
-            self.assertNotIn("otter", error.message)
+            self.assertNotIn("k9zq7", error.message)
 
     def test_directory_is_required_only_for_relative_paths(self):
         for line, is_required in [
