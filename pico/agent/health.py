@@ -11,8 +11,9 @@ from urllib.parse import urlsplit
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.defer import TimeoutError as TimedOut
 from twisted.internet.error import ConnectingCancelledError
-from twisted.internet.interfaces import IProtocol, IProtocolFactory, IReactorTime, IStreamClientEndpoint
+from twisted.internet.interfaces import IDelayedCall, IProtocol, IProtocolFactory, IReactorTime, IStreamClientEndpoint
 from twisted.internet.protocol import Protocol, connectionDone
+from twisted.internet.tcp import Connection
 from twisted.python.failure import Failure
 
 from pico.agent.filters import HeaderEditor
@@ -31,6 +32,11 @@ RETRY: Final = 1.0
 
 #: Seconds that a check may take.
 TIMEOUT: Final = 5.0
+
+#: After a check has its result, the service may send the rest of its response for this many seconds, and up to this
+#: many bytes. Many servers log an error if a client resets the connection earlier.
+_LINGER: Final = 1.0
+_MAX_DISCARDED: Final = 1 << 20
 
 #: The maximum length of a response's status line, in bytes.
 _MAX_LINE: Final = 1000
@@ -131,20 +137,30 @@ class _Probe(Protocol):
     :ivar found: fires with the reason why the check failed, or with an empty string if it passed.
     """
 
-    def __init__(self, request: bytes, expected: Container[int]) -> None:
+    transport: Connection  # Twisted's
+
+    def __init__(self, request: bytes, expected: Container[int], clock: IReactorTime) -> None:
+        self._clock = clock
+        self._discarded = 0
         self._expected = expected
         self.found: Deferred[str] = Deferred()
+        self._lingering: IDelayedCall | None = None
         self._received = b""
         self._request = request
 
     def connectionMade(self) -> None:
-        assert self.transport is not None
         if self._request:
             self.transport.write(self._request)
         else:
             self._end("")
+            self.transport.loseConnection()
 
     def dataReceived(self, data: bytes) -> None:
+        if self.found.called:
+            self._discarded += len(data)
+            if self._discarded > _MAX_DISCARDED:
+                self.close()
+            return
         self._received += data
         while (interim := _INTERIM.match(self._received)) is not None:
             self._received = self._received[interim.end() :]
@@ -160,16 +176,18 @@ class _Probe(Protocol):
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         alert = describe_error(reason.value)
         self._end(alert if alert.startswith("TLS: ") else "the connection was closed without a response")
+        if self._lingering is not None and self._lingering.active():
+            self._lingering.cancel()
 
     def _end(self, problem: str) -> None:
         if not self.found.called:
+            self._lingering = self._clock.callLater(_LINGER, self.close)
             self.found.callback(problem)
-            self.close()
 
     def close(self) -> None:
         """Drop the connection, if there is one."""
-        if self.transport is not None:
-            cast("object", self.transport).abortConnection()  # type: ignore[attr-defined]
+        if self.connected:
+            self.transport.abortConnection()
 
 
 class ServiceProbe:
@@ -262,7 +280,7 @@ def probe(
 
     :param request: the request to send, which must get an expected status. If it is empty, connecting is enough.
     """
-    protocol = _Probe(request, expected)
+    protocol = _Probe(request, expected, clock)
     connecting = connector.connect(cast(IProtocolFactory, SingleProtocolFactory(cast(IProtocol, protocol))))
     found = connecting.addCallback(lambda _: protocol.found).addTimeout(TIMEOUT, clock)
     return found.addErrback(_describe, protocol)

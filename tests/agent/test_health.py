@@ -2,6 +2,7 @@ from __future__ import annotations
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.endpoints import TCP4ClientEndpoint
+from twisted.internet.error import ConnectionDone
 from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
@@ -51,6 +52,12 @@ class _Service(Protocol):
 
     factory: _Services
 
+    def connectionMade(self):
+        self.factory.latest = self
+
+    def connectionLost(self, reason=None):
+        self.factory.ends.append(reason.type)
+
     def dataReceived(self, data: bytes) -> None:
         assert self.transport is not None
         self.factory.received += data
@@ -67,6 +74,7 @@ class _Services(Factory):
     def __init__(self) -> None:
         self.answer: bytes | None = b""
         self.received = b""
+        self.ends = []
 
 
 class ProbeTests(SynchronousTestCase):
@@ -101,13 +109,34 @@ class ProbeTests(SynchronousTestCase):
                 self.network.advance(TIMEOUT)
                 expected = "no response within 5s"
             self.assertEqual(self.successResultOf(probing), expected, answer)
+            self.network.advance(1)
         self.assertTrue(self.services.received.startswith(b"GET /ready HTTP/1.1\r\nHost: localhost:80\r\n"))
         self.assertEqual(self.network.clock.getDelayedCalls(), [])
 
     def test_without_a_path_a_connection_is_enough(self) -> None:
         self.assertEqual(self.successResultOf(self.probe(b"")), "")
         self.assertIn("refused", self.successResultOf(self.probe(b"", 81)))
-        self.assertEqual(self.services.received, b"")
+        self.assertEqual((self.services.received, self.services.ends), (b"", [ConnectionDone]))
+
+    def test_service_can_finish_its_response_after_the_status(self):
+        self.services.answer = b"HTTP/1.0 200 OK\r\n"
+        self.assertEqual(self.successResultOf(self.probe(b"GET / HTTP/1.1\r\n\r\n")), "")
+        self.services.latest.transport.write(b"\r\nthe body")
+        self.network.pump()
+        self.assertEqual(self.services.ends, [])
+        self.services.latest.transport.loseConnection()
+        self.network.pump()
+        self.assertEqual((self.services.ends, self.network.clock.getDelayedCalls()), ([ConnectionDone], []))
+
+    def test_response_that_is_too_slow_or_too_long_is_cut_off(self):
+        self.services.answer = b"HTTP/1.0 200 OK\r\n"
+        for body, seconds in ((b"", 1), (bytes(2 << 20), 0)):
+            self.services.ends.clear()
+            self.assertEqual(self.successResultOf(self.probe(b"GET / HTTP/1.1\r\n\r\n")), "")
+            self.services.latest.transport.write(body)
+            self.network.pump()
+            self.network.advance(seconds)
+            self.assertEqual((len(self.services.ends), self.network.clock.getDelayedCalls()), (1, []))
 
 
 class _Site(Protocol):
