@@ -75,9 +75,10 @@ _FLOW_VALUE: Final = re.compile(r"[\[{][^\r\n]*+|[^,}\r\n]*+")
 #: The start tag of an XML element that contains further elements or comments.
 _PARENT_ELEMENT: Final = re.compile(r"<([\w.:-]{1,128}+)(?:\s[^<>]*+)?(?<!/)>\s*+(?=<\w|<!--|<\?)")
 
-#: Values that are secret under any name: bearer tokens, JWTs, passwords in URLs, and the keys of device addresses.
+#: Values that are secret under any name: bearer tokens, Basic credentials, JWTs, passwords in URLs, and the keys of
+#: device addresses. An ordinary word after "Basic" stays visible.
 _UNNAMED: Final = re.compile(
-    rf"Bearer ((?:[\w.~+/=-]{{6,}}+|{MASK}))|({JWT})"
+    rf"Bearer ((?:[\w.~+/=-]{{6,}}+|{MASK}))|Basic ((?![A-Z]?[a-z]++\b)[A-Za-z0-9+/]{{8,}}+=*+|{MASK})|({JWT})"
     rf"""|://[^/\s:@"']*+:([^/\s@"']++)@|({DEVICE_KEY}|(?<=--){MASK}(?=\.))"""
 )
 

@@ -42,6 +42,8 @@ HEADERS = [
     ("content-type", "application/json", "application/json"),
     ("x-request-id", "01JFX3T8Q2012345678", "01JFX3T8Q2012345678"),
     ("idempotency-key", "k1", "k1"),
+    ("x-upstream", "Basic YW5uOm90dGVyMQ==", f"Basic {MASK}"),
+    ("x-plan", "Basic Subscription", "Basic Subscription"),
 ]
 
 BODIES = [
