@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from pico.agent.endpoint_set import ListenerChanges, ListenerSource
     from pico.agent.events import AgentEvent
-    from pico.runtime.agent_output import JSONOutput, TextOutput
+    from pico.runtime.agent_output import AgentLog, AgentProgress, JSONOutput, TextOutput
     from pico.runtime.approvals import TerminalPrompts
 
 
@@ -109,6 +109,39 @@ def _misnamed(event: AgentEvent) -> str:
     return f"{event.endpoint}: {problem}; --endpoints NAME/ADDR accepts the name as it is" if problem else ""
 
 
+def _no_listeners() -> ConfigError:
+    default = os.path.join(configuration_directory(os.environ, os.path.exists), AGENT_FILE)
+    return ConfigError(
+        "no listeners configured; name a file that has some: --config.path FILE, or use --endpoints; without a "
+        f"file, pico agent start reads {default}"
+    )
+
+
+def _set_deadlines(
+    config: AgentConfig, clock: IReactorTime, progress: AgentProgress, log: AgentLog, fail: Callable[[PicoError], None]
+) -> None:
+    """Schedule the hint about a node that does not respond, and the ends of ``start_timeout`` and ``ttl``."""
+    from pico.runtime.agent_output import NO_ANSWER_HINT_DELAY
+
+    def give_up(setting: str, seconds: float) -> None:
+        problems = "; ".join(f"{name}: {problem}" for name, problem in progress.never_connected.items())
+        if problems:
+            fail(PicoError(f"not connected after {format_duration(seconds)} ({setting}); {problems}"))
+
+    def expire() -> None:
+        if config.listeners and all(each.endpoint_id in progress.never_connected for each in config.listeners):
+            give_up("ttl", config.ttl)
+        else:
+            log.expired()
+
+    if config.listeners:
+        clock.callLater(NO_ANSWER_HINT_DELAY, log.check_answer)
+    if config.ttl:
+        clock.callLater(config.ttl, expire)
+    if config.start_timeout:
+        clock.callLater(config.start_timeout, give_up, "start_timeout", config.start_timeout)
+
+
 def run_agent(
     config: AgentConfig,
     files: Mapping[str, str],
@@ -131,11 +164,7 @@ def run_agent(
     :param source: changes the listeners while the agent runs. With a source, the agent may start without listeners.
     """
     if not config.listeners and source is None:
-        default = os.path.join(configuration_directory(os.environ, os.path.exists), AGENT_FILE)
-        raise ConfigError(
-            "no listeners configured; name a file that has some: --config.path FILE, or use --endpoints; without a "
-            f"file, pico agent start reads {default}"
-        )
+        raise _no_listeners()
     # A mistyped folder should fail at once, unless the agent is unattended. A script wants the error too.
     wait_for_folders = not sys.stderr.isatty() and (source is not None or "NOTIFY_SOCKET" in os.environ)
     _announce(config, options)  # before the slow imports
@@ -149,7 +178,7 @@ def run_agent(
     from pico.agent.loop_check import LoopCheck
     from pico.base.metrics import Metrics
     from pico.net.process import watch_log
-    from pico.runtime.agent_output import NO_ANSWER_HINT_DELAY, AgentLog, AgentProgress, make_inspector
+    from pico.runtime.agent_output import AgentLog, AgentProgress, make_inspector
     from pico.tools.doctor.open_files import files_of_agent
 
     with closing(open_log(config.log, clock)) as log:
@@ -195,30 +224,14 @@ def run_agent(
             states.use(changes)
             return changes
 
-        def give_up(setting: str, seconds: float) -> None:
-            problems = "; ".join(f"{name}: {problem}" for name, problem in progress.never_connected.items())
-            if problems:
-                loops.stop(PicoError(f"not connected after {format_duration(seconds)} ({setting}); {problems}"))
-
-        def expire() -> None:
-            if config.listeners and all(each.endpoint_id in progress.never_connected for each in config.listeners):
-                give_up("ttl", config.ttl)
-            else:
-                states.expired()
-
         if source is not None:
             service.source = source(use, tcp)
         supervised = Supervisor(clock).watch(
             service, lambda: progress.status if service.running else "stopping", progress.when_tried
         )
-        if config.listeners:
-            clock.callLater(NO_ANSWER_HINT_DELAY, states.check_answer)
         if program is None:
             clock.callLater(0, warn_if_down, config, tcp)
-        if config.ttl:
-            clock.callLater(config.ttl, expire)
-        if config.start_timeout:
-            clock.callLater(config.start_timeout, give_up, "start_timeout", config.start_timeout)
+        _set_deadlines(config, clock, progress, states, loops.stop)
         status = run_service(
             supervised,
             reactor,
