@@ -79,11 +79,13 @@ class AgentReloader(Service):
             return Outcome(False, text)
         self._protected |= _protected_in(listeners)
         for warning in loaded.warnings:
-            _log.warn("{warning}", warning=warning)
+            _log.warn("{text}", text=warning)
         text = f"configuration reloaded; {_describe(changes)}"
         if fixed := list(_changed_settings(self._started_with, loaded)):
             text += f"; restart the agent to apply changes of {', '.join(fixed)}"
         _log.info("{text}", text=text)
+        if loaded.warnings:
+            text += "; the agent's log has warnings about the configuration"
         return Outcome(True, text)
 
 

@@ -115,7 +115,7 @@ def make_reload(
             settings = loaded.config.log
             log.configure(settings.level, settings.subsystems, settings.repeat_limit)
         for warning in loaded.warnings:
-            _log.warn("{warning}", warning=warning)
+            _log.warn("{text}", text=warning)
         log_reload(applied.changed)
         text = f"changed: {', '.join(applied.changed)}" if applied.changed else "no setting has changed"
         if not sources.path and not applied.changed:
@@ -126,6 +126,8 @@ def make_reload(
             advice = f"restart the node to apply changes of {', '.join(applied.needs_restart)}"
             _log.warn("{advice}", advice=advice)
             text += f"; {advice}"
+        if loaded.warnings:
+            text += "; the node's log has warnings about the configuration"
         return Outcome(True, f"configuration reloaded; {text}")
 
     return reload

@@ -40,6 +40,16 @@ class IssuerTests(SynchronousTestCase):
         self.assertEqual(net.metric("pico_config_last_reload_successful"), 1)
 
 
+class WarningTests(SynchronousTestCase):
+    def test_answer_says_whether_the_configuration_has_warnings(self):
+        file = Path(self.mktemp())
+        reload = make_reload({"config.path": str(file)}, Network().start_node().reloader, None)
+        for tenant, warns in (("*", True), ("acme", False)):
+            file.write_text(f'tenants: [{{id: "{tenant}", auth: {{hmac_secret_key: {"k" * 32}}}}}]', encoding="utf-8")
+            outcome = reload()
+            self.assertEqual((outcome.applied, "log has warnings" in outcome.text), (True, warns), outcome.text)
+
+
 class EmptyFileTests(SynchronousTestCase):
     def test_file_that_has_become_empty_removes_no_access_rules(self) -> None:
         file = Path(self.mktemp())
