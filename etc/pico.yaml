@@ -112,6 +112,16 @@ ssh:                            # agents that are only an SSH client, see docs/h
   authorized_keys: ""           # keys that need no token
   max_connections: 1000         # clients that have logged in
 
+fleet:                          # agents that join with an invitation, see docs/howto/customers-networks.md
+  url: ""                       # where agents reach the nodes; the domain when empty
+  offline_after: 30s
+# database:                     # a single node uses SQLite in state_dir; a cluster needs PostgreSQL
+#   url_file: /etc/pico/database.url
+notify: []                      # webhooks and chats that get events, see docs/howto/watch-a-fleet.md
+
+# login:                        # let visitors log in through an identity provider, see docs/howto/logins.md
+#   issuer: https://accounts.google.com
+
 tenants: []                     # customers or teams with endpoints and keys of their own
 tenant_defaults:                # limits of each tenant on each node, unless it sets its own (0 = no limit)
   max_requests_per_second: 0
@@ -132,6 +142,8 @@ log:
   max_buffered: 1MiB            # while standard error is blocked; further lines are dropped
 
 revoked_tokens: []              # ids and subjects of tokens to refuse
+state_dir: ""                   # keys, certificates and the fleet; /var/lib/pico for root
+workers: 0                      # 1: reload almost any setting, or upgrade, without closing connections
 protected_mode: true            # false: without bind_addr, accept connections from everywhere
 drain_delay: 0                  # on shutdown: keep accepting clients after /ready reports not ready
 grace_period: 1m                # on shutdown: wait for requests in flight
