@@ -22,7 +22,7 @@ from pico.net.http.responses import Response
 
 
 class Devices:
-    """Authenticates devices: apps that cannot log in, and instead each use a host name that contains a secret key, such
+    """Authenticates devices: apps that cannot log in, and instead each use a hostname that contains a secret key, such
     as ``photos--KEY.example.com``.
     """
 
@@ -43,9 +43,9 @@ class Devices:
         self._on_used = on_used
 
     def find(self, exchange: Exchange, visitor: Visitor, scope: Scope) -> Device | Response | None:
-        """Authenticate a request by the secret key in its host name, as in ``photos--KEY.example.com``.
+        """Authenticate a request by the secret key in its hostname, as in ``photos--KEY.example.com``.
 
-        :return: the device (app) that owns the key; ``None`` if the host name has no key; or a 403 or 429 response if
+        :return: the device (app) that owns the key; ``None`` if the hostname has no key; or a 403 or 429 response if
             the key is unknown, the client is a browser, or it has guessed too often.
         """
         plain, given = split_device_host(visitor.host)

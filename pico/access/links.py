@@ -60,11 +60,11 @@ def link_secret(path: str) -> str:
 
 def device_entry(key: str, path: str) -> str:
     """Return ``"KEY PATH"``, the form in which the agent stores the credential of a device (an app that gets a secret
-    host name instead of a login).
+    hostname instead of a login).
 
     Older agents read the whole text as the key, and so reject a device that has a path.
 
-    :param key: the secret part of the device's host name.
+    :param key: the secret part of the device's hostname.
     :param path: the URL path pattern of the access rule whose login the key replaces. If it is empty, only the key is
         returned.
     """
@@ -72,10 +72,10 @@ def device_entry(key: str, path: str) -> str:
 
 
 def split_device_entry(entry: str) -> tuple[str, str]:
-    """Split ``"KEY PATH"``, the stored credential of an app that uses a secret host name instead of a login, at the
+    """Split ``"KEY PATH"``, the stored credential of an app that uses a secret hostname instead of a login, at the
     space.
 
-    :return: the secret part of the host name, and the URL path pattern of the access rule whose login it replaces. The
+    :return: the secret part of the hostname, and the URL path pattern of the access rule whose login it replaces. The
         path is empty if none was stored.
     """
     key, _, path = entry.partition(" ")

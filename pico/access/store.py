@@ -190,10 +190,10 @@ class AccessStore:
         return known if self._directory is None else msgspec.structs.replace(known, devices={})
 
     def device_key(self, notes: EndpointRecord, device: str) -> str:
-        """Return the ``KEY`` in the secret host name ``NAME--KEY.example.com``, which an app uses instead of a login.
+        """Return the ``KEY`` in the secret hostname ``NAME--KEY.example.com``, which an app uses instead of a login.
 
         A registered app keeps its stored value. For a new app, the value is an HMAC of its name and endpoint, so all
-        agents with the same encryption secret derive the same host name.
+        agents with the same encryption secret derive the same hostname.
 
         :param notes: the saved access state of the endpoint.
         :param device: the name that the owner has given to the app or device.

@@ -238,7 +238,7 @@ class OwnHost:
     announced: str = ""
 
     def routed(self, host: str, origin: str) -> str:
-        """Return a host name that is known to lead to this endpoint, unlike the Host header, which a client can forge.
+        """Return a hostname that is known to lead to this endpoint, unlike the Host header, which a client can forge.
 
         That is the host that the node has announced, or else the request's ``host`` if it begins with the endpoint's
         name; otherwise the result is empty. The port in ``origin``, the scheme and authority of the client's URL, is

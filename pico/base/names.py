@@ -1,4 +1,4 @@
-"""Identifiers, host name rules, header names and capabilities that several packages share."""
+"""Identifiers, hostname rules, header names and capabilities that several packages share."""
 
 from __future__ import annotations
 
@@ -52,11 +52,11 @@ class EndpointKey:
         return f"EndpointKey(tenant={self.tenant!r}, endpoint={self.endpoint!r})"
 
 
-#: The maximum lengths of a DNS label (RFC 1035 section 2.3.4) and of a whole host name.
+#: The maximum lengths of a DNS label (RFC 1035 section 2.3.4) and of a whole hostname.
 MAX_LABEL = 63
 MAX_HOST = 253
 
-#: Patterns for host names that browsers accept, and for names that are also valid in DNS (RFC 1123 section 2.1) and in
+#: Patterns for hostnames that browsers accept, and for names that are also valid in DNS (RFC 1123 section 2.1) and in
 #: certificates.
 _HOST = re.compile(rf"[a-z0-9_-]{{1,{MAX_LABEL}}}(?:\.[a-z0-9_-]{{1,{MAX_LABEL}}})*")
 _PUBLIC_HOST = re.compile(r"(?:[a-z0-9](?:[a-z0-9-]*[a-z0-9])?\.)+[a-z0-9](?:[a-z0-9-]*[a-z0-9])?")
@@ -89,7 +89,7 @@ _DEVICE_KEY = re.compile(rf"--([{READABLE}]{{{DEVICE_KEY_LENGTH}}})(?=\.)", re.I
 
 
 def split_device_host(host: str) -> tuple[str, str]:
-    """Split a lower-case host name with a secret key, such as ``photos--KEY.example.com``, into ``photos.example.com``
+    """Split a lower-case hostname with a secret key, such as ``photos--KEY.example.com``, into ``photos.example.com``
     and ``KEY``. Any other host is returned with an empty key.
     """
     found = _DEVICE_KEY.search(host, 0, host.find(".") + 1)
@@ -100,7 +100,7 @@ def split_device_host(host: str) -> tuple[str, str]:
 
 
 def device_host(host: str, key: str) -> str:
-    """Insert a secret key into a host name: ``photos.example.com`` becomes ``photos--KEY.example.com``."""
+    """Insert a secret key into a hostname: ``photos.example.com`` becomes ``photos--KEY.example.com``."""
     label, _, rest = host.partition(".")
     return f"{label}--{key}.{rest}"
 

@@ -332,7 +332,7 @@ def parse_proxy(text: str) -> tuple[ServiceAddress, str]:
 
 
 def encode_host(host: str) -> str:
-    """Return the IDNA encoding of a host name.
+    """Return the IDNA encoding of a hostname.
 
     :raises UnicodeError: the name is not a valid domain name.
     """
@@ -342,16 +342,16 @@ def encode_host(host: str) -> str:
 
 
 def _host_name(host: str, whole: str) -> str:
-    """Validate a host name or IPv4 address, and return it in ASCII (IDNA). An empty host is valid.
+    """Validate a hostname or IPv4 address, and return it in ASCII (IDNA). An empty host is valid.
 
     :param whole: the text with which the message of the :class:`ValueError` for an invalid host begins.
     """
     try:
         name = encode_host(host)
     except UnicodeError:
-        raise ValueError(f"{whole}: {quoted(host)} is not a host name") from None
+        raise ValueError(f"{whole}: {quoted(host)} is not a hostname") from None
     if name and (_HOST.fullmatch(name) is None or (_NUMBERS.fullmatch(name) and not is_ip(name))):
-        raise ValueError(f"{whole}: {quoted(host)} is not a host name")
+        raise ValueError(f"{whole}: {quoted(host)} is not a hostname")
     return name
 
 
@@ -483,7 +483,7 @@ def parse_node_url(text: str, usual_port: int = UPSTREAM_PORT) -> NodeURL:
 
 
 def _host(text: str) -> str:
-    """Normalise a host name or address; return an empty string if it is invalid.
+    """Normalise a hostname or address; return an empty string if it is invalid.
 
     :raises ValueError: for a name that DNS does not allow, or a malformed address.
     """

@@ -96,7 +96,7 @@ class NodeTLS(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     cert: Annotated[
-        File, "Certificate of the node in PEM format. The host names in the certificate are not checked."
+        File, "Certificate of the node in PEM format. The hostnames in the certificate are not checked."
     ] = ""
     key: Annotated[File, "Private key of the certificate."] = ""
     root_cas: Annotated[File, "PEM file of the CAs that sign the certificates of other nodes."] = ""
@@ -112,7 +112,7 @@ class Cluster(msgspec.Struct, frozen=True, kw_only=True):
     join: Annotated[
         tuple[str, ...],
         Kind.SEEDS,
-        "Nodes to join. A host name may resolve to several nodes. If the list is empty, this node waits for other "
+        "Nodes to join. A hostname may resolve to several nodes. If the list is empty, this node waits for other "
         "nodes to join it.",
     ] = ()
     join_timeout: Annotated[Duration, "How long to try to join the cluster.", Traits(least=1)] = 60.0

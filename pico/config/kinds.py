@@ -369,7 +369,7 @@ def parse_rate(text: str) -> tuple[int, int]:
 
 
 def _parse_domain(word: str) -> str:
-    """Validate and normalize a rule that routes host names to endpoints: ``HOST=ENDPOINT``, or ``*.DOMAIN`` or ``*``
+    """Validate and normalize a rule that routes hostnames to endpoints: ``HOST=ENDPOINT``, or ``*.DOMAIN`` or ``*``
     with an optional ``=ENDPOINT``.
     """
     pattern, equals, endpoint = (part.strip() for part in word.partition("="))
@@ -394,7 +394,7 @@ def _parse_own_domain(text: str) -> str:
     text = text.strip()
     if is_ip(text) and ":" not in text:
         raise ValueError(
-            f"{quoted(text)} is an IP address, but endpoints need host names; use your own domain, or a name from a "
+            f"{quoted(text)} is an IP address, but endpoints need hostnames; use your own domain, or a name from a "
             f"wildcard DNS service, such as {text.replace('.', '-')}.sslip.io"
         )
     try:

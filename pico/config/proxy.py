@@ -206,7 +206,7 @@ class Proxy(msgspec.Struct, frozen=True, kw_only=True):
     domains: Annotated[
         tuple[str, ...],
         Kind.DOMAINS,
-        "Host names at which clients reach endpoints, such as *.example.com and app.customer.com=my-endpoint. If"
+        "Hostnames at which clients reach endpoints, such as *.example.com and app.customer.com=my-endpoint. If"
         " set, other hosts are not routed to any endpoint.",
     ] = ()
     public_url: Annotated[
@@ -214,7 +214,7 @@ class Proxy(msgspec.Struct, frozen=True, kw_only=True):
         Kind.PUBLIC_URL,
         "Public URL of the endpoints if it differs from bind_addr, for example behind a load balancer that "
         "terminates TLS. Agents show this URL to their users. If this is set, endpoint names must be valid in a "
-        "host name.",
+        "hostname.",
     ] = ""
     tcp_ports: Annotated[
         tuple[ClientPort, ...],

@@ -61,9 +61,7 @@ class ClientTLS(msgspec.Struct, frozen=True, kw_only=True):
     root_cas: Annotated[File, "PEM file of the certificates to trust, instead of the system's."] = ""
     cert: Annotated[File, "Client certificate in PEM format, if the server asks for one."] = ""
     key: Annotated[File, "Private key of the client certificate."] = ""
-    server_name: Annotated[Name, "Host name to expect in the server's certificate, instead of the host in the URL."] = (
-        ""
-    )
+    server_name: Annotated[Name, "Hostname to expect in the server's certificate, instead of the host in the URL."] = ""
     pinned_keys: Annotated[
         tuple[str, ...],
         Kind.PUBLIC_KEY_HASHES,

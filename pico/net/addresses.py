@@ -85,7 +85,7 @@ def is_loopback(address: IAddress) -> bool:
 
 
 def is_own_name(name: str) -> bool:
-    """Return whether a lowercase name is this machine's host name or is in ``/etc/hosts``, and so does not need DNS."""
+    """Return whether a lowercase name is this machine's hostname or is in ``/etc/hosts``, and so does not need DNS."""
     if name == socket.gethostname().lower():
         return True
     try:

@@ -378,7 +378,7 @@ def check_server(certificate: Certificate, trust: Trust, host: str, aliases: Seq
 
 
 def _check_private_names(certificate: Certificate, hosts: Sequence[str]) -> None:
-    """Check the host name of a certificate that was verified against the user's own CA file, as leniently as curl."""
+    """Check the hostname of a certificate that was verified against the user's own CA file, as leniently as curl."""
     names = hosts_of(certificate) or _common_name(certificate)
     if not any(_is_named(names, host) or _is_for(certificate, host) for host in hosts):
         raise TLSFailed(f"the certificate is for {printable_text(', '.join(names)) or 'no host'}, not for {hosts[0]}")
@@ -402,7 +402,7 @@ def _common_name(certificate: Certificate) -> list[str]:
 def check_host(certificate: Certificate, host: str) -> None:
     """Check that a certificate is for a host.
 
-    Twisted's own check accepts a certificate without any host name or address: it does not expect service-identity's
+    Twisted's own check accepts a certificate without any hostname or address: it does not expect service-identity's
     :class:`CertificateError`.
 
     :raises TLSFailed: with the hosts that the certificate is for.
@@ -421,7 +421,7 @@ def _is_for(certificate: Certificate, host: str) -> bool:
 
 
 def hosts_of(certificate: Certificate) -> list[str]:
-    """Return the host names and addresses that a certificate is for."""
+    """Return the hostnames and addresses that a certificate is for."""
     try:
         names = certificate.extensions.get_extension_for_class(SubjectAlternativeName).value
     except ExtensionNotFound:

@@ -91,7 +91,7 @@ _Paths = tuple[str, str, str]
 class _File:
     """A certificate that was loaded from a file.
 
-    :ivar names: its host names in lowercase. A wildcard name is stored without the ``*``, as ``.example.com``.
+    :ivar names: its hostnames in lowercase. A wildcard name is stored without the ``*``, as ``.example.com``.
     :ivar states: the states of the files when they were read.
     :ivar outdated: whether the files have since changed, and their new content is unusable.
     """
@@ -197,7 +197,7 @@ class ServerCertificates:
         return Connection(self._loaded.default, None)
 
     def find(self, name: str) -> Context | None:
-        """Find the certificate for a host name in lower case."""
+        """Find the certificate for a hostname in lower case."""
         by_name = self._loaded.by_name
         return by_name.get(name) or by_name.get(name[name.find(".") :] if "." in name else name)
 

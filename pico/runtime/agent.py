@@ -101,7 +101,7 @@ def _announce(config: AgentConfig, options: OutputOptions) -> None:
 
 
 def _misnamed(event: AgentEvent) -> str:
-    """Return an error message if the event shows that the endpoint's name is a full host name; else an empty string."""
+    """Return an error message if the event shows that the endpoint's name is a full hostname; else an empty string."""
     from pico.agent.events import AgentConnected
     from pico.tunnel.endpoint import explain_whole_host
 
@@ -159,7 +159,7 @@ def run_agent(
     :param path: the URL path at which clients reach an MCP server; empty for other services.
     :param password: the generated password for visitors, which must be printed; empty if none was generated.
     :param program: the program to run as the service of the only endpoint.
-    :param by_host: whether clients select the endpoint by host name. If so, a full host name is an invalid endpoint
+    :param by_host: whether clients select the endpoint by hostname. If so, a full hostname is an invalid endpoint
         name.
     :param source: changes the listeners while the agent runs. With a source, the agent may start without listeners.
     """

@@ -74,7 +74,7 @@ def _machine() -> str:
 
 
 def name_for_browsers(name: str) -> str:
-    """If an endpoint name cannot be part of a host name, return a similar name that can; otherwise return an empty
+    """If an endpoint name cannot be part of a hostname, return a similar name that can; otherwise return an empty
     string.
 
     A name with dots may be a whole host, which only the node knows.
@@ -100,7 +100,7 @@ def explain_whole_host(endpoint: str, proxy: ProxyAddress) -> str:
 class Link:
     """The URL and headers with which clients reach an endpoint.
 
-    :ivar url: the URL for browsers. If the endpoint has no host name of its own, this is the node's URL.
+    :ivar url: the URL for browsers. If the endpoint has no hostname of its own, this is the node's URL.
     :ivar headers: the headers that clients must send.
     :ivar problem: why no client can reach the endpoint; empty if clients can.
     """

@@ -122,11 +122,11 @@ class ProxyAddress:
 
     :ivar port: the node's port for clients; 0 if unknown.
     :ivar secure: whether the port uses TLS.
-    :ivar host: the endpoint's host name; empty if clients use the node's own host and name the endpoint in a header.
+    :ivar host: the endpoint's hostname; empty if clients use the node's own host and name the endpoint in a header.
     :ivar needs: ``token`` if clients need a token; ``host`` if only other hosts lead to the endpoint.
     :ivar protocol: if the port is only for this endpoint, the protocol that its clients speak, such as ``tcp``.
     :ivar login: whether the node can log visitors in.
-    :ivar private: ``yes`` if the endpoint can have device addresses (host names that contain a secret key);
+    :ivar private: ``yes`` if the endpoint can have device addresses (hostnames that contain a secret key);
         ``certificate`` if only a certificate for them is missing; empty if the node does not support them.
     """
 

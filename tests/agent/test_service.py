@@ -453,7 +453,7 @@ class ConfigurationTests(SynchronousTestCase):
             (AgentConfig(listeners=(ListenerConfig(endpoint_id="e", addr="nowhere"),)), ["e: ", "'nowhere'", "port"]),
             (
                 AgentConfig(listeners=(ListenerConfig(endpoint_id="e", addr="http://a b", rewrite_host=True),)),
-                ["e: ", "'a b'", "host name"],
+                ["e: ", "'a b'", "hostname"],
             ),
             (
                 AgentConfig(listeners=(ListenerConfig(endpoint_id="e", addr="https://a", tls=missing),)),

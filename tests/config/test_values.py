@@ -98,7 +98,7 @@ class AddressTests(SynchronousTestCase):
             ("a:65536", "number from 0 to 65535"),
             ("::1:80", "brackets"),
             ("[x]:80", "IPv6"),
-            ("a b:80", "host name"),
+            ("a b:80", "hostname"),
         ]:
             with self.assertRaisesRegex(ValueError, hint, msg=text):
                 parse_address(text)
@@ -126,11 +126,11 @@ class AddressTests(SynchronousTestCase):
             ("http://a?q", "only scheme"),
             ("http://a/ä", "percent-encoded"),
             ("http://a:0", "number from 1"),
-            ("http://a b", "not a host name"),
-            ("http://a..b", "not a host name"),
-            ("a..b:80", "not a host name"),
-            ("http://1.2.3.256", "not a host name"),
-            ("http://-", "not a host name"),
+            ("http://a b", "not a hostname"),
+            ("http://a..b", "not a hostname"),
+            ("a..b:80", "not a hostname"),
+            ("http://1.2.3.256", "not a hostname"),
+            ("http://-", "not a hostname"),
             ("http//localhost:3000", "did you mean http://localhost:3000"),
         ):
             with self.assertRaisesRegex(ValueError, hint, msg=text):

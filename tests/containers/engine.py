@@ -18,7 +18,7 @@ from tests.containers.roots import root_with
 from tests.containers.sandbox import NAME_SERVER, Sandbox, closed_on_error
 from tests.executables import tool
 
-#: An image with only BusyBox. It answers HTTP requests on port 80 with the container's host name.
+#: An image with only BusyBox. It answers HTTP requests on port 80 with the container's hostname.
 IMAGE = "localhost/web"
 
 _SERVE = 'CMD ["/bin/sh", "-c", "hostname >/index.html; exec httpd -f -h /"]'

@@ -1,6 +1,6 @@
 """Namespaces in which container engines and Kubernetes run without changing this machine. This needs root.
 
-A sandbox has its own mounts, processes, host name and cgroups, and it cannot write the kernel's global settings. Its
+A sandbox has its own mounts, processes, hostname and cgroups, and it cannot write the kernel's global settings. Its
 cgroups are children of this process's cgroups, whose limits therefore still apply. Ending the sandbox's first process
 ends all of its processes, and removes its mounts and its network.
 """
@@ -82,7 +82,7 @@ class Sandbox:
         self._make_cgroups()
         unshare = ["unshare", *self._namespaces, "--fork", "--kill-child", "--mount-proc"]
         unified = f"UNIFIED={'unified' if len(self._cgroups) > 1 else ''}"
-        # An engine with another host name would seem to be remote to an agent that shares its network.
+        # An engine with another hostname would seem to be remote to an agent that shares its network.
         name = f"NEW_HOST_NAME={'sandbox' if '--net' in self._namespaces else ''}"
         self._spawn(
             "sandbox", self._in_cgroups(["env", unified, name, *unshare, "sh", "-ec", _ISOLATE, "sh", *self._init])

@@ -38,7 +38,7 @@ class Authority:
     ) -> ServerFactory:
         """Wrap a factory in TLS.
 
-        :param host: a host name or e-mail address for the certificate.
+        :param host: a hostname or e-mail address for the certificate.
         :param latest: version of TLS.
         :param protocols: for ALPN, the preferred one first.
         """

@@ -10,7 +10,7 @@ from tests.system.http_client import fetch
 from tests.system.processes import PICO, eventually, free_port
 from tests.system.services import HTTPService
 
-#: Gives a command a host name and a hosts file, as container engines do.
+#: Gives a command a hostname and a hosts file, as container engines do.
 _NAMED = ("unshare", "--mount", "--uts", "sh", "-ec", 'hostname pod-0; mount --bind "$0" /etc/hosts; exec "$@"')
 
 

@@ -1,6 +1,6 @@
 """Opens pages in headless Chromium and collects what is wrong with them.
 
-All names and addresses lead to the loopback interface, so a page can be opened under any host name, and nothing leaves
+All names and addresses lead to the loopback interface, so a page can be opened under any hostname, and nothing leaves
 this machine. While the browser runs, ``asyncio.run`` fails in the same thread, which runs Playwright's own loop.
 """
 

@@ -102,7 +102,7 @@ httpRoute:
     enabled: false
     # Gateways to attach the route to, such as [{name: my-gateway, namespace: gateways, sectionName: https}].
     parentRefs: []
-    # A wildcard selects endpoints by host name: ["*.tunnels.example.com"].
+    # A wildcard selects endpoints by hostname: ["*.tunnels.example.com"].
     hostnames: []
     annotations: {}
     # "0s" turns off the Gateway's timeout, which would end downloads and event streams. Set it to "" if the Gateway does
@@ -124,7 +124,7 @@ ingress:
     enabled: false
     className: ""
     annotations: {}
-    # A wildcard selects endpoints by host name: "*.tunnels.example.com".
+    # A wildcard selects endpoints by hostname: "*.tunnels.example.com".
     host: ""
     tlsSecret: ""
   upstream:

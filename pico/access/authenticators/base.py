@@ -95,7 +95,7 @@ class Challenge:
 
 @attrs.frozen
 class Device:
-    """A device, such as a phone, that authenticates by using a device address: a host name that contains its secret
+    """A device, such as a phone, that authenticates by using a device address: a hostname that contains its secret
     key. See :mod:`pico.access.devices`.
 
     :ivar admission: admits the device's requests where a rule asks people for credentials.
@@ -110,15 +110,11 @@ class Device:
     path: str = ""
 
     def to_service(self, lines: Sequence[bytes]) -> list[bytes]:
-        """Return a request's header lines with the device's secret host name replaced by the endpoint's ordinary host
-        name.
-        """
+        """Return a request's header lines with the endpoint's hostname in place of the device address."""
         return _replace(self.host, self.plain, lines)
 
     def to_client(self, lines: Sequence[bytes]) -> list[bytes]:
-        """Return a response's header lines with redirects and cookies rewritten to use the device's secret host
-        name.
-        """
+        """Return a response's header lines with redirects and cookies rewritten to use the device's secret hostname."""
         return _replace(self.plain, self.host, lines)
 
 
@@ -130,8 +126,7 @@ def _replace(host: str, other: str, lines: Sequence[bytes]) -> list[bytes]:
 
 @attrs.define(eq=False)
 class Visit:
-    """The state of the access check for one request that needs credentials, is denied, or uses a device's secret host
-    name.
+    """The state of the access check for one request that needs credentials, is denied, or uses a device address.
 
     :ivar scope: the tenant, endpoint and host for which its credentials must be valid.
     :ivar foreign: whether a page of another site may have caused the request, in which case its cookies are ignored.

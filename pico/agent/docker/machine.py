@@ -25,7 +25,7 @@ _OWN_FILE: Final = re.compile(r"/([0-9a-f]{64})/(?:userdata/)?[\w.]+ /etc/(?:hos
 class AgentMachine:
     """Where the agent runs.
 
-    :ivar host_name: returns the host name, which can change.
+    :ivar host_name: returns the hostname, which can change.
     :ivar container: the ID of the container whose network the agent uses; empty outside a container.
     """
 

@@ -62,7 +62,7 @@ _FILES: Final = {
 class InspectorSite:
     """Serves the inspector's page and its :class:`Api`, only to the user's own browser.
 
-    A page of another site could also reach this port, either directly or through its own host name that resolves to
+    A page of another site could also reach this port, either directly or through its own hostname that resolves to
     this machine (DNS rebinding). Such a page does not know the key in the URL, and cannot send the right Host or
     Origin.
     """

@@ -438,7 +438,7 @@ def _default_name(addr: str) -> str:
 
 
 def _check_name(endpoint: str, addr: str) -> None:
-    """Reject an endpoint name that cannot be part of a host name, because browsers could not reach the endpoint.
+    """Reject an endpoint name that cannot be part of a hostname, because browsers could not reach the endpoint.
 
     Names in files and in ``--endpoints`` are not checked, because other clients can send the name in a header.
     """

@@ -211,7 +211,7 @@ def _revoke_links(store: AccessStore, record: EndpointRecord, device: str) -> st
 
 
 def _list_devices(store: AccessStore, record: EndpointRecord, output: str) -> None:
-    """Print the names of the apps that have a secret host name for an endpoint (``pico link --device``), and when each
+    """Print the names of the apps that have a secret hostname for an endpoint (``pico link --device``), and when each
     was last used.
     """
     uses = {device: store.last_use(record.tenant, record.endpoint, device) for device in record.devices}

@@ -75,7 +75,7 @@ _agent_argument = argument("agent", explanation="The agent, as NAME or TENANT/NA
 
 
 @fleet.command("invite", cls=AdminCommand)
-@argument("name", required=False, explanation="Name of the agent. [default: its host name with a random suffix]")
+@argument("name", required=False, explanation="Name of the agent. [default: its hostname with a random suffix]")
 @_tenant_flag
 @_agent_flags
 @option("--ports", is_flag=True, help="Let the agent get public TCP and UDP ports.")

@@ -23,7 +23,7 @@ SAME_ORIGIN: Final = (b"same-origin", b"none")
 class Origin:
     """The parts of an origin, in lower case. A part that is missing is empty, as all parts of ``null`` are.
 
-    :ivar host: the host name or IP address, without brackets or port.
+    :ivar host: the hostname or IP address, without brackets or port.
     :ivar authority: the host and port, in the form of a Host header.
     """
 

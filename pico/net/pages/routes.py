@@ -41,7 +41,7 @@ MAX_CONNECTIONS = 256
 MAX_FORM = 16_384
 
 #: The advice for a request that :func:`is_rebound` refuses.
-REBOUND = "from this machine, use localhost, its host name or an IP address, as in http://localhost:8002"
+REBOUND = "from this machine, use localhost, its hostname or an IP address, as in http://localhost:8002"
 
 #: Header lines of the responses that are meant for programs.
 _API_LINES = (b"X-Content-Type-Options: nosniff", b"Cache-Control: no-store")

@@ -89,7 +89,7 @@ class NotAuthorized(Refused):
 class Authority:
     """One certificate authority.
 
-    :ivar name: the host name in the CA's directory URL, which is used in messages.
+    :ivar name: the hostname in the CA's directory URL, which is used in messages.
     """
 
     def __init__(self, account: Account, clock: IReactorTime, challenge: str) -> None:

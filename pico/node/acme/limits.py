@@ -186,7 +186,7 @@ class OrderLimits:
         """Return the rate limit buckets that a certificate order for ``name`` is charged to, as pairs of a shared
         bucket's name and the name of the endpoint owner's share of it (empty without an owner).
 
-        :param invented: whether clients can choose such host names freely. These count against one more bucket, besides
+        :param invented: whether clients can choose such hostnames freely. These count against one more bucket, besides
             that of the registered domain.
         """
         owner = self._owner_of(name)

@@ -163,9 +163,9 @@ _RETRY = 3600.0
 
 @attrs.frozen
 class Permission:
-    """The decision that a host name may get a certificate.
+    """The decision that a hostname may get a certificate.
 
-    :ivar certificate: the first name of that certificate: the host name itself, or the wildcard that covers it.
+    :ivar certificate: the first name of that certificate: the hostname itself, or the wildcard that covers it.
     :ivar invented: whether clients can choose such names freely; see :mod:`pico.node.acme.limits`.
     """
 
@@ -222,7 +222,7 @@ class AutomaticCertificates:
         listen_dns: Callable[[FindProofs], Sequence[IListeningPort]] | None = None,
     ) -> None:
         """:param challenges: answers challenges, and provides the list of other nodes and the client for them.
-        :param permitted: decides whether a host name may get a certificate.
+        :param permitted: decides whether a hostname may get a certificate.
         :param listen_dns: opens the ports of the DNS server, if challenges need it.
         """
         self._authorities = authorities
@@ -302,7 +302,7 @@ class AutomaticCertificates:
         return min((held.issued.expires for held in self._held.values() if held.needed), default=None)
 
     async def find_challenges(self, name: str) -> Sequence[tuple[str, str]]:
-        """Return the pending ACME HTTP-01 challenges for a host name on any node, as pairs of token and key
+        """Return the pending ACME HTTP-01 challenges for a hostname on any node, as pairs of token and key
         authorization.
         """
         return await self._challenges.find("http-01", name)

@@ -37,7 +37,7 @@ NAME: Final = "{name}"
 MAX_INVITATIONS: Final = 100_000
 MAX_AGENTS: Final = 250_000
 
-#: A generated name has at most this many characters of the host name, a hyphen, and this many random characters.
+#: A generated name has at most this many characters of the hostname, a hyphen, and this many random characters.
 _MAX_BASE: Final = 40
 _SUFFIX: Final = 6
 

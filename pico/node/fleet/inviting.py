@@ -67,7 +67,7 @@ class InvitationRequest(Arguments, frozen=True):
     endpoints: EndpointList
     name: Annotated[
         AgentName | None,
-        msgspec.Meta(description="By default, the machine's host name. Unless used once, it gets a random suffix."),
+        msgspec.Meta(description="By default, the machine's hostname. Unless used once, it gets a random suffix."),
     ] = None
     tenant: TenantName = ""
     labels: Annotated[dict[LabelName, LabelValue], msgspec.Meta(max_length=MAX_LABELS)] = {}

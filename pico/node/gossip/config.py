@@ -21,7 +21,7 @@ class GossipLimits:
     :ivar max_bytes: the maximum total size of one member's keys and values.
     :ivar max_key: the maximum length of a key in bytes.
     :ivar max_value: the maximum length of a value in bytes.
-    :ivar max_id: the maximum length in bytes of a member's ID, and of its host name.
+    :ivar max_id: the maximum length in bytes of a member's ID, and of its hostname.
     :ivar max_datagrams_per_second: the rate limit for each source IP address, over all its ports.
     :ivar max_addresses: the number of source addresses tracked per second. Beyond it, only known members are accepted.
     :ivar max_tombstones: the maximum number of removed members that are remembered.

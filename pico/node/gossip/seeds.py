@@ -35,7 +35,7 @@ def parse_seed(text: str, default_port: int) -> Address:
         host, colon, rest = host.partition(":")
         port = rest if colon else port
         if _NAME.fullmatch(host) is None:
-            raise ValueError(f"{text!r}: {host!r} is not a valid host name")
+            raise ValueError(f"{text!r}: {host!r} is not a valid hostname")
     if _PORT.fullmatch(port) is None or not 0 < int(port) < 65536:
         raise ValueError(f"{text!r}: the port must be a number from 1 to 65535")
     return host, int(port)

@@ -1,4 +1,4 @@
-"""Runs a gossip member on a UDP port, and periodically resolves the host names of seeds and members."""
+"""Runs a gossip member on a UDP port, and periodically resolves the hostnames of seeds and members."""
 
 from __future__ import annotations
 
@@ -33,16 +33,16 @@ RETRY_INTERVAL = 2.0
 #: Seconds after which a lookup has failed.
 LOOKUP_TIMEOUT = 10.0
 
-#: The maximum number of addresses that are used for one host name.
+#: The maximum number of addresses that are used for one hostname.
 MAX_ADDRESSES = 64
 
-#: The maximum number of host names that are resolved. It is reached only if members advertise names instead of
+#: The maximum number of hostnames that are resolved. It is reached only if members advertise names instead of
 #: addresses.
 MAX_NAMES = 1000
 
 
 class NameResolver:
-    """Resolves host names periodically until :meth:`stop`. Addresses stay in use until a successful lookup replaces
+    """Resolves hostnames periodically until :meth:`stop`. Addresses stay in use until a successful lookup replaces
     them.
     """
 
@@ -58,7 +58,7 @@ class NameResolver:
         self._on_change: Callable[[Sequence[Address]], object] = lambda _: None
 
     def watch(self, seeds: Sequence[Address], on_change: Callable[[Sequence[Address]], object]) -> None:
-        """Start resolving the host names of the seeds, the addresses that are configured for joining the cluster.
+        """Start resolving the hostnames of the seeds, the addresses that are configured for joining the cluster.
 
         :param on_change: called with all addresses, immediately and after each change.
         """
@@ -71,7 +71,7 @@ class NameResolver:
 
     @property
     def unresolved(self) -> Sequence[str]:
-        """The host names of the seeds (the nodes configured for joining the cluster) that have not been resolved
+        """The hostnames of the seeds (the nodes configured for joining the cluster) that have not been resolved
         yet.
         """
         return list(dict.fromkeys(host for host, _ in self._seeds if not self._addresses_of(host)))
@@ -156,7 +156,7 @@ class Gossip(DatagramProtocol):
         seeds: Sequence[str] = (),
         default_port: int = 8003,
     ) -> None:
-        """:param resolver: resolves the host names of seeds and members.
+        """:param resolver: resolves the hostnames of seeds and members.
         :param make_member: creates the member, given the address of the bound port.
         :param seeds: the seed addresses, in a form that :func:`~pico.node.gossip.seeds.parse_seed` accepts.
         :raises ValueError: a seed is invalid.
@@ -201,7 +201,7 @@ class Gossip(DatagramProtocol):
 
     @property
     def unresolved_seeds(self) -> Sequence[str]:
-        """The host names of the seeds (the nodes configured for joining the cluster) that have not been resolved
+        """The hostnames of the seeds (the nodes configured for joining the cluster) that have not been resolved
         yet.
         """
         return self._resolver.unresolved

@@ -77,7 +77,7 @@ class LoginPages:
         random_bytes: RandomBytes,
     ) -> None:
         """:param client_of: returns the IP address of a request's client.
-        :param scopes_of: returns the scopes of the endpoints that a host name selects without any routing header.
+        :param scopes_of: returns the scopes of the endpoints that a hostname selects without any routing header.
         :param answer: sends the response to a pending exchange, if its client is still connected.
         """
         self._accounts = accounts

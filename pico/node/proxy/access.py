@@ -88,7 +88,7 @@ def endpoint_warnings(config: ServerConfig, sections: Sequence[EndpointRules], o
 
 
 def _endpoint_meant(name: str, domains: Sequence[str]) -> str:
-    """Guess which endpoint the user meant if ``name`` is a host name, a list or a regular expression."""
+    """Guess which endpoint the user meant if ``name`` is a hostname, a list or a regular expression."""
     meant = re.split(r"[\s,;|?\[{(\\$]", name.lower().lstrip("^({"))[0]
     for pattern, _, endpoint in (domain.partition("=") for domain in (*domains, "*.localhost")):
         if meant == pattern and endpoint:

@@ -1,4 +1,4 @@
-"""Maps a host name to a tenant and an endpoint. This module does no I/O.
+"""Maps a hostname to a tenant and an endpoint. This module does no I/O.
 
 A host belongs to the most specific domain that matches: ``app.example.com``, then ``*.example.com``, then ``*.com``,
 then ``*``. The part of the host that ``*`` matches is the name of the endpoint. If no agent serves that name, the
@@ -50,7 +50,7 @@ class HostRoute:
     :ivar tenant: the owner of the host. On the default tenant's hosts, a client's token may select another tenant.
     :ivar endpoints: the names of the candidate endpoints, of which the first that is served wins; empty if the host
         names no endpoint.
-    :ivar any_host: whether every host below the domain leads to this endpoint, so that clients can invent host names.
+    :ivar any_host: whether every host below the domain leads to this endpoint, so that clients can invent hostnames.
     :ivar literal: if the host looks like a device address (``name--KEY``), the endpoint that is literally named so,
         which takes precedence if it is served. It is empty if no endpoint can have that name, and ``None`` for other
         hosts.
@@ -70,7 +70,7 @@ class HostRoute:
 #: The route of hosts outside all configured domains.
 NO_ROUTE: Final = HostRoute(DEFAULT_TENANT, ())
 
-#: The route of IP addresses and of host names without a dot.
+#: The route of IP addresses and of hostnames without a dot.
 NO_NAME: Final = HostRoute(DEFAULT_TENANT, ())
 
 
@@ -153,7 +153,7 @@ class Domains:
         return ""
 
     def routed_host(self, key: EndpointKey, *candidates: bytes) -> bytes:
-        """Return a host name that really leads to the endpoint ``key``: the first such host in ``candidates``, or else
+        """Return a hostname that really leads to the endpoint ``key``: the first such host in ``candidates``, or else
         the endpoint's configured host; empty if it has none.
 
         A client can send any host together with ``x-pico-endpoint``, and can spell a host in many ways. The result is
@@ -226,7 +226,7 @@ def access_lines(
 
     :param domain: the public domain below which clients reach endpoints; empty if it is not known.
     :param has_certificate: returns whether the proxy port has a certificate for a host, or does not need any.
-    :raises RemoteProtocolError: clients cannot reach the endpoint, because its name cannot be part of a host name.
+    :raises RemoteProtocolError: clients cannot reach the endpoint, because its name cannot be part of a hostname.
     """
     host = domains.host_of(key, domain)
     if not host and domain:

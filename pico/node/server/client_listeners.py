@@ -2,7 +2,7 @@
 
 The plain HTTP port redirects to ``https://``, but only for hosts that the node serves, so that it is not an open
 redirect. It also answers HTTP-01 challenges, in which a certificate authority requests a path below
-``/.well-known/acme-challenge/`` to validate a host name (RFC 8555 section 8.3).
+``/.well-known/acme-challenge/`` to validate a hostname (RFC 8555 section 8.3).
 """
 
 from __future__ import annotations
@@ -225,7 +225,7 @@ _MAX_CONNECTIONS = 1000
 
 _CHALLENGE = "/.well-known/acme-challenge/"
 
-#: A function that returns the pending ACME challenges of a host name, as pairs of token and key authorization.
+#: A function that returns the pending ACME challenges of a hostname, as pairs of token and key authorization.
 FindChallenges = Callable[[str], Awaitable[Sequence[tuple[str, str]]]]
 
 

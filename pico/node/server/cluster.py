@@ -337,7 +337,7 @@ def load_node_tls(tls: NodeTLS, clock: IReactorTime) -> tuple[ServerCertificates
     port = node_port_tls(tls)
     if not port.cert:
         return None
-    # Nodes connect to addresses that they learn from gossip, so only the CA is checked, not the host name.
+    # Nodes connect to addresses that they learn from gossip, so only the CA is checked, not the hostname.
     files = ClientTLS(root_cas=tls.root_cas, cert=tls.cert, key=tls.key)
     trust = make_trust(files, "cluster.tls", any_name=True)
     return ServerCertificates(port, clock, setting="cluster.tls"), trust

@@ -154,7 +154,7 @@ def _timed_out(result: object, timeout: float) -> Failure:
 
 
 def _refuse_whole_host(event: AgentEvent) -> AgentEvent:
-    """Turn a "connected" event into a refusal, which ends the forward, if the endpoint's name is a full host name."""
+    """Turn a "connected" event into a refusal, which ends the forward, if the endpoint's name is a full hostname."""
     problem = explain_whole_host(event.endpoint, event.proxy) if isinstance(event, AgentConnected) else ""
     return AgentRefused(event.endpoint, problem) if problem else event
 

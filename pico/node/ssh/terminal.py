@@ -52,7 +52,7 @@ class TerminalUser(Protocol):
 def describe_link(event: AgentConnected, host: IAddress, tenant: str, password: str) -> str:
     """Return the text that tells the user how visitors reach an endpoint.
 
-    :param host: the node's address, for endpoints without a host name of their own.
+    :param host: the node's address, for endpoints without a hostname of their own.
     :param password: the password that visitors need; empty if they need none.
     """
     link = link_to(event.endpoint, f"http://{format_host_port((host_of(host), 80))}", event.proxy, tenant)

@@ -47,7 +47,7 @@ class Agent:
     :ivar owner: the owner of the endpoint, see :attr:`pico.node.interfaces.Identity.owner`.
     :ivar id: an ID that all tunnels of one agent process share; empty if the agent sends no ID.
     :ivar identity: the holder of the agent's token, for the audit log.
-    :ivar host: the host name of the agent's machine. Like ``system`` and ``boot``, it is empty if the agent sends none.
+    :ivar host: the hostname of the agent's machine. Like ``system`` and ``boot``, it is empty if the agent sends none.
     :ivar system: the operating system and the processor, such as ``linux-arm64``.
     :ivar boot: an ID that all processes on one running machine share, but a copy of its disk does not.
     :ivar replica: the name of a sticky or standby agent; see :mod:`pico.node.cluster.replicas`.

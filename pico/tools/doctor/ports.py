@@ -328,7 +328,7 @@ class CertificateFile:
     """A certificate, and what it is used for.
 
     :ivar setting: the setting that names the file.
-    :ivar named: whether clients check the certificate's names against the host name.
+    :ivar named: whether clients check the certificate's names against the hostname.
     :ivar authorities: a file with CA certificates that clients trust in addition to the system's.
     """
 
@@ -363,7 +363,7 @@ def certificate_warnings(config: ServerConfig) -> Iterator[Finding]:
 
 
 def judge_certificate(file: CertificateFile, chain: Sequence[Certificate], now: datetime) -> Finding:
-    """Check a certificate's validity period, host names and chain at the time ``now``.
+    """Check a certificate's validity period, hostnames and chain at the time ``now``.
 
     :param chain: the certificate, followed by the issuer certificates in the same file.
     """
@@ -377,7 +377,7 @@ def judge_certificate(file: CertificateFile, chain: Sequence[Certificate], now: 
         return fail(file.setting, f"{file.path} expired on {ends:%Y-%m-%d}", "renew it")
     if file.named and not hosts:
         advice = "add them as subjectAltName; clients ignore the common name"
-        return fail(file.setting, f"{file.path} has no host names", advice)
+        return fail(file.setting, f"{file.path} has no hostnames", advice)
     gap = explain_gap(chain, file.path, file.authorities) if file.named else None
     if gap is not None:
         return warn(file.setting, *gap)

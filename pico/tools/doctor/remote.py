@@ -32,7 +32,7 @@ from pico.tools.doctor.machine import compare_clocks
 from pico.tunnel.handshake import error_message, shown
 from pico.wire.websocket.handshake import make_key
 
-#: The maximum number of addresses to try for one host name, and for all entries of ``cluster.join`` together.
+#: The maximum number of addresses to try for one hostname, and for all entries of ``cluster.join`` together.
 _MAX_ADDRESSES = 4
 _MAX_SEEDS = 8
 

@@ -28,9 +28,9 @@ class ParseTests(SynchronousTestCase):
 
     def test_invalid_seeds(self) -> None:
         for text, reason in [
-            ("", "not a valid host name"),
-            (":8003", "not a valid host name"),
-            ("a b", "not a valid host name"),
+            ("", "not a valid hostname"),
+            (":8003", "not a valid hostname"),
+            ("a b", "not a valid hostname"),
             ("http://node:1", "not a valid address"),
             ("node:", "the port must be"),
             ("node:0", "the port must be"),

@@ -47,7 +47,7 @@ class CertificateTests(SynchronousTestCase):
                 datetime(2026, 2, 1, tzinfo=UTC),
                 [
                     (Level.OK, "for a.org, *.b.org; valid until 2026-04-01"),
-                    (Level.FAIL, f"{nameless} has no host names"),
+                    (Level.FAIL, f"{nameless} has no hostnames"),
                     (Level.OK, "valid until 2026-04-01"),
                 ],
             ),

@@ -21,7 +21,7 @@ spec:
       secretName: {{ . }}
   {{- end }}
   rules:
-    - host: {{ required (printf "ingress.%s.host is empty; set it to the host name of the ingress" $name) $ingress.host | quote }}
+    - host: {{ required (printf "ingress.%s.host is empty; set it to the hostname of the ingress" $name) $ingress.host | quote }}
       http:
         paths:
           - path: /
