@@ -23,7 +23,7 @@ from pico.config.cluster import Cluster
 from pico.config.server import ServerConfig
 from pico.errors import PicoError
 from pico.node.acme.account import AccountFiles
-from pico.node.acme.service import CertificateStore
+from pico.node.acme.store import CertificateStore
 from pico.node.cluster.fact_files import make_fact_files
 from pico.node.cluster.neighbours import Neighbours
 from pico.node.facts import NEVER, FactKey, FactKind, Facts, Period

@@ -22,7 +22,7 @@ from pico.config.exposure import with_addresses
 from pico.config.load import Profiles, load
 from pico.config.server import ServerConfig
 from pico.node.acme.account import AccountFiles
-from pico.node.acme.service import CertificateStore
+from pico.node.acme.store import CertificateStore
 from pico.node.cluster.neighbours import Neighbours
 from pico.node.proxy.passthrough import KnownEndpoints
 from pico.node.server.node import make_server

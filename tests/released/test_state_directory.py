@@ -12,7 +12,7 @@ from pico.base.names import DEFAULT_TENANT, EndpointKey
 from pico.base.state_files import Saver
 from pico.config.server import ServerConfig
 from pico.node.acme.account import AccountFiles
-from pico.node.acme.service import CertificateStore
+from pico.node.acme.store import CertificateStore
 from pico.node.proxy.passthrough import KnownEndpoints
 from pico.node.server.tokens import with_own_keys
 from tests.log_events import keep_log_events

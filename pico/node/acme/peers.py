@@ -56,7 +56,7 @@ _NONCE = 12
 class CertificateQuestion(msgspec.Struct, frozen=True, tag="certificate"):
     """A request to another node for a certificate.
 
-    :ivar name: the certificate's first name, as in :class:`~pico.node.acme.service.Issued`.
+    :ivar name: the certificate's first name, as in :class:`~pico.node.acme.store.Issued`.
     :ivar order: whether to order it if no node has a current one. Otherwise only the node's own copy is wanted.
     :ivar invented: see :class:`~pico.node.acme.limits.OrderLimits`.
     """

@@ -23,7 +23,8 @@ from pico.node.acme.dns import ChallengeServer, FindChallenges, listen
 from pico.node.acme.limits import OrderLimits, registered_domain
 from pico.node.acme.messages import IAuthorities
 from pico.node.acme.peers import Challenges, Peers, make_peer_site
-from pico.node.acme.service import AutomaticCertificates, CertificateStore, Permission
+from pico.node.acme.service import AutomaticCertificates, Permission
+from pico.node.acme.store import CertificateStore
 from pico.node.admin.overview import Certificate
 from pico.node.cluster.member_table import Status
 from pico.node.proxy.domains import Domains

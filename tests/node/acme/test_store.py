@@ -1,4 +1,4 @@
-"""Tests for :mod:`pico.node.acme.service`."""
+"""Tests for :mod:`pico.node.acme.store`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pico.base.state_files import Saver
 from pico.errors import PicoError
 from pico.node.acme.limits import Orders
 from pico.node.acme.messages import CertificateFiles
-from pico.node.acme.service import CertificateStore, Issued, read_issued
+from pico.node.acme.store import CertificateStore, Issued, read_issued
 from tests.log_events import keep_log_events
 
 
