@@ -10,7 +10,7 @@ from hashlib import sha256
 
 from tests.system.case import Node, SystemTestCase
 from tests.system.pebble import Pebble, Resolver
-from tests.system.processes import free_port
+from tests.system.processes import eventually, free_port
 from tests.system.services import HTTPService
 
 #: Seconds for which certificates are valid in tests of renewal.
@@ -25,28 +25,33 @@ class CertificateTests(SystemTestCase):
 
     def start(self, lifetime: float = 90 * 86_400, nodes: int = 3, challenge: str = "auto") -> None:
         """Start an authority that looks names up at the first node, a cluster, and an agent at the last node."""
-        redirects, servers = [free_port() for _ in range(nodes)], [free_port() for _ in range(nodes)]
-        self.resolver.delegated["_acme-challenge.example.com"] = ("127.0.0.1", servers[0])
-        tls_port = free_port()
-        self.pebble = Pebble(self.testbed, self.resolver, http_port=redirects[0], tls_port=tls_port, lifetime=lifetime)
+        self.challenge = challenge
         self.nodes: list[Node] = []
-        for number in range(nodes):
-            settings = {
-                "proxy.tls.auto": None,
-                "proxy.redirect_addr": f"127.0.0.1:{redirects[number]}",
-                "proxy.domains": "*.example.com",
-                "acme.directory": self.pebble.directory,
-                "acme.ca_file": self.pebble.ca_file,
-                "acme.challenge": challenge,
-                "acme.dns_bind_addr": f"127.0.0.1:{servers[number]}",
-                "cluster.secret_keys": "0123456789abcdef" * 2,
-                "state_dir": self.testbed.directory / f"node-{number}",
-                **({"cluster.join": f"127.0.0.1:{self.nodes[0].gossip}"} if number else {}),
-                **({"proxy.bind_addr": f"127.0.0.1:{tls_port}"} if not number else {}),
-            }
-            self.nodes.append(self.testbed.node(settings))
+        self.first_ports = redirect, server, tls = free_port(), free_port(), free_port()
+        self.resolver.delegated["_acme-challenge.example.com"] = ("127.0.0.1", server)
+        self.pebble = Pebble(self.testbed, self.resolver, http_port=redirect, tls_port=tls, lifetime=lifetime)
+        for _ in range(nodes):
+            self.add_node()
         self.testbed.agent(self.nodes[-1], "web", self.service.port)
         self.testbed.agent(self.nodes[-1], "api", self.service.port)
+
+    def add_node(self) -> Node:
+        redirect, server, tls = (free_port(), free_port(), free_port()) if self.nodes else self.first_ports
+        settings = {
+            "proxy.bind_addr": f"127.0.0.1:{tls}",
+            "proxy.tls.auto": None,
+            "proxy.redirect_addr": f"127.0.0.1:{redirect}",
+            "proxy.domains": "*.example.com",
+            "acme.directory": self.pebble.directory,
+            "acme.ca_file": self.pebble.ca_file,
+            "acme.challenge": self.challenge,
+            "acme.dns_bind_addr": f"127.0.0.1:{server}",
+            "cluster.secret_keys": "0123456789abcdef" * 2,
+            "state_dir": self.testbed.directory / f"node-{len(self.nodes)}",
+            **({"cluster.join": f"127.0.0.1:{self.nodes[0].gossip}"} if self.nodes else {}),
+        }
+        self.nodes.append(self.testbed.node(settings))
+        return self.nodes[-1]
 
     def connect(self, node: Node, host: str) -> ssl.SSLSocket:
         context = ssl.create_default_context(cafile=str(self.pebble.roots))
@@ -73,6 +78,15 @@ class CertificateTests(SystemTestCase):
         self.assertEqual(self.orders(), 2)
         with self.assertRaisesRegex(ssl.SSLError, "(?i)unrecognized.name"):
             self.connect(self.nodes[0], "unknown.example.com")
+
+    def test_new_node_serves_a_name_after_the_only_node_that_the_authority_asks_has_died(self):
+        self.start(nodes=1)
+        certificate = self.get(self.nodes[0], "web.example.com")
+        new = self.add_node()
+        eventually((self.testbed.directory / "node-1/certificates/web.example.com.pem").exists, "it has a copy")
+        self.nodes[0].program.kill()
+        self.testbed.agent(new, "web", self.service.port)
+        self.assertEqual((self.get(new, "web.example.com"), self.orders()), (certificate, 1))
 
     def test_wildcard_is_proved_by_the_name_servers_of_the_nodes(self) -> None:
         self.start(challenge="dns-01")

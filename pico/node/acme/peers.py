@@ -45,6 +45,9 @@ _CONNECT_TIMEOUT = 3.0
 #: The maximum size of a response in bytes. A certificate with its chain and key has about 5,000.
 _MAX_ANSWER = 262_144
 
+#: The maximum number of certificates in one :class:`ListAnswer`.
+MAX_LISTED = 500
+
 #: The maximum number of connections from other nodes.
 _MAX_CONNECTIONS = 256
 
@@ -76,17 +79,25 @@ class ChallengeQuestion(msgspec.Struct, frozen=True, tag="challenge"):
     name: str
 
 
+class ListQuestion(msgspec.Struct, frozen=True, tag="list"):
+    """A request to another node for the list of its certificates whose names sort after ``after``."""
+
+    after: str = ""
+
+
 class CertificateAnswer(msgspec.Struct, frozen=True):
     """The response to a request for a certificate. ``chain`` and ``key`` are empty if the node has no certificate.
 
     :ivar busy: whether the certificate is still being ordered, so that the request should be repeated.
     :ivar reason: why the certificate cannot be obtained or renewed now.
+    :ivar staging: whether the node uses ``acme.staging``, whose certificates no browser trusts.
     """
 
     chain: bytes = b""
     key: bytes = b""
     busy: bool = False
     reason: str = ""
+    staging: bool = False
 
 
 class ChallengeAnswer(msgspec.Struct, frozen=True):
@@ -95,8 +106,17 @@ class ChallengeAnswer(msgspec.Struct, frozen=True):
     challenges: tuple[tuple[str, str], ...] = ()
 
 
-Question = CertificateQuestion | ChallengeQuestion
-Answer = TypeVar("Answer", CertificateAnswer, ChallengeAnswer)
+class ListAnswer(msgspec.Struct, frozen=True):
+    """The response to a request for a list: sorted pairs of a certificate's name and its expiry in seconds since the
+    epoch.
+    """
+
+    certificates: tuple[tuple[str, float], ...] = ()
+
+
+Question = CertificateQuestion | ChallengeQuestion | ListQuestion
+AnyAnswer = CertificateAnswer | ChallengeAnswer | ListAnswer
+Answer = TypeVar("Answer", bound=AnyAnswer)
 
 
 def seal(secrets: Sequence[bytes], text: bytes, about: bytes) -> bytes:
@@ -139,10 +159,14 @@ class Peers:
         reactor: IReactorTCP,
         clock: IReactorTime,
         endpoint_of: Callable[[NodeId], IStreamClientEndpoint | None],
+        *,
+        staging: bool = False,
     ) -> None:
         """:param endpoint_of: returns the endpoint for authenticated connections to a node, or ``None`` if it is
         gone.
+        :param staging: whether to accept certificates from nodes that use ``acme.staging``.
         """
+        self._staging = staging
         self._credentials = credentials
         self._reactor = reactor
         self._clock = clock
@@ -170,20 +194,31 @@ class Peers:
         if text is None:
             raise PicoError(f"node {node} refused a certificate request (status {response.status})")
         try:
-            return msgspec.json.decode(text, type=kind)
+            answer = msgspec.json.decode(text, type=kind)
         except msgspec.DecodeError as error:
             raise PicoError(f"node {node} has sent an invalid answer: {error}") from None
+        if isinstance(answer, CertificateAnswer) and answer.staging and not self._staging:
+            raise PicoError(f"node {node} has only test certificates, because it uses acme.staging")
+        return answer
 
 
 def make_peer_site(
     credentials: Credentials,
     clock: IReactorTime,
-    answer: Callable[[Question], Awaitable[CertificateAnswer | ChallengeAnswer]],
+    answer: Callable[[Question], Awaitable[AnyAnswer]],
+    *,
+    staging: bool = False,
 ) -> Site:
-    """Create the HTTP site that answers other nodes' requests for certificates and challenges."""
+    """Create the HTTP site that answers other nodes' requests for certificates and challenges.
+
+    :param staging: whether this node uses ``acme.staging``.
+    """
 
     async def respond(question: Question, sealed: bytes) -> Response:
-        text = msgspec.json.encode(await answer(question))
+        found = await answer(question)
+        if isinstance(found, CertificateAnswer):
+            found = msgspec.structs.replace(found, staging=staging)
+        text = msgspec.json.encode(found)
         return make_page(seal(credentials.keys, text, sealed), b"application/octet-stream")
 
     def ask(request: PageRequest) -> Deferred[Response] | Response:

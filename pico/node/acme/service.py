@@ -2,7 +2,8 @@
 
 In a cluster, the certificates of a domain are ordered by one node: the first in the order of
 :func:`~pico.node.acme.peers.ranked`. The other nodes fetch their copies from that node. If it fails, the next node
-takes over. Each certificate is therefore ordered once, and is sent only to nodes that need it.
+takes over. Each certificate is therefore ordered once. Every node also keeps a copy of the certificates that no client
+has asked it for; see :mod:`pico.node.acme.copies`.
 """
 
 from __future__ import annotations
@@ -23,15 +24,20 @@ from pico.base.names import NodeId
 from pico.errors import ListenError, PicoError
 from pico.net.tls_on_demand import KeyPair
 from pico.net.waiters import Waiters, background
+from pico.node.acme.copies import Copier
 from pico.node.acme.dns import FindChallenges as FindProofs
 from pico.node.acme.limits import OrderLimits, registered_domain
 from pico.node.acme.messages import CertificateFiles, Fault, IAuthorities, OrderFailed, leaf_of, renewal_time
 from pico.node.acme.peers import (
+    MAX_LISTED,
+    AnyAnswer,
     CertificateAnswer,
     CertificateQuestion,
     ChallengeAnswer,
     ChallengeQuestion,
     Challenges,
+    ListAnswer,
+    ListQuestion,
     Question,
     ranked,
 )
@@ -176,8 +182,13 @@ class AutomaticCertificates:
                 _log.error("{reason}; only other nodes can prove control of a domain", reason=str(error))
 
     def start(self) -> None:
-        """Begin to obtain and renew certificates, now that the other nodes are known."""
+        """Begin to obtain, copy and renew certificates, now that the other nodes are known."""
         self._check()
+        if self._peers is not None:
+            copier = Copier(self._peers, self._others, self._clock, is_wanted=self._is_newer, keep=self._keep)
+            copying = Deferred.fromCoroutine(copier.run())
+            self._tasks.add(copying)
+            background(copying, _log, "copying certificates")
 
     def stop(self) -> None:
         for port in self._dns_ports:
@@ -244,8 +255,11 @@ class AutomaticCertificates:
 
     # Requests from other nodes
 
-    async def respond(self, question: Question) -> CertificateAnswer | ChallengeAnswer:
-        """Answer another node's request for a certificate or a challenge."""
+    async def respond(self, question: Question) -> AnyAnswer:
+        """Answer another node's request for a certificate, a list of certificates, or a challenge."""
+        if isinstance(question, ListQuestion):
+            names = sorted(name for name in self._held if name > question.after)[:MAX_LISTED]
+            return ListAnswer(tuple((name, self._held[name].issued.expires.timestamp()) for name in names))
         if isinstance(question, ChallengeQuestion):
             return ChallengeAnswer(tuple(self._challenges.published(question)))
         name = question.name
@@ -280,6 +294,11 @@ class AutomaticCertificates:
     def _due(self, name: str) -> bool:
         held = self._held.get(name)
         return held is None or self._time_of_day() >= held.renew_at
+
+    def _is_newer(self, name: str, expires: float) -> bool:
+        """Return whether a certificate is still valid, and lasts longer than this node's certificate for the name."""
+        held = self._held.get(name)
+        return expires > max(self._time_of_day(), held.issued.expires.timestamp() if held is not None else 0)
 
     def _hold(self, issued: Issued) -> bool:
         """Start using a certificate, unless the current certificate expires no earlier. Return whether it is used."""

@@ -159,7 +159,9 @@ class Certificates(Part):
         # Without secrets, anyone can be a node, and would get all private keys.
         endpoint_of = partial(self._cluster.endpoint_of, Purpose.CERTIFICATES)
         trusts = self._cluster.has_secret
-        peers = Peers(credentials, node.reactor, node.clock, endpoint_of) if trusts else None
+        peers = (
+            Peers(credentials, node.reactor, node.clock, endpoint_of, staging=config.acme.staging) if trusts else None
+        )
         issued = AutomaticCertificates(
             authorities or make_authorities(node.reactor, node.clock, config.acme, accounts),
             # Browsers do not trust staging certificates, so these must not be used once staging is turned off.
@@ -172,7 +174,7 @@ class Certificates(Part):
             listen_dns=listen_dns if config.acme.challenge == "dns-01" else None,
         )
         if trusts:
-            site = make_peer_site(credentials, node.clock, issued.respond)
+            site = make_peer_site(credentials, node.clock, issued.respond, staging=config.acme.staging)
             # Twisted's method has no types.
             self._cluster.accept[Purpose.CERTIFICATES] = lambda _: site.buildProtocol(None)
         return issued

@@ -21,6 +21,7 @@ from twisted.web.server import Site
 
 from pico.agent.events import AgentConnected
 from pico.base.names import NodeId
+from pico.base.state_files import Saver
 from pico.config.agent import ListenerConfig
 from pico.config.login import Login
 from pico.config.proxy import Proxy
@@ -29,8 +30,10 @@ from pico.config.server import ACME
 from pico.errors import PicoError
 from pico.net.ports import make_client_endpoint
 from pico.net.tls_endpoint import TLSEndpoint, TLSFailed, make_trust
+from pico.node.acme.copies import INTERVAL, PAUSE
 from pico.node.acme.messages import CertificateFiles, Challenge, IResponder
-from pico.node.acme.peers import ranked
+from pico.node.acme.peers import MAX_LISTED, ranked
+from pico.node.acme.store import CertificateStore, Issued
 from tests.log_events import keep_log_events
 from tests.node.acme.memory_authority import BEGIN, MemoryAuthority
 from tests.node.server.clusters import GossipCluster
@@ -120,11 +123,13 @@ class CertificateTestCase(SynchronousTestCase):
         domains: Sequence[str] = ("*.example.com", "app.customer.org=shop"),
         acme: ACME | None = None,
         login: Login | None = None,
+        seed: str = "",
     ) -> None:
+        seed = seed or names[0]
         for name in names:
             self.net.start(
                 name,
-                *([names[0]] if name != names[0] else []),
+                *([seed] if name != seed else []),
                 proxy=Proxy(domains=tuple(domains), tls=TLS(auto=True), hsts_max_age=86_400, wait_for_upstream=0),
                 state_dir=str(self.folder / name),
                 acme=acme,
@@ -140,6 +145,9 @@ class CertificateTestCase(SynchronousTestCase):
             before.stopService()
             self.net.pump()
         self.net.advance(5)
+
+    def stored(self, node):
+        return sorted(path.name for path in (self.folder / node).glob("certificates/*.pem"))
 
     def dial(self, host: str, node: str) -> Deferred[IProtocol]:
         trust = make_trust(self.trust, "tls")
@@ -243,6 +251,50 @@ class CertificateTests(CertificateTestCase):
         self.net.advance(1)
         # It also checks the header.
         self.assertEqual(self.get("web.example.com", "a")[:3], "502")
+
+    def test_new_nodes_serve_all_names_after_the_first_node_has_died(self):
+        self.start("a")
+        self.net.agent(Service(), "web", node="a")
+        self.get("web.example.com", "a")
+        self.start("b", "c", seed="a")
+        self.net.advance(2 * PAUSE)
+        self.net.kill("a")
+        self.net.agent(Service(), "web", node="b")
+        self.net.advance(20)
+        self.assertEqual([self.get("web.example.com", node) for node in "bc"], ["200 hello"] * 2)
+        self.assertEqual(len(self.authorities.orders), 1)
+
+    def test_certificate_that_only_one_node_has_used_is_copied_and_stored(self):
+        self.start("a", "b", "c")
+        self.net.agent(Service(), "web", node="a")
+        self.net.advance(10)
+        self.get("web.example.com", ranked([NodeId(name) for name in "abc"], "example.com")[0])
+        self.net.advance(INTERVAL + PAUSE)
+        self.assertEqual([self.stored(node) for node in "abc"], [["web.example.com.pem"]] * 3)
+
+    def test_long_list_is_copied_without_expired_certificates_and_invalid_names(self):
+        names = ["*.example.org", *(f"n{number}.example.com" for number in range(MAX_LISTED))]
+        store, issuer = CertificateStore(self.folder / "a/certificates", Saver(self.net.clock)), trustme.CA()
+        for group, seconds in (([*names, "no host"], LIFETIME), (["expired.example.com"], 2)):
+            dates = [datetime.fromtimestamp(START + each, UTC) for each in (0, seconds)]
+            issued = issuer.issue_cert("example.com", not_before=dates[0], not_after=dates[1])
+            for name in group:
+                store.save(Issued(name, issued.cert_chain_pems[0].bytes(), issued.private_key_pem.bytes(), *dates))
+        self.start("a")
+        self.start("b", seed="a")
+        self.assertEqual(self.stored("b"), sorted(f"{name.replace('*', '_wildcard')}.pem" for name in names))
+
+    def test_certificates_for_tests_do_not_reach_nodes_that_order_real_certificates(self):
+        first, second = ranked([NodeId("a"), NodeId("b")], "example.com")
+        self.authorities.asks = first
+        self.start(first, acme=ACME(staging=True))
+        self.net.agent(Service(), "web", node=first)
+        self.get("web.example.com", first)
+        self.start(second, seed=first)
+        self.net.advance(INTERVAL)
+        self.assertEqual(self.stored(second), [])
+        self.get("web.example.com", second)
+        self.assertEqual(len(self.authorities.orders), 2)
 
     def test_the_next_node_orders_if_the_first_one_dies(self) -> None:
         self.start("a", "b", "c")
