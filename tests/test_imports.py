@@ -52,7 +52,7 @@ SHELLS = {
     "pico.access": {"gate", "store"},
     "pico.access.authenticators": {"forward_auth", "make", "password"},
     "pico.agent.docker": {"engine", "machine", "watcher"},
-    "pico.node.acme": {"account", "authority", "dns", "peers", "service"},
+    "pico.node.acme": {"account", "authority", "copies", "dns", "peers", "service", "store"},
     "pico.node.gossip": {"push_pull", "udp"},
     "pico.node.login": {"github", "pages", "provider", "sessions"},
     "pico.node.parent": {"messages", "processes", "reloads", "run"},
