@@ -173,6 +173,11 @@ class AgentTests(WineTestCase):
         self.pico("service", "install", "agent", "http", "web", f"127.0.0.1:{self.service.port}")
         self.assert_echoes("web")
 
+        process = json.loads(self.pico("service", "status", "-o", "json"))[0]["pid"]
+        self.assertEqual(self.pico("service", "restart"), "restarted the service\n")
+        self.assertNotEqual(json.loads(self.pico("service", "status", "-o", "json"))[0]["pid"], process)
+        self.assert_echoes("web")
+
         self.power_off()
         self.node.wait_for_tunnels("web", 0)
         self.boot()

@@ -419,7 +419,7 @@ CASES: Mapping[str, Sequence[Use]] = {
     ),
     **{
         f"service {name}": (wrong("node", "Invalid value for"), wrong("--nonsense", "No such option"))
-        for name in ("status", "logs", "uninstall")
+        for name in ("status", "logs", "restart", "uninstall")
     },
     "completion": (
         Use("bash", out="^# Completion of pico for bash"),

@@ -89,6 +89,12 @@ class ServiceCommandTests(MachineCase):
 
         self.as_ada("echo beaver > password; systemctl --user reload pico-agent")
         self.wait_for(200, "-u :beaver", url)
+        failed = self.as_ada("rm password; pico service restart agent", check=False)
+        self.assertIn("see 'pico service logs'", failed.stderr)
+        restarted = self.as_ada("(umask 077; echo seal > password); pico service restart agent")
+        self.assertEqual(restarted, "restarted pico-agent.service\n")
+        self.wait_for(200, "-u :seal", url)
+        self.assertIn("run this command with sudo", self.as_ada("pico service restart server", check=False).stderr)
         self.assertIn("ready: proxy", self.by_sudo("service logs server"))
         self.as_ada("pico service uninstall agent; test -e .local/state/pico/access/key")
         self.wait_for(502, url=url)

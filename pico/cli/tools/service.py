@@ -147,6 +147,13 @@ def _only_one(program: str | None) -> tuple[str, Manager]:
     return found[0]
 
 
+def _one_to_change(program: str | None) -> tuple[str, Manager]:
+    unit, manager = _only_one(program)
+    if manager.is_system and not is_root():
+        raise PicoError(f"{unit} is a system service; run this command with sudo")
+    return unit, manager
+
+
 @service.command("status", cls=Command)
 @_which
 @output_flag(["text", "json"], "Output format.")
@@ -192,6 +199,27 @@ def logs(program: str | None, follow: bool, lines: int) -> None:
         raise PicoError(f"cannot run {command[0]}: {error.strerror}") from None
 
 
+@service.command("restart", cls=Command)
+@_which
+def restart(program: str | None) -> None:
+    """Restart a service, to apply the changes that pico reload cannot apply. Requests in progress can finish.
+
+    \b
+    Example:
+      pico service restart
+    """
+    if sys.platform == "win32":
+        windows.restart()
+        click.echo("restarted the service")
+        return
+    unit, manager = _one_to_change(program)
+    try:
+        manager.run("restart", unit)
+    except PicoError as error:
+        raise PicoError(f"{str(error).removesuffix('.')}; see 'pico service logs'") from None
+    click.echo(f"restarted {unit}")
+
+
 @service.command("uninstall", cls=Command)
 @_which
 def uninstall(program: str | None) -> None:
@@ -205,10 +233,8 @@ def uninstall(program: str | None) -> None:
         windows.uninstall()
         click.echo("removed the service; the configuration and the state are kept")
         return
-    unit, manager = _only_one(program)
+    unit, manager = _one_to_change(program)
     from pico.tools.service.install import uninstall as uninstall_service
 
-    if manager.is_system and not is_root():
-        raise PicoError(f"{unit} is a system service; run this command with sudo")
     uninstall_service(unit, manager)
     click.echo(f"removed {manager.directory / unit}; the configuration and the state are kept")

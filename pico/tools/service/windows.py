@@ -198,6 +198,15 @@ def describe() -> Mapping[str, object]:
     }
 
 
+def restart() -> None:
+    """:raises PicoError: the service does not start again."""
+    with _manager(win32service.SC_MANAGER_ALL_ACCESS) as manager:
+        service = win32service.OpenService(manager, SERVICE, win32service.SERVICE_ALL_ACCESS)
+        _stop(service)
+        if not _start(service):
+            raise PicoError(f"{''.join(read_log(12))}the service did not start; correct that, and restart it again")
+
+
 def uninstall() -> None:
     """Stop and remove the service. Its identity, state and log stay."""
     with _manager(win32service.SC_MANAGER_ALL_ACCESS) as manager:
