@@ -155,9 +155,10 @@ class ACME(msgspec.Struct, frozen=True, kw_only=True):
     directory: Annotated[
         URLs, "ACME directory URLs of certificate authorities. If one CA fails, the next is tried."
     ] = ("https://acme-v02.api.letsencrypt.org/directory",)
-    staging: Annotated[Bool, "Use the staging environment of Let's Encrypt, whose certificates no browser trusts."] = (
-        False
-    )
+    staging: Annotated[
+        Bool,
+        "Use the staging environment of Let's Encrypt instead of acme.directory. No browser trusts its certificates.",
+    ] = False
     ca_file: Annotated[File, "PEM file of the certificates to trust when connecting to the ACME server."] = ""
     eab_key_id: Annotated[Header, "Key ID for external account binding, which some CAs require (ZeroSSL, Google)."] = ""
     eab_key: Annotated[str, Kind.SECRET, "HMAC key that belongs to eab_key_id, in base64url."] = ""

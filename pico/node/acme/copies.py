@@ -6,6 +6,7 @@ Ordering a lost certificate again would not do: the CA may try to validate the n
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from math import inf
 from typing import Final
 
@@ -17,7 +18,15 @@ from twisted.logger import Logger
 from pico.base.names import NodeId, is_public_host
 from pico.errors import PicoError
 from pico.node.acme.messages import CertificateFiles
-from pico.node.acme.peers import MAX_LISTED, CertificateAnswer, CertificateQuestion, ListAnswer, ListQuestion, Peers
+from pico.node.acme.peers import (
+    MAX_LISTED,
+    CertificateAnswer,
+    CertificateQuestion,
+    ListAnswer,
+    ListQuestion,
+    Peers,
+    UnusableCertificate,
+)
 from pico.node.acme.store import Issued, read_issued
 
 _log = Logger(namespace="acme")
@@ -74,9 +83,13 @@ class Copier:
             for name, expires in listed:
                 # The name becomes the name of a file.
                 if is_public_host(name.removeprefix("*.")) and self._is_wanted(name, expires):
-                    answer = await self._peers.ask(node, CertificateQuestion(name), CertificateAnswer)
-                    if answer.chain:
-                        self._keep(read_issued(name, CertificateFiles(answer.chain, answer.key)))
+                    await self._copy(node, name)
             if len(listed) < MAX_LISTED or listed[-1][0] <= after:
                 return
             after = listed[-1][0]
+
+    async def _copy(self, node: NodeId, name: str) -> None:
+        with suppress(UnusableCertificate):
+            answer = await self._peers.ask(node, CertificateQuestion(name), CertificateAnswer)
+            if answer.chain:
+                self._keep(read_issued(name, CertificateFiles(answer.chain, answer.key)))

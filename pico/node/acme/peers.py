@@ -33,7 +33,8 @@ from pico.net.pages.routes import error_page, make_page, make_site
 from pico.net.pages.site import PageRequest, Site
 from pico.net.web_client import WebClient
 from pico.node.acme.limits import registered_domain
-from pico.node.acme.messages import CertificateFiles, Challenge, make_alpn_certificate
+from pico.node.acme.messages import CertificateFiles, Challenge, leaf_of, make_alpn_certificate
+from pico.node.acme.store import read_issued
 from pico.node.cluster.handshake import Credentials
 
 #: The timeout in seconds for a request, including connecting. The response may say that the other node is still busy.
@@ -90,14 +91,12 @@ class CertificateAnswer(msgspec.Struct, frozen=True):
 
     :ivar busy: whether the certificate is still being ordered, so that the request should be repeated.
     :ivar reason: why the certificate cannot be obtained or renewed now.
-    :ivar staging: whether the node uses ``acme.staging``, whose certificates no browser trusts.
     """
 
     chain: bytes = b""
     key: bytes = b""
     busy: bool = False
     reason: str = ""
-    staging: bool = False
 
 
 class ChallengeAnswer(msgspec.Struct, frozen=True):
@@ -150,6 +149,10 @@ def ranked(nodes: Sequence[NodeId], topic: str) -> Sequence[NodeId]:
     return sorted(nodes, key=lambda node: sha256(f"{topic}\0{node}".encode()).digest())
 
 
+class UnusableCertificate(PicoError):
+    """Another node has sent a certificate that is damaged, or that no browser trusts."""
+
+
 class Peers:
     """The client that requests certificates and challenges from other nodes."""
 
@@ -164,7 +167,7 @@ class Peers:
     ) -> None:
         """:param endpoint_of: returns the endpoint for authenticated connections to a node, or ``None`` if it is
         gone.
-        :param staging: whether to accept certificates from nodes that use ``acme.staging``.
+        :param staging: whether to accept certificates from Let's Encrypt's staging environment.
         """
         self._staging = staging
         self._credentials = credentials
@@ -197,28 +200,29 @@ class Peers:
             answer = msgspec.json.decode(text, type=kind)
         except msgspec.DecodeError as error:
             raise PicoError(f"node {node} has sent an invalid answer: {error}") from None
-        if isinstance(answer, CertificateAnswer) and answer.staging and not self._staging:
-            raise PicoError(f"node {node} has only test certificates, because it uses acme.staging")
+        if isinstance(question, CertificateQuestion) and isinstance(answer, CertificateAnswer) and answer.chain:
+            self._check(node, question.name, CertificateFiles(answer.chain, answer.key))
         return answer
+
+    def _check(self, node: NodeId, name: str, files: CertificateFiles) -> None:
+        try:
+            read_issued(name, files)
+        except PicoError as error:
+            raise UnusableCertificate(f"on node {node}, {error}") from None
+        # Let's Encrypt marks the names of its staging CAs in this way.
+        if "(STAGING)" in leaf_of(files.chain).issuer.rfc4514_string() and not self._staging:
+            raise UnusableCertificate(f"node {node} has only a test certificate for {name}, from acme.staging")
 
 
 def make_peer_site(
     credentials: Credentials,
     clock: IReactorTime,
     answer: Callable[[Question], Awaitable[AnyAnswer]],
-    *,
-    staging: bool = False,
 ) -> Site:
-    """Create the HTTP site that answers other nodes' requests for certificates and challenges.
-
-    :param staging: whether this node uses ``acme.staging``.
-    """
+    """Create the HTTP site that answers other nodes' requests for certificates and challenges."""
 
     async def respond(question: Question, sealed: bytes) -> Response:
-        found = await answer(question)
-        if isinstance(found, CertificateAnswer):
-            found = msgspec.structs.replace(found, staging=staging)
-        text = msgspec.json.encode(found)
+        text = msgspec.json.encode(await answer(question))
         return make_page(seal(credentials.keys, text, sealed), b"application/octet-stream")
 
     def ask(request: PageRequest) -> Deferred[Response] | Response:

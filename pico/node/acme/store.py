@@ -11,6 +11,8 @@ from functools import partial
 from pathlib import Path
 
 import attrs
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from cryptography.x509 import load_pem_x509_certificates
 
 from pico.base.state_files import Saver, StateFile, json_file, unavailable
@@ -43,11 +45,19 @@ class Issued:
 
 
 def read_issued(name: str, files: CertificateFiles) -> Issued:
-    """Parse a certificate's validity period. Raise :class:`PicoError` if the chain contains no certificate."""
+    """Parse a certificate. Raise :class:`PicoError` if its chain or key is missing or damaged."""
     try:
         certificate = load_pem_x509_certificates(files.chain)[0]
     except ValueError:
         raise PicoError(f"no certificate for {name} was received") from None
+    if files.chain.count(b"-----BEGIN") != files.chain.count(b"-----END CERTIFICATE-----"):
+        raise PicoError(f"the chain of the certificate for {name} is incomplete")
+    try:
+        has_key = load_pem_private_key(files.key, None).public_key() == certificate.public_key()
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        has_key = False
+    if not has_key:
+        raise PicoError(f"the key of the certificate for {name} is missing or damaged")
     return Issued(name, files.chain, files.key, certificate.not_valid_before_utc, certificate.not_valid_after_utc)
 
 

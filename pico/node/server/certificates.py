@@ -18,7 +18,7 @@ from pico.net.http.responses import Response
 from pico.net.pages.routes import json_page, timestamp
 from pico.net.pages.site import PageRequest
 from pico.node.acme.account import AccountFiles
-from pico.node.acme.authority import make_authorities
+from pico.node.acme.authority import STAGING, directories, make_authorities
 from pico.node.acme.dns import ChallengeServer, FindChallenges, listen
 from pico.node.acme.limits import OrderLimits, registered_domain
 from pico.node.acme.messages import IAuthorities
@@ -159,9 +159,8 @@ class Certificates(Part):
         # Without secrets, anyone can be a node, and would get all private keys.
         endpoint_of = partial(self._cluster.endpoint_of, Purpose.CERTIFICATES)
         trusts = self._cluster.has_secret
-        peers = (
-            Peers(credentials, node.reactor, node.clock, endpoint_of, staging=config.acme.staging) if trusts else None
-        )
+        staging = STAGING in directories(config.acme)
+        peers = Peers(credentials, node.reactor, node.clock, endpoint_of, staging=staging) if trusts else None
         issued = AutomaticCertificates(
             authorities or make_authorities(node.reactor, node.clock, config.acme, accounts),
             # Browsers do not trust staging certificates, so these must not be used once staging is turned off.
@@ -174,7 +173,7 @@ class Certificates(Part):
             listen_dns=listen_dns if config.acme.challenge == "dns-01" else None,
         )
         if trusts:
-            site = make_peer_site(credentials, node.clock, issued.respond, staging=config.acme.staging)
+            site = make_peer_site(credentials, node.clock, issued.respond)
             # Twisted's method has no types.
             self._cluster.accept[Purpose.CERTIFICATES] = lambda _: site.buildProtocol(None)
         return issued

@@ -65,5 +65,16 @@ class StoreTests(SynchronousTestCase):
             self.assertEqual(self.store.load_orders(), Orders())
             self.assertIn("orders.json", events.messages("server")[-1])
 
+    def test_certificate_with_a_damaged_key_or_chain_is_refused(self):
+        good, other = issue("a.org"), issue("a.org")
+        for chain, key, problem in (
+            (good.chain, b"", "key"),
+            (good.chain, other.key, "key"),
+            (good.chain, good.key.replace(b"\n", b"\n!", 1), "key"),
+            (good.chain + other.chain[:-300], good.key, "incomplete"),
+        ):
+            with self.assertRaisesRegex(PicoError, problem):
+                read_issued("a.org", CertificateFiles(chain, key))
+
     def test_an_answer_without_certificate_is_refused(self) -> None:
         self.assertRaises(PicoError, read_issued, "a.org", CertificateFiles(b"", b""))

@@ -30,6 +30,7 @@ from pico.config.server import ACME
 from pico.errors import PicoError
 from pico.net.ports import make_client_endpoint
 from pico.net.tls_endpoint import TLSEndpoint, TLSFailed, make_trust
+from pico.node.acme.authority import STAGING
 from pico.node.acme.copies import INTERVAL, PAUSE
 from pico.node.acme.messages import CertificateFiles, Challenge, IResponder
 from pico.node.acme.peers import MAX_LISTED, ranked
@@ -59,8 +60,8 @@ class Authorities:
 
     def __init__(self, net: GossipCluster, asks: str) -> None:
         self._net = net
-        self._issuer = trustme.CA()
-        self.certificate = self._issuer.cert_pem.bytes()
+        self.issuer = trustme.CA()
+        self.certificate = self.issuer.cert_pem.bytes()
         self.asks = asks
         self.orders: list[tuple[str, ...]] = []
         self.down = False
@@ -78,7 +79,7 @@ class Authorities:
             responder.withdraw(challenge)
         begins = datetime.fromtimestamp(START + clock.seconds(), UTC)
         expires = datetime.fromtimestamp(START + clock.seconds() + LIFETIME, UTC)
-        issued = self._issuer.issue_cert(*names, not_before=begins, not_after=expires)
+        issued = self.issuer.issue_cert(*names, not_before=begins, not_after=expires)
         return CertificateFiles(issued.cert_chain_pems[0].bytes(), issued.private_key_pem.bytes())
 
     async def renew_at(self, chain: bytes) -> float:
@@ -284,17 +285,33 @@ class CertificateTests(CertificateTestCase):
         self.start("b", seed="a")
         self.assertEqual(self.stored("b"), sorted(f"{name.replace('*', '_wildcard')}.pem" for name in names))
 
-    def test_certificates_for_tests_do_not_reach_nodes_that_order_real_certificates(self):
-        first, second = ranked([NodeId("a"), NodeId("b")], "example.com")
-        self.authorities.asks = first
+    def test_certificates_for_tests_reach_only_nodes_that_order_such_certificates(self):
+        first, second, third = ranked([NodeId(name) for name in "abc"], "example.com")
+        self.authorities.asks, self.trust = first, ClientTLS(insecure_skip_verify=True)
         self.start(first, acme=ACME(staging=True))
-        self.net.agent(Service(), "web", node=first)
-        self.get("web.example.com", first)
+        real, test = self.authorities.issuer, trustme.CA(organization_name="(STAGING) Let's Encrypt")
+        for endpoint, self.authorities.issuer in (("api", test), ("web", real)):
+            self.net.agent(Service(), endpoint, node=first)
+            self.get(f"{endpoint}.example.com", first)
         self.start(second, seed=first)
+        self.start(third, seed=first, acme=ACME(directory=(STAGING,)))
         self.net.advance(INTERVAL)
-        self.assertEqual(self.stored(second), [])
-        self.get("web.example.com", second)
-        self.assertEqual(len(self.authorities.orders), 2)
+        self.assertEqual(self.stored(second), ["web.example.com.pem"])
+        self.assertEqual(self.stored(third), ["api.example.com.pem", "web.example.com.pem"])
+        self.get("api.example.com", second)
+        self.assertEqual(len(self.authorities.orders), 3)
+
+    def test_certificate_with_a_damaged_key_is_replaced_by_the_copy_of_another_node(self):
+        self.start("a")
+        self.net.agent(Service(), "web", node="a")
+        self.get("web.example.com", "a")
+        self.start("b", seed="a")
+        self.stop("b")
+        file = self.folder / "b/certificates/web.example.com.pem"
+        whole = file.read_bytes()
+        file.write_bytes(whole[whole.index(b"-----BEGIN CERTIFICATE") :])
+        self.start("b", seed="a")
+        self.assertEqual((file.read_bytes(), len(self.authorities.orders)), (whole, 1))
 
     def test_the_next_node_orders_if_the_first_one_dies(self) -> None:
         self.start("a", "b", "c")
