@@ -67,7 +67,11 @@ class ServiceCommandTests(MachineCase):
 
     def test_home_server_starts_at_boot_and_keeps_its_links(self):
         self.assertIn("User=ada", self.by_sudo("service install server --proxy.bind-addr=127.0.0.1:80"))
-        self.machine.run("loginctl enable-linger ada; systemctl start user@1000.service")
+        self.machine.run("systemctl start user@1000.service")
+        install = "pico service install agent http shop 4000 2>&1"
+        self.assertIn("run: sudo loginctl enable-linger ada", self.as_ada(install))
+        self.machine.run("loginctl enable-linger ada")
+        self.assertNotIn("enable-linger", self.as_ada(install))
         self.as_ada("mkdir -p .config/pico; (umask 077; echo otter > password)")
         self.as_ada(f"echo {shlex.quote(_AGENT % ('/home/ada/password', ''))} > .config/pico/agent.yaml")
         printed = self.as_ada("pico service install")

@@ -207,6 +207,8 @@ def _write(unit: str, text: str, private_text: str, manager: Manager) -> None:
 
 def start_at_boot(caller: Caller) -> Iterator[str]:
     """Let the user's service manager run without a login session, and yield a warning if that is not permitted."""
+    if run_program(["loginctl", "show-user", caller.name, "--property=Linger"]).stdout.strip() == "Linger=yes":
+        return
     if run_program(["loginctl", "--no-ask-password", "enable-linger", caller.name]).returncode:
         yield (
             "the service runs only while you are logged in; to start it at boot, run: sudo loginctl enable-linger "
