@@ -217,7 +217,8 @@ class Ledger:
         except DatabaseUnavailable as error:
             self._has_failed = True
             if isinstance(error, NoRecords):
-                self._reached = _NOTHING
+                # The next check creates the tables in a new database that the operator has configured.
+                self._reached = _NOTHING if self._is_default or self.mark.changes else _UNKNOWN
                 if self.mark.changes:
                     raise Distrusted(self._lost(f"cannot be used: {error}")) from None
             advice = "check state_dir" if self._is_default else "check the database and database.url"

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import shutil
+from pathlib import Path
 
-from pico.config.fleet import DatabaseSettings
+from pico.config.fleet import DatabaseSettings, FleetSettings
 from pico.node.fleet.ledger import CHECK_INTERVAL, MARK_FILE
 from tests.node.fleet.support import DAY, Device, FleetTestCase, admin_token, json_of
 
@@ -183,6 +184,23 @@ class RestoreTests(FleetTestCase):
         self.fleet.restore(self.backup)
         self.assertEqual(self.fleet.api("POST", "/fleet/database/accept").status, 200)
         self.assertEqual(self.fleet.renew(self.kept).status, 200)
+
+
+class NewDatabaseTests(FleetTestCase):
+    def test_nodes_that_start_before_their_empty_database_use_it_later(self):
+        obstacle = Path(self.mktemp()).absolute()
+        obstacle.touch()
+        # With a short offline_after, a heartbeat finds the empty database before a check does.
+        fleet = self.make_fleet(
+            "ab",
+            database=DatabaseSettings(url=f"sqlite://{obstacle}/fleet.db"),
+            fleet=FleetSettings(url="http://a:8001", offline_after=1),
+        )
+        obstacle.unlink()
+        obstacle.mkdir()
+        fleet.advance(CHECK_INTERVAL + 2)
+        device, _ = fleet.member()
+        self.assertEqual(fleet.renew(device, node="b").status, 200)
 
 
 class DefaultDatabaseTests(FleetTestCase):
