@@ -1,6 +1,6 @@
 """Copies the certificates of the other nodes, so that this node can serve every name after those nodes have stopped.
 
-Ordering a lost certificate again would not do: the CA may try to validate the name at the node that has stopped.
+A new order may fail at that time, because the CA may try to validate the name at a node that has stopped.
 """
 
 from __future__ import annotations
@@ -31,8 +31,10 @@ from pico.node.acme.store import Issued, read_issued
 
 _log = Logger(namespace="acme")
 
-#: The minimum seconds between two comparisons with the same node, and with any nodes.
+#: The minimum seconds between two comparisons with the same node.
 INTERVAL: Final = 60.0
+
+#: The seconds to wait before choosing the next node to compare with.
 PAUSE: Final = 2.0
 
 

@@ -199,7 +199,7 @@ def describe() -> Mapping[str, object]:
 
 
 def restart() -> None:
-    """:raises PicoError: the service does not start again."""
+    """Stop the service and start it again. Raise :class:`PicoError` if it does not start."""
     with _manager(win32service.SC_MANAGER_ALL_ACCESS) as manager:
         service = win32service.OpenService(manager, SERVICE, win32service.SERVICE_ALL_ACCESS)
         _stop(service)
