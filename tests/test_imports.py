@@ -37,6 +37,7 @@ LEVELS: dict[str, list[set[str]]] = {
         {"proxy", "admin", "ssh"},
         {"server"},
     ],
+    "pico.node.fleet": [{"database"}, {"membership"}, {"history"}, {"api"}],
     "pico.agent": [{"apps", "connect", "inspector", "mcp"}, {"*"}, {"docker"}],
     "pico.base": [{"*"}, {"log", "metrics", "renamed"}],
 }
@@ -75,7 +76,7 @@ CONDITIONAL_IMPORTS = {
     "pico/client/embedded.py",
     "pico/net/blocking_tls.py",
     "pico/net/process.py",
-    "pico/node/fleet/connection.py",
+    "pico/node/fleet/database/connection.py",
     "pico/node/server/client_listeners.py",
     "pico/node/server/logins.py",
     "pico/node/server/node.py",

@@ -23,10 +23,10 @@ from msgspec.structs import astuple
 
 from dev.benchmark.programs import Bench
 from pico.config.fleet import parse_database
-from pico.node.fleet.absences import AgentState
-from pico.node.fleet.connection import make_connection
-from pico.node.fleet.records import AgentRecord, to_column
-from pico.node.fleet.schema import TABLES
+from pico.node.fleet.database.connection import make_connection
+from pico.node.fleet.database.schema import TABLES
+from pico.node.fleet.history.absences import AgentState
+from pico.node.fleet.membership.records import AgentRecord, to_column
 from pico.tools.bench.comparison import QUICK
 from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH, Invitation, Proof, encode, signed_text
 from tests.executables import tool

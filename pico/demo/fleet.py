@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Final
 
 from pico.config.fleet import DatabaseAddress
-from pico.node.fleet.connection import make_connection
-from pico.node.fleet.invitations import InvitationRecord, add_invitation, hash_of
+from pico.node.fleet.database.connection import make_connection
+from pico.node.fleet.membership.invitations import InvitationRecord, add_invitation, hash_of
 from pico.wire.fleet import Invitation
 
 #: The names of the agents, which are also their endpoints, and their customers. The last is for taking offline.

@@ -34,8 +34,8 @@ from pico.agent.connect.settings import state_directory
 from pico.agent.inspector.local import find_agents
 from pico.demo import fleet
 from pico.errors import ListenError, PicoError
-from pico.node.fleet.reports import EventPage
-from pico.node.fleet.sentences import describe_event
+from pico.node.fleet.api.reports import EventPage
+from pico.node.fleet.history.sentences import describe_event
 
 assert sys.platform != "win32"  # see pico.cli.main
 

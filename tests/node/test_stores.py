@@ -27,8 +27,7 @@ from pico.node.acme.store import CertificateStore
 from pico.node.cluster.fact_files import make_fact_files
 from pico.node.cluster.neighbours import Neighbours
 from pico.node.facts import NEVER, FactKey, FactKind, Facts, Period
-from pico.node.fleet.callers import key_file, read_or_create
-from pico.node.fleet.tokens import TOKEN_KEY
+from pico.node.fleet.membership.tokens import TOKEN_KEY, key_file, read_or_create
 from pico.node.proxy.passthrough import KnownEndpoints
 from pico.node.server.ssh import load_host_key
 from pico.node.server.tokens import SSH_HOST_KEY, with_own_keys

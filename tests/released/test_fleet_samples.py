@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.agent.assembly import Runtime, make_agent
 from pico.config.agent import AgentConfig, Connect, ListenerConfig
 from pico.config.fleet import DatabaseSettings
-from pico.node.fleet.usage import INTERVAL
+from pico.node.fleet.history.usage import INTERVAL
 from pico.node.server.node import make_server
 from tests.log_events import keep_log_events
 from tests.node.fleet.support import Device, Fleet, json_of

@@ -8,7 +8,7 @@ import sys
 from contextlib import closing
 
 from pico.config.fleet import DEFAULT_FILE, DatabaseAddress
-from pico.node.fleet.backup import copy_database
+from pico.node.fleet.database.backup import copy_database
 from tests.released.samples import SAMPLES
 from tests.system.case import SystemTestCase
 from tests.system.http_client import fetch

@@ -14,9 +14,9 @@ from pico.config.fleet import DatabaseAddress, parse_database
 from pico.config.keys import FILE_LEAVES, keys_of
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError, PicoError
-from pico.node.fleet.backup import copy_database
-from pico.node.fleet.ledger import Health
-from pico.node.fleet.management import Acceptance, DatabaseStatus
+from pico.node.fleet.api.management import Acceptance, DatabaseStatus
+from pico.node.fleet.database.backup import copy_database
+from pico.node.fleet.membership.ledger import Health
 from pico.runtime.terminal import printable
 
 

@@ -13,10 +13,10 @@ from pico.cli.nodes.fleet_list import list_agents, show
 from pico.cli.nodes.fleet_reports import events, notify, usage
 from pico.cli.options import warn
 from pico.config.text import format_duration
-from pico.node.fleet.inviting import Invitation, InvitationPage, NewInvitation
-from pico.node.fleet.listing import Agent
-from pico.node.fleet.management import Removal
-from pico.node.fleet.records import full_name
+from pico.node.fleet.api.inviting import Invitation, InvitationPage, NewInvitation
+from pico.node.fleet.api.listing import Agent
+from pico.node.fleet.api.management import Removal
+from pico.node.fleet.membership.records import full_name
 from pico.runtime.terminal import printable
 
 _DAY = 86_400

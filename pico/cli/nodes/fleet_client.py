@@ -45,7 +45,7 @@ def call(url: AdminURL, method: str, path: str, result: type[_T], body: object =
 
 def _with_operator_token(url: AdminURL, refusal: Refused) -> AdminURL:
     """Sign a token with the key that a refusal names, or raise the refusal again."""
-    from pico.node.fleet.callers import OPERATOR_KEY, operator_token
+    from pico.node.fleet.api.callers import OPERATOR_KEY, operator_token
 
     named = refusal.answer.get("key_file")
     if url.token or not is_local(url.host) or not isinstance(named, str) or not Path(named).match(OPERATOR_KEY):

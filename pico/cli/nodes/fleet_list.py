@@ -12,10 +12,10 @@ import msgspec
 from pico.cli.command import argument, option, output_flag
 from pico.cli.nodes.admin import AdminCommand, AdminURL, route
 from pico.cli.nodes.fleet_client import PAGE, call, print_json, split_name, table
-from pico.node.fleet.events import Event
-from pico.node.fleet.listing import AgentDetails, AgentPage, ListedAgent, Tunnel
-from pico.node.fleet.records import full_name
-from pico.node.fleet.sentences import describe_event, describe_state
+from pico.node.fleet.api.listing import AgentDetails, AgentPage, ListedAgent, Tunnel
+from pico.node.fleet.history.events import Event
+from pico.node.fleet.history.sentences import describe_event, describe_state
+from pico.node.fleet.membership.records import full_name
 from pico.runtime.terminal import printable
 from pico.wire.throughput import format_round_trip
 

@@ -18,9 +18,9 @@ from pico.cli.nodes.fleet_client import PAGE, call, print_json, table
 from pico.cli.nodes.fleet_list import event_line, fetch_agent
 from pico.cli.options import warn
 from pico.errors import PicoError
-from pico.node.fleet.reports import MONTH, EventPage, ReceiverTests, UsagePage
-from pico.node.fleet.sentences import format_bytes
-from pico.node.fleet.usage import Usage
+from pico.node.fleet.api.reports import MONTH, EventPage, ReceiverTests, UsagePage
+from pico.node.fleet.history.sentences import format_bytes
+from pico.node.fleet.history.usage import Usage
 from pico.runtime.terminal import printable
 
 #: The number of events that are shown without ``--after``.

@@ -18,10 +18,7 @@ from pico.net.pages.site import PageRequest
 from pico.node.admin.overview import Problem
 from pico.node.admin.page import PAGE_SIZE, agents_document, icon, table_section
 from pico.node.admin.sessions import AGENT, AGENTS, cookies_of, html_page
-from pico.node.fleet.connection import Transaction
-from pico.node.fleet.events import Event
-from pico.node.fleet.ledger import Health, Ledger
-from pico.node.fleet.listing import (
+from pico.node.fleet.api.listing import (
     AgentDetails,
     AgentFilter,
     AgentPage,
@@ -32,9 +29,12 @@ from pico.node.fleet.listing import (
     select_page,
     summarize,
 )
-from pico.node.fleet.records import full_name
-from pico.node.fleet.sentences import describe_event, describe_state, format_bytes
-from pico.node.fleet.usage import Usage, day_of, select_usage
+from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.history.events import Event
+from pico.node.fleet.history.sentences import describe_event, describe_state, format_bytes
+from pico.node.fleet.history.usage import Usage, day_of, select_usage
+from pico.node.fleet.membership.ledger import Health, Ledger
+from pico.node.fleet.membership.records import full_name
 from pico.wire.throughput import format_round_trip
 
 #: The number of days for which an agent's page shows usage.
@@ -60,7 +60,7 @@ class AgentPages:
     def __init__(
         self, ledger: Ledger, prepare: Callable[[], Awaitable[None]], offline_after: Callable[[], float]
     ) -> None:
-        """:param prepare: see :class:`pico.node.fleet.listing.Listing`."""
+        """:param prepare: see :class:`pico.node.fleet.api.listing.Listing`."""
         self._ledger = ledger
         self._prepare = prepare
         self._offline_after = offline_after

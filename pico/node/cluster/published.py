@@ -12,7 +12,7 @@ key                        value
 ``process``                if the node is one of several processes that have the same address: a tag that they share,
                            and the process's own ports for the others, TCP and UDP
 ``database``               the ID of the fleet's database, its highest count of changes, and the ID of the database that
-                           this node reaches; see :mod:`pico.node.fleet.ledger`
+                           this node reaches; see :mod:`pico.node.fleet.membership.ledger`
 ``/`` tenant NUL endpoint  the endpoint's number of tunnels, their load, the machine of an agent, what its
                            service speaks, if that is not HTTP, the port that it got for clients, the owner of an
                            endpoint without a tenant, and ``rules`` if its agents have access rules. If they only need
@@ -24,7 +24,7 @@ key                        value
 ``~`` tenant NUL subject   the time before which the subject's tokens were issued that are revoked, and ``stored`` if
                            the node has written the revocation to its state directory
 ``^`` tenant NUL name      the lowest valid generation of a joined agent, when that expires, and ``stored`` as above
-``<`` tenant NUL agent ID  the same for the lowest valid revision; see :mod:`pico.node.fleet.removals`
+``<`` tenant NUL agent ID  the same for the lowest valid revision; see :mod:`pico.node.fleet.membership.removals`
 ``-`` session              when an ended session would have expired, for earlier versions, which know no ``=``. A
                            leading zero marks the copy of a ``=`` key
 ========================== ==============================================================================

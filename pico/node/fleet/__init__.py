@@ -1,9 +1,8 @@
 """The fleet: agents that join with an invitation, keep an identity, and get their tokens from the nodes.
 
-Three rules hold throughout the package. Traffic never depends on the database: tunnels are authorized by signed tokens
-(``tokens``), and removals reach the nodes as facts (``removals``). Records that need a transaction live in the database
-(``records``). If a node cannot tell whether an agent is known, it responds with 503 (``ledger``).
+Three rules hold throughout the package. Traffic never depends on the database. Records that need a transaction live in
+the database. If a node cannot tell whether an agent is known, it responds with 503.
 
-Start with ``joining`` for the agents' side, and with ``inviting`` for the operators' side. The package may import
-``pico.node.tokens`` and what lies below it.
+Each of the packages ``database``, ``membership``, ``history`` and ``api`` may import those before it, as well as
+``pico.node.tokens`` and what lies below it. ``docs/internals/fleet.md`` explains how they work together.
 """

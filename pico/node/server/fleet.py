@@ -17,14 +17,14 @@ from pico.errors import ConfigError, RemoteProtocolError
 from pico.net.pages.site import Site
 from pico.node.cluster.member_table import EndpointChanges
 from pico.node.cluster.published import NodeProperty
-from pico.node.fleet.callers import Callers
-from pico.node.fleet.inviting import Inviting, Reach, Terms
-from pico.node.fleet.joining import Destination, Joining
-from pico.node.fleet.ledger import Health, Ledger
-from pico.node.fleet.management import Management
-from pico.node.fleet.removals import Removals
-from pico.node.fleet.routes import API
-from pico.node.fleet.tokens import MemberTokens
+from pico.node.fleet.api.callers import Callers
+from pico.node.fleet.api.inviting import Inviting, Reach, Terms
+from pico.node.fleet.api.management import Management
+from pico.node.fleet.api.routes import API
+from pico.node.fleet.membership.joining import Destination, Joining
+from pico.node.fleet.membership.ledger import Health, Ledger
+from pico.node.fleet.membership.removals import Removals
+from pico.node.fleet.membership.tokens import MemberTokens
 from pico.node.proxy.access import find_rules, make_tables
 from pico.node.server.agents import Agents
 from pico.node.server.base import Node, Part

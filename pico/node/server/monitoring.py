@@ -16,16 +16,16 @@ from pico.config.server import ServerConfig
 from pico.errors import RemoteProtocolError
 from pico.net.waiters import background
 from pico.node.admin.agent_pages import AgentPages
-from pico.node.fleet import usage
-from pico.node.fleet.connection import Transaction
-from pico.node.fleet.delivery import Courier, give_up_old_deliveries
-from pico.node.fleet.events import forget_old_events, record_failed_renewal, record_membership
-from pico.node.fleet.ledger import Health
-from pico.node.fleet.listing import Listing
-from pico.node.fleet.messages import Destination, make_destinations
-from pico.node.fleet.presence import HEARTBEAT, Presence, forget_former_agents, track_membership
-from pico.node.fleet.reports import Reports
-from pico.node.fleet.sightings import Sightings, TunnelDetails, Who
+from pico.node.fleet.api.listing import Listing
+from pico.node.fleet.api.reports import Reports
+from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.history import usage
+from pico.node.fleet.history.delivery import Courier, give_up_old_deliveries
+from pico.node.fleet.history.events import forget_old_events, record_failed_renewal, record_membership
+from pico.node.fleet.history.messages import Destination, make_destinations
+from pico.node.fleet.history.presence import HEARTBEAT, Presence, forget_former_agents, track_membership
+from pico.node.fleet.history.sightings import Sightings, TunnelDetails, Who
+from pico.node.fleet.membership.ledger import Health
 from pico.node.server.agents import Agents
 from pico.node.server.base import Node, Part
 from pico.node.server.certificates import Certificates

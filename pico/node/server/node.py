@@ -40,8 +40,8 @@ from pico.errors import ConfigError
 from pico.net.tls_server import watch_tls
 from pico.node.acme.messages import IAuthorities
 from pico.node.admin.port import drain_actions
-from pico.node.fleet.removals import Removals
-from pico.node.fleet.tokens import MemberTokens, WithMembers
+from pico.node.fleet.membership.removals import Removals
+from pico.node.fleet.membership.tokens import MemberTokens, WithMembers
 from pico.node.interfaces import IVerifier
 from pico.node.parent.messages import Briefing
 from pico.node.server.agents import Agents

@@ -24,7 +24,7 @@ from pico.node.admin.sessions import DashboardSessions
 from pico.node.admin.traffic import INTERVAL, FailedRequest, Traffic
 from pico.node.cluster.metrics import GossipView
 from pico.node.cluster.published import NodeProperty
-from pico.node.fleet.routes import PREFIX
+from pico.node.fleet.api.routes import PREFIX
 from pico.node.interfaces import TunnelStatus
 from pico.node.proxy.responses import reason_of
 from pico.node.server.agents import Agents

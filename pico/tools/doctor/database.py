@@ -11,7 +11,7 @@ from functools import partial
 from pico.config.fleet import DatabaseAddress, parse_database
 from pico.config.server import ServerConfig
 from pico.errors import PicoError
-from pico.node.fleet.connection import NoRecords, make_connection
+from pico.node.fleet.database.connection import NoRecords, make_connection
 from pico.tools.doctor.finding import Check, Finding, fail, ok
 
 _SUBJECT = "database"

@@ -20,8 +20,8 @@ from pico.config.cluster import Cluster, Gossip
 from pico.config.fleet import DatabaseAddress, DatabaseSettings, FleetSettings
 from pico.config.proxy import Proxy
 from pico.config.server import Admin, ServerConfig, Upstream
-from pico.node.fleet.backup import copy_database
-from pico.node.fleet.ledger import CHECK_INTERVAL
+from pico.node.fleet.database.backup import copy_database
+from pico.node.fleet.membership.ledger import CHECK_INTERVAL
 from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH, TOKEN_PATH, Invitation, encode, signed_text
 from tests.log_events import keep_log_events
 from tests.node.server.clusters import KEY

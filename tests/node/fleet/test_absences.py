@@ -1,10 +1,10 @@
-"""Tests for :mod:`pico.node.fleet.absences`."""
+"""Tests for :mod:`pico.node.fleet.history.absences`."""
 
 from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.node.fleet.absences import COMEBACK, DAMPING_BURST, DAMPING_INTERVAL, AgentState, Times, Visit
+from pico.node.fleet.history.absences import COMEBACK, DAMPING_BURST, DAMPING_INTERVAL, AgentState, Times, Visit
 
 OFFLINE, ONLINE = "agent.offline", "agent.online"
 

@@ -6,7 +6,7 @@ from pico.config.auth import ClientAuth
 from pico.config.fleet import FleetSettings
 from pico.config.proxy import Proxy
 from pico.config.server import Admin, Upstream
-from pico.node.fleet.callers import OPERATOR_KEY, key_file, operator_token, read_or_create
+from pico.node.fleet.api.callers import OPERATOR_KEY, key_file, operator_token, read_or_create
 from tests.node.fleet.support import FleetTestCase, admin_token, json_of
 from tests.node.server.support import ADMIN
 from tests.node.tokens.support import NOW, SECRET, sign

@@ -6,9 +6,9 @@ import sqlite3
 from contextlib import closing
 
 from pico.config.notify import Receiver as Settings
-from pico.node.fleet.connection import make_connection
-from pico.node.fleet.delivery import RETRY_PERIOD, TIMEOUT
-from pico.node.fleet.events import RETENTION, record_failed_renewal
+from pico.node.fleet.database.connection import make_connection
+from pico.node.fleet.history.delivery import RETRY_PERIOD, TIMEOUT
+from pico.node.fleet.history.events import RETENTION, record_failed_renewal
 from tests.log_events import keep_log_events
 from tests.node.fleet.history import JOINED, HistoryTestCase, Receiver
 from tests.node.tokens.support import NOW

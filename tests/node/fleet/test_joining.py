@@ -8,8 +8,8 @@ from twisted.logger import formatEvent
 
 from pico.config.auth import ClientAuth
 from pico.config.proxy import Proxy
-from pico.node.fleet.joining import MAX_GUESSES, MAX_REQUESTS
-from pico.node.fleet.tokens import CHALLENGE_LIFETIME
+from pico.node.fleet.membership.joining import MAX_GUESSES, MAX_REQUESTS
+from pico.node.fleet.membership.tokens import CHALLENGE_LIFETIME
 from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH, MAX_SIZE, TOKEN_PATH, encode
 from tests.node.fleet.support import DAY, Device, FleetTestCase, json_of
 from tests.node.server.support import UPSTREAM, Service, request_bytes

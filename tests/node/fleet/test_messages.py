@@ -1,4 +1,4 @@
-"""Tests for :mod:`pico.node.fleet.messages`."""
+"""Tests for :mod:`pico.node.fleet.history.messages`."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.notify import Receiver
 from pico.errors import ConfigError
-from pico.node.fleet.events import TYPES, Event, EventData
-from pico.node.fleet.messages import make_destinations
-from pico.node.fleet.routes import time_of
+from pico.node.fleet.history.events import TYPES, Event, EventData
+from pico.node.fleet.history.messages import make_destinations
+from pico.node.fleet.membership.records import time_of
 
 URL = "https://example.com/s3cret"
 FIRST, SECOND, OTHER = ("whsec_" + b64encode(bytes([number]) * 32).decode() for number in range(3))

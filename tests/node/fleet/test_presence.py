@@ -6,9 +6,9 @@ import sqlite3
 from contextlib import closing
 
 from pico.config.agent import HealthConfig, ListenerConfig
-from pico.node.fleet.absences import DAMPING_BURST, DAMPING_INTERVAL
-from pico.node.fleet.presence import MAX_HOLD
-from pico.node.fleet.schema import TABLES
+from pico.node.fleet.database.schema import TABLES
+from pico.node.fleet.history.absences import DAMPING_BURST, DAMPING_INTERVAL
+from pico.node.fleet.history.presence import MAX_HOLD
 from tests.node.fleet.history import JOINED, OFFLINE, ONLINE, HistoryTestCase
 from tests.node.server.support import Service
 from tests.node.tokens.support import sign

@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 from pico.config.fleet import DatabaseSettings, FleetSettings
-from pico.node.fleet.ledger import CHECK_INTERVAL, MARK_FILE
+from pico.node.fleet.membership.ledger import CHECK_INTERVAL, MARK_FILE
 from tests.node.fleet.support import DAY, Device, FleetTestCase, admin_token, json_of
 
 

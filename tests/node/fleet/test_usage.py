@@ -5,7 +5,7 @@ from __future__ import annotations
 from pico.config.access import AccessRule
 from pico.config.agent import ListenerConfig
 from pico.config.proxy import ClientPort, Proxy, ProxyHTTP
-from pico.node.fleet.usage import INTERVAL, SPOOL
+from pico.node.fleet.history.usage import INTERVAL, SPOOL
 from tests.node.fleet.history import HistoryTestCase
 from tests.node.server.support import DOWNLOAD, UPGRADE, request_bytes
 from tests.node.tokens.support import NOW

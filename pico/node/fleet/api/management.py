@@ -10,16 +10,16 @@ from msgspec import UNSET, UnsetType
 
 from pico.errors import RemoteProtocolError
 from pico.node.facts import FactKey, Period
-from pico.node.fleet.callers import Caller
-from pico.node.fleet.connection import Transaction
-from pico.node.fleet.database import TIMEOUT
-from pico.node.fleet.invitations import NAME, check_pattern
-from pico.node.fleet.inviting import MAX_LABELS, EndpointList, LabelName, LabelValue
-from pico.node.fleet.ledger import Health, Ledger
-from pico.node.fleet.listing import Agent, NamedAgent, describe_agent, get_agent
-from pico.node.fleet.records import AgentRecord, remove_agent, update_agent
-from pico.node.fleet.removals import Removals, fact_of
-from pico.node.fleet.routes import Arguments, Route
+from pico.node.fleet.api.callers import Caller
+from pico.node.fleet.api.inviting import MAX_LABELS, EndpointList, LabelName, LabelValue
+from pico.node.fleet.api.listing import Agent, NamedAgent, describe_agent, get_agent
+from pico.node.fleet.api.routes import Arguments, Route
+from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.database.runner import TIMEOUT
+from pico.node.fleet.membership.invitations import NAME, check_pattern
+from pico.node.fleet.membership.ledger import Health, Ledger
+from pico.node.fleet.membership.records import AgentRecord, remove_agent, update_agent
+from pico.node.fleet.membership.removals import Removals, fact_of
 from pico.node.tokens.verify import Endpoints
 
 #: Seconds for which a removal waits for the database, before the nodes enforce it on their own.

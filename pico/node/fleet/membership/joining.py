@@ -32,12 +32,12 @@ from pico.net.pages.routes import error_page, json_page
 from pico.net.pages.site import PageRequest
 from pico.net.waiters import background
 from pico.node.fair_table import FairTable
-from pico.node.fleet.connection import Transaction
-from pico.node.fleet.invitations import join
-from pico.node.fleet.ledger import Ledger
-from pico.node.fleet.records import AgentRecord, select_agents, update_agent
-from pico.node.fleet.removals import Removals
-from pico.node.fleet.tokens import MemberTokens
+from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.membership.invitations import join
+from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.membership.records import AgentRecord, select_agents, update_agent
+from pico.node.fleet.membership.removals import Removals
+from pico.node.fleet.membership.tokens import MemberTokens
 from pico.node.tokens.audit import log_joining, log_refusal
 from pico.wire.fleet import (
     CHALLENGE_PATH,

@@ -1,4 +1,4 @@
-"""The second migration: the tables for presence, events and usage. :mod:`pico.node.fleet.schema` has the rules."""
+"""The second migration: the tables for presence, events and usage. :mod:`.schema` has the rules."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ HISTORY: Final = (
     "CREATE INDEX presence_in_order ON presence (online, tenant, name, agent)",
     "CREATE INDEX presence_of_tenant ON presence (tenant, online, name, agent)",
     "CREATE INDEX presence_of_copies ON presence (tenant, name) WHERE machines > 1",
-    # Rows stay for pico.node.fleet.events.RETENTION.
+    # Rows stay for pico.node.fleet.history.events.RETENTION.
     """CREATE TABLE events (
         number BIGINT PRIMARY KEY, id TEXT NOT NULL UNIQUE, type TEXT NOT NULL, tenant TEXT NOT NULL,
         agent TEXT NOT NULL, happened DOUBLE PRECISION NOT NULL, recorded DOUBLE PRECISION NOT NULL,
@@ -38,7 +38,7 @@ HISTORY: Final = (
     "CREATE INDEX events_of_tenant ON events (tenant, number)",
     "CREATE INDEX events_by_age ON events (recorded)",
     # "id" is a hash of the receiver's URL, and "last_event" the last event that was considered for the receiver. Rows
-    # stay until no node has used them for pico.node.fleet.delivery.RETRY_PERIOD.
+    # stay until no node has used them for pico.node.fleet.history.delivery.RETRY_PERIOD.
     "CREATE TABLE receivers (id TEXT PRIMARY KEY, last_event BIGINT NOT NULL, used DOUBLE PRECISION NOT NULL)",
     # Rows stay until they are delivered, and at most for that period.
     """CREATE TABLE deliveries (
@@ -46,7 +46,7 @@ HISTORY: Final = (
         attempts BIGINT NOT NULL, due DOUBLE PRECISION NOT NULL, PRIMARY KEY (receiver, event))""",
     "CREATE INDEX deliveries_of_agent ON deliveries (receiver, agent, event)",
     "CREATE INDEX deliveries_due ON deliveries (receiver, due, event)",
-    # Rows stay for pico.node.fleet.usage.RETENTION_DAYS.
+    # Rows stay for pico.node.fleet.history.usage.RETENTION_DAYS.
     """CREATE TABLE daily_usage (
         day TEXT NOT NULL, tenant TEXT NOT NULL, endpoint TEXT NOT NULL, writer TEXT NOT NULL,
         revision BIGINT NOT NULL, requests BIGINT NOT NULL, connections BIGINT NOT NULL, bytes_in BIGINT NOT NULL,

@@ -14,7 +14,7 @@ from typing import Any, ClassVar, Final
 from pico.base.state_files import locked, write_private
 from pico.config.fleet import DatabaseAddress
 from pico.errors import ConfigError, PicoError
-from pico.node.fleet.schema import MIGRATIONS
+from pico.node.fleet.database.schema import MIGRATIONS
 
 #: Seconds to wait for a new connection, and for another process to finish its transaction.
 _TIMEOUT: Final = 5

@@ -8,13 +8,21 @@ from typing import Annotated, Any, Final, Literal, NamedTuple
 import msgspec
 
 from pico.errors import RemoteProtocolError
-from pico.node.fleet.callers import Caller
-from pico.node.fleet.connection import Row, Transaction
-from pico.node.fleet.events import Event, select_events
-from pico.node.fleet.ledger import Ledger
-from pico.node.fleet.presence import open_tunnels
-from pico.node.fleet.records import AgentRecord, find_agent, from_columns, full_name, to_column
-from pico.node.fleet.routes import AgentName, Arguments, Limit, Route, TenantName, Time, time_of
+from pico.node.fleet.api.callers import Caller
+from pico.node.fleet.api.routes import AgentName, Arguments, Limit, Route, TenantName
+from pico.node.fleet.database.connection import Row, Transaction
+from pico.node.fleet.history.events import Event, select_events
+from pico.node.fleet.history.presence import open_tunnels
+from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.membership.records import (
+    AgentRecord,
+    Time,
+    find_agent,
+    from_columns,
+    full_name,
+    time_of,
+    to_column,
+)
 
 #: Text without control characters, which PostgreSQL cannot store and no name contains.
 PlainText = Annotated[str, msgspec.Meta(pattern=r"^[^\x00-\x1f]*\Z", max_length=1000)]

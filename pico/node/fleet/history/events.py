@@ -13,10 +13,9 @@ from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
-from pico.node.fleet.absences import Change
-from pico.node.fleet.connection import Transaction
-from pico.node.fleet.records import AgentRecord
-from pico.node.fleet.routes import Time, time_of
+from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.history.absences import Change
+from pico.node.fleet.membership.records import AgentRecord, Time, time_of
 
 #: The types of events.
 TYPES: Final = (
@@ -108,7 +107,7 @@ def record_events(transaction: Transaction, events: Sequence[NewEvent]) -> None:
 
 
 def record_membership(transaction: Transaction, agent: AgentRecord) -> None:
-    """Record that an agent has joined or was removed; see :data:`pico.node.fleet.records.Observer`."""
+    """Record that an agent has joined or was removed; see :data:`pico.node.fleet.membership.records.Observer`."""
     if not agent.ephemeral:
         change = Change("agent.joined" if agent.removed is None else "agent.removed", transaction.now)
         record_events(transaction, [agent_event(agent, change)])

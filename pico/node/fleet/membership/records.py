@@ -6,11 +6,12 @@ Every function takes a transaction, and runs in the database's thread.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final
+from datetime import UTC, datetime
+from typing import Annotated, Final
 
 import msgspec
 
-from pico.node.fleet.connection import Row, Transaction
+from pico.node.fleet.database.connection import Row, Transaction
 
 #: Seconds for which an agent's token is valid. An ephemeral agent is forgotten when its last token has expired.
 TOKEN_LIFETIME: Final = 7 * 86_400
@@ -22,6 +23,8 @@ RETENTION: Final = 90 * 86_400
 #: The maximum number of rows that one call of :func:`forget_old` deletes from each table.
 _MAX_FORGOTTEN: Final = 5000
 
+Time = Annotated[datetime, msgspec.Meta(tz=True)]
+
 
 class AgentRecord(msgspec.Struct, frozen=True):
     """A row of the table ``agents``.
@@ -30,7 +33,7 @@ class AgentRecord(msgspec.Struct, frozen=True):
     :ivar key: the agent's public key; ``None`` if the agent was removed and its key has joined again.
     :ivar invitation: the ID of the invitation with which the agent has joined.
     :ivar renewed: when an ephemeral agent last got a token. Other agents cause no write when they renew.
-    :ivar generation: tells the agents apart that have had this name; see :mod:`pico.node.fleet.removals`. For a removed
+    :ivar generation: tells the agents apart that have had this name; see :mod:`.removals`. For a removed
         agent, this is the generation at which the name is free again.
     :ivar revision: the database's count of changes when the agent last lost a permission or was removed.
     :ivar restricted: when that happened; ``None`` if it never has.
@@ -62,6 +65,11 @@ class AgentRecord(msgspec.Struct, frozen=True):
     @property
     def token_lifetime(self) -> int:
         return EPHEMERAL_LIFETIME if self.ephemeral else TOKEN_LIFETIME
+
+
+def time_of(seconds: float) -> datetime:
+    """Convert seconds since the epoch to a time in a response, which has whole seconds."""
+    return datetime.fromtimestamp(int(seconds), UTC)
 
 
 def full_name(tenant: str, name: str) -> str:

@@ -21,10 +21,10 @@ from pico import __version__
 from pico.errors import PicoError, RemoteProtocolError
 from pico.net.waiters import background
 from pico.net.web_client import WebClient
-from pico.node.fleet.connection import Transaction
-from pico.node.fleet.events import Event, last_event, select_events
-from pico.node.fleet.ledger import Ledger
-from pico.node.fleet.messages import Destination
+from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.history.events import Event, last_event, select_events
+from pico.node.fleet.history.messages import Destination
+from pico.node.fleet.membership.ledger import Ledger
 
 _log: Final = Logger(namespace="fleet")
 

@@ -9,15 +9,16 @@ import msgspec
 from twisted.internet.defer import Deferred, gatherResults
 
 from pico.errors import RemoteProtocolError
-from pico.node.fleet.callers import Caller
-from pico.node.fleet.connection import Transaction
-from pico.node.fleet.delivery import Courier
-from pico.node.fleet.events import Event, EventData, last_event, make_id, select_events
-from pico.node.fleet.ledger import Ledger
-from pico.node.fleet.listing import PlainText
-from pico.node.fleet.routes import Arguments, Limit, Route, TenantName, time_of
-from pico.node.fleet.sentences import TEST
-from pico.node.fleet.usage import Usage, day_of, select_usage
+from pico.node.fleet.api.callers import Caller
+from pico.node.fleet.api.listing import PlainText
+from pico.node.fleet.api.routes import Arguments, Limit, Route, TenantName
+from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.history.delivery import Courier
+from pico.node.fleet.history.events import Event, EventData, last_event, make_id, select_events
+from pico.node.fleet.history.sentences import TEST
+from pico.node.fleet.history.usage import Usage, day_of, select_usage
+from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.membership.records import time_of
 
 #: The pattern of a month, which may be empty.
 MONTH: Final = r"^([0-9]{4}-(0[1-9]|1[0-2]))?\Z"
@@ -78,7 +79,7 @@ class Reports:
         couriers: Collection[Courier],
         time_of_day: Callable[[], float],
     ) -> None:
-        """:param prepare: see :class:`pico.node.fleet.listing.Listing`.
+        """:param prepare: see :class:`pico.node.fleet.api.listing.Listing`.
         :param couriers: a live view of the node's receivers.
         """
         self._ledger = ledger

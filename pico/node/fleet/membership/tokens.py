@@ -7,6 +7,7 @@ therefore never be used as a client's or an operator's token. Verifying one need
 from __future__ import annotations
 
 import hmac
+import secrets
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Final
@@ -15,10 +16,10 @@ import msgspec
 from zope.interface import implementer
 
 from pico.base.names import TenantId, authorization_of, tenant_header
+from pico.base.state_files import StateFile
 from pico.errors import RemoteProtocolError, TokenExpired, TokenOutdated
-from pico.node.fleet.callers import key_file, read_or_create
-from pico.node.fleet.records import TOKEN_LIFETIME, AgentRecord
-from pico.node.fleet.removals import Removals
+from pico.node.fleet.membership.records import TOKEN_LIFETIME, AgentRecord
+from pico.node.fleet.membership.removals import Removals
 from pico.node.interfaces import Identity, IVerifier, Member, SeenToken
 from pico.node.tokens.revocations import Revocations, Subject
 from pico.node.tokens.seen import SeenTokens
@@ -184,6 +185,27 @@ class MemberTokens:
             token=seen,
             member=Member(claims.name, claims.ephemeral, has_former_key=signer > 0),
         )
+
+
+def key_file(path: Path) -> StateFile[str]:
+    """Return a state file with a random key. A damaged file counts as missing, because nothing depends on its key."""
+
+    def decode(data: bytes) -> str:
+        if len(bytes.fromhex(data.decode())) < 32:
+            raise ValueError("the key is too short")
+        return data.decode().strip()
+
+    return StateFile(path, decode, lambda key: f"{key}\n".encode())
+
+
+def read_or_create(file: StateFile[str]) -> str:
+    """Return the key in a file from :func:`key_file`, after generating a key if there is none.
+
+    :raises OSError: the file cannot be read or written right now.
+    """
+    if file.read() is None:
+        file.update(lambda stored: stored or secrets.token_hex(32))
+    return file.content or ""
 
 
 def _signature(key: bytes, text: str) -> str:

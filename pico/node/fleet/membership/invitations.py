@@ -16,8 +16,8 @@ import msgspec
 
 from pico.base.names import READABLE, similar_label
 from pico.errors import RemoteProtocolError
-from pico.node.fleet.connection import Transaction
-from pico.node.fleet.records import (
+from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.membership.records import (
     AgentRecord,
     Observer,
     find_agent,

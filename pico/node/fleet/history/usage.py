@@ -18,8 +18,8 @@ from typing import Annotated, Final
 import msgspec
 
 from pico.base.state_files import StateFile, json_file, locked
-from pico.node.fleet.connection import Transaction
-from pico.node.fleet.ledger import Ledger
+from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.membership.ledger import Ledger
 
 #: Seconds between two collections. A crash loses at most two of these intervals.
 INTERVAL: Final = 15.0

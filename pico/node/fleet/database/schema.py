@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from pico.node.fleet.history_schema import HISTORY
+from pico.node.fleet.database.history_schema import HISTORY
 
 _RECORDS: Final = (
     # The only row has the database's ID, its last migration, and the number of changes that a restore must not undo.
@@ -24,7 +24,7 @@ _RECORDS: Final = (
         replaces TEXT NOT NULL, uses BIGINT NOT NULL, used BIGINT NOT NULL, created DOUBLE PRECISION NOT NULL,
         expires DOUBLE PRECISION NOT NULL, withdrawn DOUBLE PRECISION)""",
     "CREATE INDEX invitations_of_tenant ON invitations (tenant, id)",
-    # pico.node.fleet.records.AgentRecord describes the columns.
+    # pico.node.fleet.membership.records.AgentRecord describes the columns.
     """CREATE TABLE agents (
         id TEXT PRIMARY KEY, tenant TEXT NOT NULL, name TEXT NOT NULL, key TEXT UNIQUE, invitation TEXT NOT NULL,
         endpoints TEXT NOT NULL, labels TEXT NOT NULL, ports BIGINT NOT NULL, ephemeral BIGINT NOT NULL,

@@ -7,7 +7,6 @@ node's machine proves nothing, because an invitation is as good as a token.
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Callable, Container, Iterable
 from pathlib import Path
 from typing import Final
@@ -15,11 +14,11 @@ from typing import Final
 import attrs
 
 from pico.base.names import DEFAULT_TENANT, authorization_of
-from pico.base.state_files import StateFile
 from pico.config.addresses import is_local
 from pico.errors import RemoteProtocolError
 from pico.net.pages.routes import REBOUND, is_rebound
 from pico.net.pages.site import PageRequest
+from pico.node.fleet.membership.tokens import key_file, read_or_create
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.tokens.audit import log_command, log_refusal
 from pico.node.tokens.keys import secret_key, sign_token
@@ -81,27 +80,6 @@ class Caller:
         if not self.covers(endpoints, ports):
             detail = "this concerns endpoints that pico.endpoints of the token does not contain"
             raise RemoteProtocolError(403, "not permitted", detail)
-
-
-def key_file(path: Path) -> StateFile[str]:
-    """Return a state file with a random key. A damaged file counts as missing, because nothing depends on its key."""
-
-    def decode(data: bytes) -> str:
-        if len(bytes.fromhex(data.decode())) < 32:
-            raise ValueError("the key is too short")
-        return data.decode().strip()
-
-    return StateFile(path, decode, lambda key: f"{key}\n".encode())
-
-
-def read_or_create(file: StateFile[str]) -> str:
-    """Return the key in a file from :func:`key_file`, after generating a key if there is none.
-
-    :raises OSError: the file cannot be read or written right now.
-    """
-    if file.read() is None:
-        file.update(lambda stored: stored or secrets.token_hex(32))
-    return file.content or ""
 
 
 def operator_token(key: str, port: int, now: float) -> str:

@@ -26,10 +26,10 @@ from pico.errors import RemoteProtocolError
 from pico.net.deadlines import Deadlines
 from pico.net.waiters import background
 from pico.node.facts import FactKey, Period
-from pico.node.fleet.connection import DatabaseUnavailable, NoRecords, Transaction, make_connection
-from pico.node.fleet.database import TIMEOUT, Database
-from pico.node.fleet.records import AgentRecord, Observer, forget_old
-from pico.node.fleet.removals import Removals, record_facts, restricted_since
+from pico.node.fleet.database.connection import DatabaseUnavailable, NoRecords, Transaction, make_connection
+from pico.node.fleet.database.runner import TIMEOUT, Database
+from pico.node.fleet.membership.records import AgentRecord, Observer, forget_old
+from pico.node.fleet.membership.removals import Removals, record_facts, restricted_since
 
 _log: Final = Logger(namespace="fleet")
 

@@ -13,7 +13,7 @@ from twisted.internet.defer import Deferred, fail
 from twisted.internet.interfaces import IDelayedCall, IReactorFromThreads, IReactorTime
 from twisted.python.failure import Failure
 
-from pico.node.fleet.connection import Connection, DatabaseUnavailable, Transaction
+from pico.node.fleet.database.connection import Connection, DatabaseUnavailable, Transaction
 
 _T = TypeVar("_T")
 

@@ -9,9 +9,11 @@ from typing import Annotated, Final, Literal, NamedTuple
 import msgspec
 
 from pico.errors import RemoteProtocolError
-from pico.node.fleet.callers import Caller
-from pico.node.fleet.connection import Transaction
-from pico.node.fleet.invitations import (
+from pico.node.fleet.api.callers import Caller
+from pico.node.fleet.api.listing import get_agent
+from pico.node.fleet.api.routes import AgentName, Arguments, Limit, Route, TenantName
+from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.membership.invitations import (
     NAME,
     InvitationRecord,
     State,
@@ -22,10 +24,8 @@ from pico.node.fleet.invitations import (
     random_text,
     select_invitations,
 )
-from pico.node.fleet.ledger import Ledger
-from pico.node.fleet.listing import get_agent
-from pico.node.fleet.records import find_agent, full_name
-from pico.node.fleet.routes import AgentName, Arguments, Limit, Route, TenantName, Time, time_of
+from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.membership.records import Time, find_agent, full_name, time_of
 from pico.wire.fleet import Invitation as InvitationText
 
 #: The bounds keep a token below the size that nodes accept.

@@ -18,8 +18,8 @@ import msgspec
 from pico.access.authenticators.webhook_schemes import SCHEMES, Delivery
 from pico.config.notify import Receiver
 from pico.errors import ConfigError
-from pico.node.fleet.events import TYPES, Event
-from pico.node.fleet.sentences import describe_event
+from pico.node.fleet.history.events import TYPES, Event
+from pico.node.fleet.history.sentences import describe_event
 
 #: The minimum size of a signing key in bytes, as the specification of Standard Webhooks requires.
 _MIN_KEY: Final = 24

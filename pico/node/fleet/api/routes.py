@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Sequence
-from datetime import UTC, datetime
 from typing import Annotated, Any, Final
 from urllib.parse import parse_qsl, unquote
 
@@ -20,8 +19,8 @@ from pico.errors import RemoteProtocolError
 from pico.net.http.responses import Response
 from pico.net.pages.routes import MAX_FORM, json_page
 from pico.net.pages.site import PageRequest
-from pico.node.fleet.callers import Caller, Callers, KeyNeeded
-from pico.node.fleet.ledger import DatabaseProblem
+from pico.node.fleet.api.callers import Caller, Callers, KeyNeeded
+from pico.node.fleet.membership.ledger import DatabaseProblem
 
 PREFIX: Final = "/fleet"
 DESCRIPTION: Final = f"{PREFIX}/openapi.json"
@@ -33,7 +32,6 @@ AgentName = Annotated[
 ]
 TenantName = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9_.@-]{0,63}\Z")]
 Limit = Annotated[int, msgspec.Meta(ge=1, le=1000, description="The maximum number of items in the response.")]
-Time = Annotated[datetime, msgspec.Meta(tz=True)]
 
 _ERRORS: Final = {
     400: "The request is not valid.",
@@ -81,11 +79,6 @@ class Route:
         """Return the parameters in a path, or ``None`` if the path is not this route's."""
         found = re.fullmatch(re.sub(r"\{(\w+)\}", r"(?P<\1>[^/]+)", self.path), path)
         return {name: unquote(value) for name, value in found.groupdict().items()} if found else None
-
-
-def time_of(seconds: float) -> datetime:
-    """Convert seconds since the epoch to a time in a response, which has whole seconds."""
-    return datetime.fromtimestamp(int(seconds), UTC)
 
 
 class API:

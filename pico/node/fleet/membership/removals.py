@@ -21,8 +21,8 @@ from typing import Final
 
 from pico.errors import RemoteProtocolError
 from pico.node.facts import MAX_AGENT_FACTS, FactKey, FactKind, Facts, Period
-from pico.node.fleet.connection import Transaction
-from pico.node.fleet.records import (
+from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.membership.records import (
     TOKEN_LIFETIME,
     AgentRecord,
     Observer,

@@ -10,8 +10,8 @@ from typing import Final
 
 from pico.config.fleet import DatabaseAddress
 from pico.errors import PicoError
-from pico.node.fleet.connection import Connection, DatabaseUnavailable, Row, make_connection
-from pico.node.fleet.schema import MIGRATIONS, TABLES
+from pico.node.fleet.database.connection import Connection, DatabaseUnavailable, Row, make_connection
+from pico.node.fleet.database.schema import MIGRATIONS, TABLES
 
 _BATCH: Final = 1000
 

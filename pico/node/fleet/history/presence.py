@@ -2,7 +2,7 @@
 
 Each process writes the visits that have changed and its own heartbeat in one transaction, so a heartbeat says up to
 when the process has reported everything. In the same transaction, and under the database's lock, the process judges the
-agents that are due (see :mod:`pico.node.fleet.absences`) and records their events. So there is no leader, and each
+agents that are due (see :mod:`.absences`) and records their events. So there is no leader, and each
 event is recorded once.
 
 A process whose heartbeat has stopped is dead only if gossip agrees. Otherwise it has merely lost the database, and may
@@ -20,12 +20,12 @@ import msgspec
 from twisted.internet.interfaces import IReactorTime
 
 from pico.errors import RemoteProtocolError
-from pico.node.fleet.absences import AgentState, Change, Times, Visit
-from pico.node.fleet.connection import Transaction
-from pico.node.fleet.events import agent_event, record_events
-from pico.node.fleet.ledger import Ledger
-from pico.node.fleet.records import AgentRecord, select_agents, to_column
-from pico.node.fleet.sightings import Sighting, Sightings, TunnelDetails
+from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.history.absences import AgentState, Change, Times, Visit
+from pico.node.fleet.history.events import agent_event, record_events
+from pico.node.fleet.history.sightings import Sighting, Sightings, TunnelDetails
+from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.membership.records import AgentRecord, select_agents, to_column
 
 #: The maximum seconds between two heartbeats.
 HEARTBEAT: Final = 5.0
