@@ -31,11 +31,13 @@ class Member:
     """What the token of an agent that has joined the fleet says about it. The token's subject is the agent's ID.
 
     :ivar has_former_key: whether the key that signed the token is being replaced.
+    :ivar private: whether only clients with a token can reach the agent's endpoints.
     """
 
     name: str
     ephemeral: bool
     has_former_key: bool = False
+    private: bool = False
 
 
 @attrs.frozen
