@@ -251,6 +251,10 @@ class HTTP2ServerConnection(HTTP2Connection):
         if limit and self.requests >= limit:
             self.close_after_next_response()
 
+    def _lose_streams(self, reason: Failure) -> None:
+        self.share.abandon()
+        super()._lose_streams(reason)
+
     def stream_closed(self) -> None:
         if self._has_unread:
             self.delivered()

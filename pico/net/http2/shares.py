@@ -4,6 +4,9 @@ A request holds one of its client's :data:`MAX_SLOTS` slots while it is new, and
 arrived of its response. Further requests wait for a slot, and are not forwarded meanwhile. Event streams and long polls
 give up their slot after one or two intervals of :data:`REVIEW`, so only the limit on open streams applies to them.
 
+The requests of a connection that is lost keep their slots for one interval. Otherwise a client could make services
+begin any number of requests without waiting for a response, by reconnecting instead of cancelling them.
+
 Many people may share one address. So a connection can always have one request in progress, as with HTTP/1.1, whatever
 the other connections of its address do.
 """
@@ -13,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from pico.base.bounded import BoundedDict
 from pico.net.addresses import network_of
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.http2.stream import HTTP2Stream
@@ -23,6 +27,9 @@ MAX_SLOTS: Final = 100
 
 #: Seconds between checks which requests still need their slots, while other requests are waiting.
 REVIEW: Final = 1.0
+
+#: The number of clients without connections whose abandoned slots are remembered.
+_MAX_DEPARTED: Final = 1024
 
 
 class ClientShares:
@@ -35,6 +42,8 @@ class ClientShares:
         :param is_proxy: returns whether a host is a trusted proxy. Its connections are limited one by one.
         """
         self._clients: dict[object, _Client] = {}
+        #: The number of abandoned slots of each client that has left, and when the slots become free.
+        self._departed: BoundedDict[object, tuple[int, float]] = BoundedDict(_MAX_DEPARTED)
         self._is_proxy = is_proxy
         self.deadlines = deadlines
         self.max_streams = max_streams
@@ -46,17 +55,22 @@ class ClientShares:
         client = self._clients.get(key)
         if client is None:
             client = self._clients[key] = _Client(self, key)
+            client.abandoned, client.abandoned_until = self._departed.pop(key, (0, 0.0))
+            client.free_slots -= client.abandoned
         client.connections += 1
         return Share(client)
 
     def forget(self, key: object) -> None:
         """Forget a client whose last connection is lost."""
-        del self._clients[key]
+        client = self._clients.pop(key)
+        if client.abandoned:
+            self._departed.put(key, (client.abandoned, client.abandoned_until))
 
 
 class _Client:
     """What all connections of one IPv4 address or IPv6 /64 network use together.
 
+    :ivar abandoned: the slots of lost connections, which become free at the time ``abandoned_until``.
     :ivar busy: the shares that have open streams.
     :ivar queue: the shares that have waiting streams, in the order of their turns.
     """
@@ -64,6 +78,8 @@ class _Client:
     def __init__(self, owner: ClientShares, key: object) -> None:
         self.owner = owner
         self.key = key
+        self.abandoned = 0
+        self.abandoned_until = 0.0
         self.busy: set[Share] = set()
         self.connections = 0
         self.free_slots = owner.slots
@@ -76,7 +92,16 @@ class _Client:
         while self.queue and self.free_slots > 0:
             next(iter(self.queue)).admit_next()
 
+    def free_abandoned(self) -> bool:
+        """Free the abandoned slots if their time is over, and return whether a new stream may have a slot."""
+        if self.abandoned and self.owner.deadlines.now >= self.abandoned_until:
+            self.free_slots += self.abandoned
+            self.abandoned = 0
+            self.admit_waiting()
+        return self.free_slots > 0
+
     def _review(self) -> None:
+        self.free_abandoned()
         for share in self.busy:
             share.review()
         self.admit_waiting()
@@ -104,7 +129,7 @@ class Share:
         client = self._client
         client.streams += 1
         client.busy.add(self)
-        if client.free_slots > 0 or not self._slots:
+        if client.free_slots > 0 or not self._slots or client.free_abandoned():
             self._admit(stream)
             return
         stream.pauseProducing()
@@ -147,6 +172,18 @@ class Share:
         self._slots = slots
         if self._waiting and not slots:
             self.admit_next()
+
+    def abandon(self) -> None:
+        """Admit no more streams, and keep the slots occupied, because the connection is about to lose its streams."""
+        client = self._client
+        self._waiting.clear()
+        client.queue.pop(self, None)
+        if self._slots:
+            client.free_abandoned()
+            if not client.abandoned:
+                client.abandoned_until = client.owner.deadlines.now + REVIEW
+            client.abandoned += len(self._slots)
+            self._slots.clear()
 
     def close(self) -> None:
         """Leave the client's share, after all streams have been removed."""

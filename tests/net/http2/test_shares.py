@@ -73,13 +73,26 @@ class ShareTests(HTTP2TestCase):
         self.review(2)
         self.assertEqual(self.forwarded, 6)
 
-    def test_slots_of_a_lost_connection_go_to_other_connections(self) -> None:
+    def test_slots_of_a_lost_connection_go_to_other_connections_after_an_interval(self) -> None:
         self.ask(self.client, 4)
         self.ask(self.gateway.http2_client(), 4)
         self.assertEqual(self.forwarded, 4)
         self.client.transport.abortConnection()
         self.gateway.pump()
+        self.assertEqual(self.forwarded, 4)
+        self.review(1)
         self.assertEqual(self.forwarded, 6)
+
+    def test_client_that_abandons_its_requests_gains_no_slots_by_reconnecting(self) -> None:
+        for forwarded in (3, 4, 5):
+            self.ask(self.client, 6)
+            self.assertEqual(self.forwarded, forwarded)
+            self.client.transport.abortConnection()
+            self.gateway.pump()
+            self.client = self.gateway.http2_client()
+        self.review(1)
+        self.ask(self.client, 6)
+        self.assertEqual(self.forwarded, 8)
 
     def test_streams_beyond_the_limit_are_refused_except_for_the_first_of_a_connection(self) -> None:
         answers = self.ask(self.client, 9) + self.ask(self.gateway.http2_client(), 2)
