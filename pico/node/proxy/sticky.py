@@ -37,6 +37,12 @@ _CHECK_INTERVAL: Final = 0.05
 #: Other hosts of the same domain can add cookies of the same name, so several are tried.
 _MAX_COOKIES: Final = 4
 
+#: Pages of other sites may use an endpoint too, but browsers allow that only over TLS. A browser that blocks
+#: third-party cookies keeps only the partitioned copy. Other browsers need the first copy, which frames share with tabs
+#: as they share the service's own cookies.
+_SECURE_SCOPES: Final = (b"Secure; SameSite=None", b"Secure; SameSite=None; Partitioned")
+_PLAIN_SCOPES: Final = (b"SameSite=Lax",)
+
 _NONCE_DIGITS: Final = 12
 _COOKIE_DIGITS: Final = _NONCE_DIGITS + 16
 
@@ -127,9 +133,8 @@ class StickyVisitors:
         if agents is None or not (agent := _agent_behind(exchange)) or self.is_at_own_agent(exchange):
             return lines
         value = _cookie_for(os.urandom(_NONCE_DIGITS // 2).hex().encode(), agent)
-        # Pages of other sites may use the endpoint too, but browsers allow that only over TLS.
-        scope = b"Secure; SameSite=None" if secure else b"SameSite=Lax"
-        return [*private_lines(lines), b"Set-Cookie: %b=%b; Path=/; HttpOnly; %b" % (agents.cookie, value, scope)]
+        cookie = b"Set-Cookie: %b=%b; Path=/; HttpOnly; " % (agents.cookie, value)
+        return [*private_lines(lines), *(cookie + scope for scope in (_SECURE_SCOPES if secure else _PLAIN_SCOPES))]
 
     def _choose_again(self, exchange: Exchange, agent: str) -> Backend | None:
         """Choose where to retry a request for a sticky agent. If only one attempt has failed, the same node may be
