@@ -22,7 +22,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from pico.access.filter import Filter
-from pico.agent.backend import ServiceBackend
+from pico.agent.backend import LimitedBackend, ServiceBackend
 from pico.agent.compression import Compression
 from pico.agent.connect.dialer import (
     Dialer,
@@ -41,9 +41,10 @@ from pico.agent.endpoint_set import Endpoint, EndpointSet, LocalService, StreamS
 from pico.agent.endpoints import EndpointStatus
 from pico.agent.events import AccessRequested, AgentEvent
 from pico.agent.headers import header_rule, protected_header_rule
+from pico.agent.hints import ServiceHints
 from pico.agent.listener import LIMITS, AgentListener, ListenerSettings
 from pico.agent.mcp.rules import OriginCheck
-from pico.agent.rewriter import HostRewriter
+from pico.agent.rewriter import HostRewriter, origins_of
 from pico.agent.service import AgentService
 from pico.agent.tcp import TCPListener
 from pico.agent.udp import UDPListener
@@ -420,6 +421,7 @@ class EndpointFactory:
             cause=(lambda: connector.problem) if isinstance(connector, ServiceConnector) else None,
             route=route.config.path if route is not None else "",
             compression=self._make_compression(config),
+            hints=ServiceHints(config, service, route is not None) if isinstance(connector, ServiceConnector) else None,
         )
         inspector = self._observers.inspector
         if inspector is not None:
@@ -503,7 +505,8 @@ class EndpointFactory:
             from pico.agent.http2 import make_http2_backend  # takes long to import
 
             return make_http2_backend(connector, config, service.scheme, cache=cache, deadlines=self._runtime.deadlines)
-        return ServiceBackend(
+        limit = config.http_client.max_conns
+        return (partial(LimitedBackend, max_connections=limit) if limit else ServiceBackend)(
             connector,
             max_idle=config.http_client.max_idle_conns,
             idle_timeout=config.http_client.idle_conn_timeout,
@@ -559,6 +562,11 @@ def _parse_service(config: ListenerConfig) -> ServiceAddress:
         raise ConfigError(f"{config.endpoint_id}: spa and list need a folder such as ./site, but {service} is not one")
     if config.static_site and not service.folder:
         raise ConfigError(f"{config.endpoint_id}: static_site needs a folder such as ./site, but {service} is not one")
+    if config.http2 and config.http_client.max_conns:
+        raise ConfigError(
+            f"{config.endpoint_id}: http_client.max_conns is for HTTP/1.1, but with http2, requests share a "
+            "connection; remove one of the two settings"
+        )
     if config.http2 and service.folder:
         raise ConfigError(f"{config.endpoint_id}: http2 is for services, but {service} is a folder; remove http2")
     return service
@@ -568,6 +576,5 @@ def _make_rewriter(config: ListenerConfig, service: ServiceAddress, prefix: byte
     host = config.host_for(service)
     if not host and not service.path and not prefix:
         return None
-    return HostRewriter(
-        service.scheme.encode("ascii"), host.encode("ascii"), service.path.encode("ascii"), service.port, prefix
-    )
+    scheme, path = service.scheme.encode("ascii"), service.path.encode("ascii")
+    return HostRewriter(scheme, host.encode("ascii"), path, service.port, prefix, origins_of(service))

@@ -9,6 +9,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.error import ConnectError, ConnectingCancelledError
 from twisted.internet.interfaces import (
     IAddress,
+    IDelayedCall,
     IProtocol,
     IProtocolFactory,
     IStreamClientEndpoint,
@@ -28,6 +29,12 @@ WORKER_WAIT: Final = 0.1
 
 #: With more idle connections than this, the service is assumed to have enough workers.
 MANY_WORKERS: Final = 8
+
+#: The maximum number of requests that wait behind a limit on connections.
+MAX_WAITING: Final = 1024
+
+#: Seconds for which a closed connection still counts toward a limit, so that the service sees it end before the next.
+CLOSE_WAIT: Final = 0.02
 
 
 class ServiceBackend(Backend):
@@ -81,7 +88,10 @@ class ServiceBackend(Backend):
                 self.pool_hits += 1
                 exchange.connected(client)
                 return
-        replaces = self._pool.drop_oldest()
+        self._dial(exchange, self._pool.drop_oldest())
+
+    def _dial(self, exchange: Requester, replaces: bool) -> None:
+        """:param replaces: whether an idle connection was closed to free a worker for the new connection."""
         self.dials += 1
         connecting = self._endpoint.connect(_ClientFactory(self))
         self._connecting[exchange] = connecting
@@ -147,6 +157,93 @@ class ServiceBackend(Backend):
             return
         self.in_flight -= 1
         exchange.unreachable(failure_kind(reason))
+
+
+class LimitedBackend(ServiceBackend):
+    """A service that accepts only a few connections. Requests wait for a connection in the order of their arrival.
+
+    Every connection counts: those that are being established, in use, upgraded, idle, or were just closed. A request
+    waits until its client or the node cancels it, so the node's response timeout limits the wait.
+    """
+
+    def __init__(
+        self,
+        endpoint: IStreamClientEndpoint,
+        *,
+        max_connections: int,
+        max_idle: int,
+        idle_timeout: float,
+        cache: HeaderCache,
+        limits: HTTP1Limits,
+        deadlines: Deadlines,
+    ) -> None:
+        super().__init__(
+            endpoint, max_idle=max_idle, idle_timeout=idle_timeout, cache=cache, limits=limits, deadlines=deadlines
+        )
+        self._closing: list[IDelayedCall] = []
+        self._deadlines = deadlines
+        self._max_connections = max_connections
+        #: The waiting requests, and whether each needs a fresh connection.
+        self._waiting: dict[Requester, bool] = {}
+
+    def acquire(self, exchange: Requester, fresh: bool) -> None:
+        if len(self._waiting) >= MAX_WAITING:
+            exchange.unreachable(FailureKind.OVERLOADED)
+            return
+        self._waiting[exchange] = fresh
+        if len(self._waiting) == 1:
+            self._serve_waiting()
+
+    def cancel(self, exchange: Requester) -> None:
+        if self._waiting.pop(exchange, None) is None:
+            super().cancel(exchange)
+            self._count_closed()
+        self._wake()
+
+    def release(self, client: HTTPClientProtocol) -> None:
+        super().release(client)
+        if not client.reusable:
+            self._count_closed()
+        self._wake()
+
+    def stop(self) -> None:
+        super().stop()
+        while self._closing:
+            self._closing.pop().cancel()
+        self._wake()
+
+    def _failed(self, reason: Failure, exchange: Requester) -> None:
+        super()._failed(reason, exchange)
+        self._wake()
+
+    def _wake(self) -> None:
+        # Not at once, because the connection that was released may still be delivering its events.
+        if self._waiting:
+            self._deadlines.call_soon(self._serve_waiting)
+
+    def _serve_waiting(self) -> None:
+        while self._waiting:
+            exchange = next(iter(self._waiting))
+            client = None
+            if exchange.head.upgrade is None and exchange.attempts == 1:
+                client = self._pool.take(FRESH if self._waiting[exchange] else None)
+            if client is None and self.in_flight + len(self._pool) + len(self._closing) >= self._max_connections:
+                if not self._closing and self._pool.drop_any():
+                    self._count_closed()
+                return
+            del self._waiting[exchange]
+            if client is None:
+                self.in_flight += 1
+                self._dial(exchange, False)
+            else:
+                self.reacquire(exchange, client)
+
+    def _count_closed(self) -> None:
+        self._closing.append(self._deadlines.clock.callLater(CLOSE_WAIT, self._closed))
+
+    def _closed(self) -> None:
+        self._closing = [call for call in self._closing if call.active()]
+        self._serve_waiting()
 
 
 def failure_kind(reason: Failure) -> FailureKind:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import cast
+from typing import Final, cast
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.error import ConnectingCancelledError, DNSLookupError
@@ -26,7 +26,22 @@ from pico.errors import describe_error
 from pico.net.ports import make_client_endpoint
 from pico.net.socket_limit import limit_sockets
 from pico.net.tls_advice import with_advice
-from pico.net.tls_endpoint import TLSEndpoint, TLSFailed, make_trust
+from pico.net.tls_endpoint import MALFORMED_CERTIFICATE, TLSEndpoint, TLSFailed, make_trust
+
+#: Parts of the errors that ``tls.legacy`` may remedy. Some old servers just hang up if they share no cipher with us.
+_OF_OLD_TLS: Final = (
+    "unsupported protocol",
+    "alert protocol version",
+    "legacy",
+    "too small",
+    "too short",
+    "too weak",
+    "wrong signature type",
+    "wrong cipher",
+    "alert handshake failure",
+    "alert insufficient security",
+    "it closed the connection",
+)
 
 
 def make_service_endpoint(
@@ -59,7 +74,7 @@ class ServiceConnector:
         plain = limit_sockets(make_service_endpoint(reactor, clock, service, config.timeout), reactor)
         self._endpoints = [plain]
         if service.scheme == "https":
-            trust = make_trust(config.tls, f"{config.endpoint_id}: tls")
+            trust = make_trust(config.tls, f"{config.endpoint_id}: tls", legacy=config.tls.legacy)
             names, protocols = config.server_names(service), (b"h2",) if config.http2 else ()
             self._endpoints = [
                 TLSEndpoint(plain, name, clock, config.timeout, trust, protocols, names, self._tls_failed)
@@ -108,5 +123,9 @@ class ServiceConnector:
             self.problem = f"{reason}; it may have no certificate for {name}; name its site with --host-header"
         elif "no application protocol" in reason:
             self.problem = f"{reason}; it does not speak HTTP/2; remove --http2 (http2)"
+        elif reason == MALFORMED_CERTIFICATE:
+            self.problem = f"{reason}; replace it, or accept any certificate with --tls-skip-verify"
         else:
             self.problem = with_advice(reason, self._config.tls, "tls")
+            if not self._config.tls.legacy and any(words in reason for words in _OF_OLD_TLS):
+                self.problem += "; if the service only has outdated TLS, allow that with --tls-legacy (tls.legacy)"

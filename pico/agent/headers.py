@@ -58,6 +58,20 @@ _RULES: Final = {
     **dict.fromkeys(FORWARDED_HEADERS, HeaderRule.FORWARDED),
 }
 
+#: The usual spelling of request headers. HTTP/2 and some proxies send all names in lower case, but many devices
+#: recognize only this spelling.
+_USUAL_NAMES: Final = {
+    name.lower(): name
+    for name in (
+        b"Accept Accept-Charset Accept-Encoding Accept-Language Access-Control-Request-Headers "
+        b"Access-Control-Request-Method Authorization Cache-Control Content-Disposition Content-Encoding "
+        b"Content-Language Content-MD5 Content-Range Content-Type Cookie Date Depth Destination DNT Expect If If-Match "
+        b"If-Modified-Since If-None-Match If-Range If-Unmodified-Since Last-Event-ID Lock-Token Origin Overwrite "
+        b"Pragma Range Referer Sec-WebSocket-Extensions Sec-WebSocket-Key Sec-WebSocket-Protocol Sec-WebSocket-Version "
+        b"SOAPAction Timeout Upgrade-Insecure-Requests User-Agent X-CSRF-Token X-Requested-With X-XSRF-TOKEN"
+    ).split()
+}
+
 _PREFIX: Final = b"x-forwarded-prefix:"
 _PLAIN_PATH: Final = re.compile(rb"(?:/[\w.~%@-]++)++")
 
@@ -137,21 +151,29 @@ def _rewrite_lines(head: RequestHead, headers: Sequence[Header], rewriter: HostR
             continue
         tag = header.tag
         if not tag or tag == _LOCATION:
-            made.append(header.line)
+            line = header.line
+            made.append(line if line[0] < 0x61 else _respelled(header, line))
         elif tag == _ORIGIN:
             value = header.value if rewriter is None else rewriter.request_value(header.name, header.value, head)
-            made.append(_with_value(header, value))
+            line = _with_value(header, value)
+            made.append(line if line[0] < 0x61 else _respelled(header, line))
         elif tag == _FORWARDED:
             value = header.value if rewriter is None else rewriter.forwarded_value(header.name, header.value)
             made.append(_with_value(header, value))
         elif tag == _TE and b"trailers" in header.value.lower():
             made.append(b"TE: trailers")
         elif tag == _COOKIE:
-            made += _without_own_cookie(header.line, header.value)
+            made += _without_own_cookie(_respelled(header, header.line), header.value)
     host = rewriter.host if rewriter is not None and rewriter.host else head.host
     if host is not None:
         made.append(b"Host: " + host)
     return made
+
+
+def _respelled(header: Header, line: bytes) -> bytes:
+    """Return a header's line with the usual spelling of its name, if the name is well known and in lower case."""
+    usual = _USUAL_NAMES.get(header.name)
+    return line if usual is None or not line.startswith(header.name) else usual + line[len(usual) :]
 
 
 def _with_value(header: Header, value: bytes) -> bytes:

@@ -164,9 +164,11 @@ class _Probe(Protocol):
         self._received += data
         while (interim := _INTERIM.match(self._received)) is not None:
             self._received = self._received[interim.end() :]
-        line, end, _ = self._received.partition(b"\r\n")
-        version, _, status = line.partition(b" ")
-        if (not end and len(line) < _MAX_LINE) or (status[:1] == b"1" and len(self._received) < _MAX_INTERIM):
+        line, end, _ = self._received[:_MAX_LINE].lstrip(b"\r\n").partition(b"\n")
+        # As lenient as with the responses for clients.
+        version, _, status = line.upper().replace(b"\t", b" ").partition(b" ")
+        status = status.lstrip(b" ")
+        if len(self._received) < (_MAX_INTERIM if status[:1] == b"1" else 0 if end else _MAX_LINE):
             return
         if not version.startswith(b"HTTP/1.") or not status[:3].isdigit():
             self._end("the response is not valid HTTP/1.1")

@@ -16,6 +16,7 @@ from pico.access.filter import Filter
 from pico.agent.compression import Compression
 from pico.agent.events import RequestServed
 from pico.agent.headers import PASSING, request_lines, response_lines, route_request_lines
+from pico.agent.hints import ServiceHints
 from pico.agent.rewriter import HostRewriter
 from pico.base.log.text import cut, text_of, without_device_key
 from pico.base.names import GO_AWAY, READING_HEADER, SERVICE_HEADER, TIMEOUT_HEADER
@@ -90,6 +91,16 @@ _NO_RESPONSE: Final = _Failure()
 #: The failures that an error of the connection or of TLS can cause.
 _OF_CONNECTIONS: Final = (FailureKind.UNREACHABLE, FailureKind.NO_TLS, FailureKind.NO_HTTP2, FailureKind.LOST)
 
+#: How requests fail if a service has run out of sockets.
+_OF_FEW_SOCKETS: Final = (FailureKind.UNREACHABLE, FailureKind.CONNECT_TIMEOUT, FailureKind.NO_TLS, FailureKind.LOST)
+
+_REDIRECTS: Final = (301, 302, 303, 307, 308)
+
+_NO_ALERT_ADVICE: Final = (
+    "; if the response was complete, the service omits the close_notify alert of TLS; allow that with --tls-legacy "
+    "(tls.legacy)"
+)
+
 #: What to check if a service without an address refuses a connection.
 _LOCAL_ADVICE: Final = "; check that it is running, and look for its errors"
 
@@ -109,7 +120,8 @@ HTTP2_ATTEMPTS: Final = 3
 _HOST_REJECTED: Final = re.compile(rb"\bhosts?\b|HTTP_HOST", re.IGNORECASE)
 
 #: The node enforces the limits that its operator has set, for responses too. These only bound the agent's memory.
-LIMITS: Final = HTTP1Limits(start_line=1_048_576, header_bytes=67_108_864, headers=65_536)
+#: Only the agent is lenient with responses, so the node receives nothing but strict HTTP.
+LIMITS: Final = HTTP1Limits(start_line=1_048_576, header_bytes=67_108_864, headers=65_536, lenient=True)
 
 #: The node opens and closes streams, and decides how long one may be idle. To cancel a request, Pico's nodes reset its
 #: stream, and Piko's close their side.
@@ -143,6 +155,7 @@ class ListenerSettings:
     :ivar compression: compresses the responses after the filters have seen them, unless that is turned off.
     :ivar tap: shows the requests to the inspector, if it is on.
     :ivar route: the path of the route that leads to the service; empty for the endpoint's main service.
+    :ivar hints: says which settings a service on the network seems to need.
     """
 
     endpoint: str
@@ -158,6 +171,7 @@ class ListenerSettings:
     cause: Callable[[], str] | None = None
     route: str = ""
     compression: Compression | None = None
+    hints: ServiceHints | None = None
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -398,11 +412,22 @@ class AgentListener(Gateway):
                 failure=_describe(exchange, failure),
                 advice="" if repeated else advice,
             )
-        if (
-            exchange.status in (400, 403, 421)
-            and not self._hinted
-            and (self._rewriter is None or not self._rewriter.host)
-        ):
+            if settings.hints is not None and failure in _OF_FEW_SOCKETS:
+                settings.hints.dropped(now)
+        elif not repeated and settings.hints is not None and exchange.response is not None:
+            self._log_hint(settings.hints.recovered(exchange.started))
+        if exchange.status > 300:
+            self._check_status(exchange)
+
+    def _check_status(self, exchange: Exchange) -> None:
+        """Log a hint if a redirect or an error shows that the endpoint is misconfigured."""
+        settings, rewriter = self._settings, self._rewriter
+        if exchange.status in _REDIRECTS:
+            if settings.hints is not None and exchange.response is not None:
+                location = header_value(exchange.response.headers, b"location")
+                if rewriter is None or not rewriter.host or rewriter.to_client(location, exchange.head) == location:
+                    self._log_hint(settings.hints.redirected(location, exchange.head))
+        elif exchange.status in (400, 403, 421) and not self._hinted and (rewriter is None or not rewriter.host):
             self._hint_at_host(exchange)
         elif exchange.status == 508 and not self._hinted and b"sends requests back to a node" in exchange.excerpt:
             self._hinted = True
@@ -411,6 +436,11 @@ class AgentListener(Gateway):
                 endpoint=settings.endpoint,
                 service=settings.service,
             )
+
+    def _log_hint(self, hint: str) -> None:
+        if hint:
+            settings = self._settings
+            _log.warn("{endpoint}: {service} {hint}", endpoint=settings.endpoint, service=settings.service, hint=hint)
 
     def _check_uploads(self) -> None:
         """Send a 100 response for each upload that the service is still reading, so that the node does not time it out.
@@ -435,6 +465,9 @@ class AgentListener(Gateway):
             return "; gRPC needs --http2 (http2)"
         if failure is FailureKind.UNREACHABLE and self._settings.local:
             return _LOCAL_ADVICE
+        response = exchange.response
+        if response is not None and response.framing is Framing.EOF and not self._settings.http2:
+            return _NO_ALERT_ADVICE if self._settings.service.startswith("https://") else ""
         return FAILURES[failure].advice
 
     def _hint_at_host(self, exchange: Exchange) -> None:

@@ -6,8 +6,10 @@ Bodies are never translated. URLs of other sites are left unchanged, so that a s
 from __future__ import annotations
 
 import re
+from ipaddress import ip_address
 from typing import Final
 
+from pico.config.addresses import ServiceAddress
 from pico.net.http.headers import client_scheme, header_value
 from pico.wire.http1.events import RequestHead
 
@@ -65,13 +67,23 @@ class HostRewriter:
     :ivar host: the Host header for the service; empty if the service gets the client's host, and only paths change.
     """
 
-    __slots__ = ("_authorities", "_base_path", "_forwarded", "_name", "_origin", "_prefix", "host")
+    __slots__ = ("_authorities", "_base_path", "_forwarded", "_name", "_origin", "_origins", "_prefix", "host")
 
-    def __init__(self, scheme: bytes, host: bytes, base_path: bytes = b"", port: int = 0, prefix: bytes = b"") -> None:
+    def __init__(
+        self,
+        scheme: bytes,
+        host: bytes,
+        base_path: bytes = b"",
+        port: int = 0,
+        prefix: bytes = b"",
+        origins: frozenset[bytes] = frozenset(),
+    ) -> None:
         """:param base_path: the path of the service's URL, without a trailing slash.
         :param port: the port of the service. Servers such as nginx add it to a host that has none.
         :param prefix: the public path that a route removes from requests, without a trailing slash.
+        :param origins: other origins by which the service may refer to itself; see :func:`origins_of`.
         """
+        self._origins = origins
         self._prefix = prefix
         self.host = host
         self._base_path = base_path
@@ -182,7 +194,10 @@ class HostRewriter:
         if match is None:
             if not (self._base_path or (self._prefix and url.startswith(b"/"))):
                 return url
-        elif not (match[2].lower() in self._authorities if self.host else _is_client_host(match[1], match[2], request)):
+        elif not self.host:
+            if not _is_client_host(match[1], match[2], request):
+                return url
+        elif match[2].lower() not in self._authorities and url[: match.start(3)].lower() not in self._origins:
             return url
         start = match.start(3) if match is not None else 0
         rest = url[start + len(self._base_path) :]
@@ -224,6 +239,31 @@ class HostRewriter:
             return path[len(self._base_path) :]
         covers_base_path = path.startswith(b"/") and (self._base_path + b"/").startswith(path.removesuffix(b"/") + b"/")
         return b"/" if covers_base_path else path
+
+
+def origins_of(service: ServiceAddress) -> frozenset[bytes]:
+    """Return the origins by which a service may refer to itself, whatever Host it was sent.
+
+    A device omits its port if it does not know that the port is forwarded. On other hosts, such as localhost, a URL
+    without the port belongs to another service.
+    """
+    if not service.is_on_network:
+        return frozenset()
+    authority = service.authority.lower().encode("ascii")
+    name = _split_port(authority)[0]
+    authorities = [authority, b"%b:%d" % (name, service.port)]
+    if is_lan_address(service.host) or service.port == int(_DEFAULT_PORTS.get(service.scheme.encode(), b"0")):
+        authorities.append(name)
+    return frozenset(service.scheme.encode("ascii") + b"://" + each for each in authorities)
+
+
+def is_lan_address(host: str) -> bool:
+    """Return whether a host is a private IP address of another machine."""
+    try:
+        address = ip_address(host)
+    except ValueError:
+        return False
+    return address.is_private and not address.is_loopback
 
 
 def _is_below(url: bytes, path: bytes) -> bool:

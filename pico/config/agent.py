@@ -52,6 +52,11 @@ class HTTPClient(msgspec.Struct, frozen=True, kw_only=True):
         Duration, "How long the agent keeps an idle connection to the service open (0 = unlimited)."
     ] = 90.0
     max_idle_conns: Annotated[Count, "Maximum number of idle connections to the service."] = 256
+    max_conns: Annotated[
+        Count,
+        "Maximum number of HTTP/1.1 connections to the service (0 = unlimited). Further requests wait. Devices such as "
+        "routers and cameras often need 6 or fewer.",
+    ] = 0
 
 
 class ServiceTLS(ClientTLS, frozen=True, kw_only=True):
@@ -62,6 +67,12 @@ class ServiceTLS(ClientTLS, frozen=True, kw_only=True):
     ] = ""
     insecure_skip_verify: Annotated[
         Bool, "Accept any certificate, such as a self-signed one.", Traits(aliases=("tls_skip_verify",))
+    ] = False
+    legacy: Annotated[
+        Bool,
+        "Allow the outdated TLS of old devices: TLS 1.0 and 1.1, weak ciphers, keys and signatures, no secure "
+        "renegotiation, and no close_notify alert. This never applies to the tunnel.",
+        Traits(aliases=("tls_legacy",)),
     ] = False
 
 

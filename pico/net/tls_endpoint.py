@@ -14,17 +14,21 @@ from pathlib import Path
 from typing import cast
 
 import attrs
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.x509 import (
     Certificate,
     DNSName,
+    DuplicateExtension,
     ExtensionNotFound,
+    InvalidVersion,
     IPAddress,
     SubjectAlternativeName,
+    UnsupportedGeneralNameType,
     load_der_x509_certificate,
 )
 from cryptography.x509.oid import NameOID
 from OpenSSL.crypto import FILETYPE_ASN1, X509, X509Store, X509StoreFlags, dump_certificate
-from OpenSSL.SSL import Connection, Error, WantReadError, ZeroReturnError
+from OpenSSL.SSL import OP_LEGACY_SERVER_CONNECT, Connection, Error, WantReadError, ZeroReturnError
 from service_identity import CertificateError, VerificationError
 from service_identity.cryptography import verify_certificate_hostname, verify_certificate_ip_address
 from twisted.internet.defer import Deferred
@@ -44,7 +48,7 @@ from twisted.internet.interfaces import (
 )
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.internet.ssl import Certificate as TLSCertificate
-from twisted.internet.ssl import CertificateOptions, platformTrust, trustRootFromCertificates
+from twisted.internet.ssl import CertificateOptions, TLSVersion, platformTrust, trustRootFromCertificates
 from twisted.logger import Logger
 from twisted.protocols.tls import TLSMemoryBIOFactory, TLSMemoryBIOProtocol
 from twisted.python.failure import Failure
@@ -70,6 +74,9 @@ _HEADER = 5
 #: Bytes by which encrypting a record enlarges it, at most, and what may precede it, such as session tickets.
 _OVERHEAD = 1024
 
+#: Every cipher that encrypts and that authenticates the server, with keys and signatures of any strength.
+_LEGACY_CIPHERS = b"ALL:!aNULL:!eNULL:!PSK:!SRP:@SECLEVEL=0"
+
 
 @implementer(ITCPTransport, IConsumer, IPushProducer)
 class DirectTLSProtocol(TLSMemoryBIOProtocol):
@@ -85,6 +92,10 @@ class DirectTLSProtocol(TLSMemoryBIOProtocol):
     #: Called with the description of a fatal alert that the peer sends after the handshake.
     on_alert: Callable[[str], None] | None = None
 
+    #: Whether the peer may close the connection between two records without a close_notify alert.
+    alert_optional = False
+
+    _reason: Failure | None
     _tlsConnection: Connection  # noqa: N815 - Twisted's name
 
     def makeConnection(self, transport: ITransport) -> None:
@@ -150,6 +161,9 @@ class DirectTLSProtocol(TLSMemoryBIOProtocol):
             self._flushSendBIO()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
+        if self.alert_optional and not 0 < self._next_record < inf:
+            # Twisted would replace the transport's reason with ConnectionLost.
+            self._reason = self._reason or reason
         super().connectionLost(reason)  # type: ignore[no-untyped-call]
         # It is the application's protocol, whose transport this is.
         self._producer = None
@@ -187,6 +201,9 @@ class DirectTLSProtocol(TLSMemoryBIOProtocol):
 _log = Logger(namespace="tls")
 
 
+MALFORMED_CERTIFICATE = "its certificate is malformed, and cannot be verified"
+
+
 class TLSFailed(PicoError):
     """The handshake failed, or the certificate is not for the host."""
 
@@ -216,6 +233,7 @@ class Trust:
 
     :ivar tls: the settings from which this object was created.
     :ivar any_name: whether to accept a certificate for any host, as long as its CA is trusted.
+    :ivar legacy: whether to allow outdated versions and ciphers of TLS. Only connections to services do.
     """
 
     options: CertificateOptions
@@ -223,6 +241,12 @@ class Trust:
     any_name: bool = False
     _setting: str = "tls"
     _seen: FileStates = attrs.field(factory=list)
+    legacy: bool = False
+
+    @property
+    def accepts_any(self) -> bool:
+        """Whether a server's certificate is not checked at all."""
+        return self.tls.insecure_skip_verify and not self.tls.pinned_keys
 
     def explain_refusal(self, error: int, certificate: bytes) -> str:
         """Say why a certificate was refused, and what to do.
@@ -244,35 +268,41 @@ class Trust:
         if seen != self._seen:
             self._seen = seen
             try:
-                self.options = _load_options(tls, self._setting)
+                self.options = _load_options(tls, self._setting, self.legacy)
             except ConfigError as error:
                 _log.error("{error}; the certificates in use are kept", error=str(error))
 
 
-def make_trust(tls: ClientTLS, setting: str = "tls", *, any_name: bool = False) -> Trust:
+def make_trust(tls: ClientTLS, setting: str = "tls", *, any_name: bool = False, legacy: bool = False) -> Trust:
     """Create a :class:`Trust` by loading the files that TLS settings name.
 
     :param setting: the name of the TLS section, for messages.
     :param any_name: see :class:`Trust`.
+    :param legacy: see :class:`Trust`.
     :raises ConfigError: a file cannot be used.
     """
     if tls.insecure_skip_verify:
         _log.warn("{setting}.insecure_skip_verify: servers need not prove their identity", setting=setting)
     seen = states_of(tls.root_cas, tls.cert, tls.key)
-    return Trust(_load_options(tls, setting), tls, any_name, setting, seen)
+    return Trust(_load_options(tls, setting, legacy), tls, any_name, setting, seen, legacy)
 
 
-def _load_options(tls: ClientTLS, setting: str) -> CertificateOptions:
+def _load_options(tls: ClientTLS, setting: str, legacy: bool) -> CertificateOptions:
+    make = functools.partial(CertificateOptions, insecurelyLowerMinimumTo=TLSVersion.TLSv1_0 if legacy else None)
     unverified = tls.insecure_skip_verify or tls.pinned_keys
     if unverified:
-        options = CertificateOptions()
+        options = make()
     elif tls.root_cas:
-        options = _trust_file(tls.root_cas, f"{setting}.root_cas")
+        options = make(trustRoot=trustRootFromCertificates([]))
+        _trust_file(options, tls.root_cas, f"{setting}.root_cas")
     elif tls.authorities:
         options = _trust_certificates(tls.authorities)
     else:
         known = [TLSCertificate(X509.from_cryptography(each)) for each in _system_authorities()]
-        options = CertificateOptions(trustRoot=trustRootFromCertificates(known) if known else platformTrust())
+        options = make(trustRoot=trustRootFromCertificates(known) if known else platformTrust())
+    if legacy:
+        options.getContext().set_cipher_list(_LEGACY_CIPHERS)
+        options.getContext().set_options(OP_LEGACY_SERVER_CONNECT)
     if tls.cert or tls.key:
         try:
             read_key_pair(tls.cert, tls.key, setting).use_in(options.getContext())
@@ -281,9 +311,8 @@ def _load_options(tls: ClientTLS, setting: str) -> CertificateOptions:
     return options
 
 
-def _trust_file(path: str, setting: str) -> CertificateOptions:
+def _trust_file(options: CertificateOptions, path: str, setting: str) -> None:
     """Trust every certificate in a file, as ``curl --cacert`` does: a root, an intermediate, or the server's own."""
-    options = CertificateOptions(trustRoot=trustRootFromCertificates([]))
     context = options.getContext()
     try:
         context.load_verify_locations(Path(path))
@@ -291,7 +320,6 @@ def _trust_file(path: str, setting: str) -> CertificateOptions:
         read_certificates(path, setting)  # explains the usual mistakes
         raise ConfigError(f"{setting}: {path} cannot be used: {reason_of(error)}") from None
     cast(X509Store, context.get_cert_store()).set_flags(X509StoreFlags.PARTIAL_CHAIN)
-    return options
 
 
 def _trust_certificates(certificates: Sequence[bytes]) -> CertificateOptions:
@@ -508,17 +536,27 @@ class _Handshake(Protocol):
             connection.set_verify(mode, self._certificate_checked)
 
     def handshakeCompleted(self) -> None:
-        certificate = self._connection().get_peer_certificate()
         try:
-            if certificate is None:
-                raise TLSFailed("the server has no certificate")
-            check_server(certificate.to_cryptography(), self._trust, self._host, self._aliases)
+            self._check(self._connection().get_peer_certificate())
         except TLSFailed as error:
             self.transport.abortConnection()
             self.completed.errback(error)
         else:
-            cast(DirectTLSProtocol, self.transport).on_alert = self._on_alert
+            secured = cast(DirectTLSProtocol, self.transport)
+            secured.on_alert = self._on_alert
+            # The alert protects against truncation by an attacker, who could replace an unverified server anyway.
+            secured.alert_optional = self._trust.legacy or self._trust.accepts_any
             self.completed.callback(self.transport)
+
+    def _check(self, certificate: X509 | None) -> None:
+        if certificate is None:
+            raise TLSFailed("the server has no certificate")
+        if self._trust.accepts_any:
+            return  # Many devices have certificates that OpenSSL can parse, but cryptography cannot.
+        try:
+            check_server(certificate.to_cryptography(), self._trust, self._host, self._aliases)
+        except (ValueError, InvalidVersion, DuplicateExtension, UnsupportedGeneralNameType, UnsupportedAlgorithm):
+            raise TLSFailed(MALFORMED_CERTIFICATE) from None
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         if not self.completed.called:

@@ -1,124 +1,245 @@
-"""Device addresses of an agent's endpoint, from its files to its service."""
+"""What the web servers of routers, cameras and controllers need from an agent."""
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
+from ssl import PEM_cert_to_DER_cert
+from tempfile import TemporaryDirectory
 
-from pico.access.authenticators.password_check import LIMIT
-from pico.access.store import AccessStore
-from pico.config.access import AccessRule
-from tests.agent.support import OK, request
-from tests.agent.test_rules import NEW_NODE, PASSWORD, RulesCase
+import msgspec
+from OpenSSL import SSL
+from OpenSSL.crypto import FILETYPE_ASN1, load_certificate
+from twisted.internet.interfaces import IOpenSSLContextFactory
+from twisted.protocols.tls import TLSMemoryBIOFactory
+from twisted.trial.unittest import SynchronousTestCase
+from zope.interface import implementer
+
+from pico.agent.backend import CLOSE_WAIT, MAX_WAITING
+from pico.config.agent import Connect, HTTPClient, ListenerConfig, ServiceTLS
+from pico.errors import ConfigError
+from pico.net.http.client import FRESH
+from tests.agent.support import OK, AgentNetwork, Service, request
 from tests.log_events import keep_log_events
+from tests.net.tls import Authority
 
-KEY = "k7m2q9xw4tn3hc5vd8"
-HOST = f"e--{KEY}.example.com".encode()
-CLIENT = b"x-pico-client: 192.0.2.1"
+GET = request(b"GET /")
+LAST = b"HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\nok"
+LAN = "192.168.7.1"
 
 
-class DeviceTests(RulesCase):
-    def setUp(self) -> None:
+class DeviceCase(SynchronousTestCase):
+    def start(self, addr="service:4000", host="service", port=4000, secured=None, **settings):
         self.log = keep_log_events(self)
-        self.state = self.mktemp()
-        self.store = AccessStore(Path(self.state) / "access")
-        self.store.note("", "e", url="https://e.example.com", devices={"Ada's phone": KEY})
-        closed = AccessRule(deny=("everyone",), path=("/admin/*",), origin="a.yaml:1")
-        checked = AccessRule(check="http://service:9091/", path=("/checked",), origin="a.yaml:2")
-        self.make(AccessRule(allow=("everyone",), path=("/open",)), closed, checked, PASSWORD, state=self.state)
+        self.net = AgentNetwork(ListenerConfig(endpoint_id="e", addr=addr, **settings))
+        self.service = Service(self.net.host(host), port, secured=secured)
+        self.net.start()
 
-    def ask(self, path: bytes = b"/", *lines: bytes, host: bytes = HOST) -> bytes:
-        head = [b"GET " + path, CLIENT, b"X-Forwarded-Host: " + host, b"X-Forwarded-Proto: https", *lines]
-        return self.net.fetch(request(*head, host=host))
+    @property
+    def warnings(self):
+        return "\n".join(self.log.messages("proxy.http"))
 
-    def status_at(self, host: bytes = HOST, path: bytes = b"/") -> bytes:
-        return self.ask(path, host=host)[9:12]
 
-    def test_device_gets_in_and_rules_that_deny_hold(self) -> None:
-        found = [self.status_at(path=path) for path in (b"/", b"/open", b"/admin/x", b"/a/../admin/x")]
-        self.assertEqual(found, [b"200", b"200", b"403", b"400"])
-        self.assertEqual([self.status_at(host) for host in (b"e.example.com", HOST.upper())], [b"401", b"200"])
-        self.assertGreater(self.store.last_use("", "e", "Ada's phone"), 0)
+class HeaderTests(DeviceCase):
+    def test_well_known_names_in_lower_case_get_their_usual_spelling(self):
+        self.start()
+        same = (b"x-own: 1", b"aCCept: a", b"RANGE: b")
+        self.net.request(request(b"GET /", b"cookie: a=b", b"soapaction:x", b"referer: /a", *same))
+        expected = request(b"GET /", b"Cookie: a=b", b"SOAPAction:x", b"Referer: /a", *same)
+        self.assertEqual(self.service.last.take(), expected)
 
-    def test_device_needs_no_login(self) -> None:
-        self.make(
-            AccessRule(login=("ada@example.com",)), node=[*NEW_NODE, b"x-pico-proxy-login: yes"], state=self.state
-        )
-        self.assertEqual([self.status_at(), self.status_at(b"e.example.com")], [b"200", b"401"])
+    def test_node_receives_a_flawed_response_as_strict_http(self):
+        self.start()
+        client = self.net.request(GET)
+        self.net.send(self.service.last, b"HTTP/1.1  200OK\r\r\nx\r\nTransfer-Encoding: chunked\n\n2\nok\n0\n\n")
+        self.assertEqual(client.take(), b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n")
+        self.assertEqual(self.service.open, [])
 
-    def test_service_knows_only_the_plain_host(self) -> None:
-        for path in (b"/", b"/open"):
-            self.ask(path, b"Origin: https://" + HOST, b"Destination: https://" + HOST + b":8443/b?c")
-            sent = self.service.last.take()
-            self.assertNotIn(KEY.encode(), sent)
-            for line in (b"Host: e.example.com", b"Destination: https://e.example.com:8443/b?c"):
-                self.assertIn(line + b"\r\n", sent)
 
-    def test_service_that_is_asked_about_a_request_knows_only_the_plain_host(self) -> None:
-        asked = self.net.service(9091, OK)
-        self.assertEqual(self.ask(b"/checked")[9:12], b"200")
-        self.assertIn(b"x-forwarded-host: e.example.com\r\n", asked.last.take().lower())
+class LimitTests(DeviceCase):
+    def limit(self, connections, **settings):
+        self.start(http_client=HTTPClient(max_conns=connections), **settings)
 
-    def test_redirects_and_cookies_stay_at_the_device_address(self) -> None:
-        self.service.answer = (
-            b"HTTP/1.1 302 Found\r\nLocation: https://e.example.com/a\r\nSet-Cookie: a=b; Domain=.e.example.com\r\n"
-            b"Link: <https://e.example.com.evil.test>, <https://the.e.example.com>\r\nContent-Length: 0\r\n\r\n"
-        )
-        answer = self.ask()
-        for line in (
-            b"Location: https://" + HOST + b"/a",
-            b"Set-Cookie: a=b; Domain=." + HOST,
-            b"Link: <https://e.example.com.evil.test>, <https://the.e.example.com>",
-            b"Cache-Control: private",
+    def settle(self):
+        for _ in range(2):
+            self.net.advance(CLOSE_WAIT)
+
+    def test_requests_wait_in_order_whether_or_not_connections_are_kept(self):
+        for response, connections in ((OK, 2), (LAST, 5)):
+            self.limit(2)
+            clients = [self.net.request(request(b"GET /%d" % number)) for number in range(5)]
+            for number in range(5):
+                self.assertLessEqual(len(self.service.open), 2)
+                (peer,) = (each for each in self.service.open if b"GET /%d " % number in each.received)
+                self.net.send(peer, response)
+                self.settle()
+            self.assertEqual(([each.take() for each in clients], len(self.service.peers)), ([OK] * 5, connections))
+            self.net.stop_all()
+
+    def test_cancelled_requests_leave_the_queue_and_free_their_connection(self):
+        self.limit(1)
+        first, second, _ = (self.net.request(request(b"GET /%d" % number)) for number in range(3))
+        self.net.close(second)
+        self.net.close(first)
+        self.settle()
+        self.assertEqual([peer.take()[:6] for peer in self.service.peers], [b"GET /0", b"GET /2"])
+
+    def test_idle_connection_that_cannot_be_used_is_closed_before_a_new_one_is_opened(self):
+        for first in (GET, request(b"GET /", b"Authorization: NTLM x")):
+            self.limit(1)
+            self.net.request(first)
+            self.net.send(self.service.last, OK)
+            self.net.advance(2 * FRESH)
+            self.net.request(request(b"POST /", b"Content-Length: 1", body=b"x"))
+            self.assertEqual(self.service.open, [])
+            self.settle()
+            self.assertEqual(self.service.last.take()[-5:], b"\r\n\r\nx")
+
+    def test_upgraded_connection_counts_until_it_ends(self):
+        self.limit(1)
+        upgraded = self.net.request(request(b"GET /", b"Connection: Upgrade", b"Upgrade: x"))
+        self.net.send(self.service.last, b"HTTP/1.1 101 S\r\nConnection: Upgrade\r\nUpgrade: x\r\n\r\n")
+        self.net.request(GET)
+        self.settle()
+        self.assertEqual(len(self.service.peers), 1)
+        upgraded.transport.abortConnection()
+        self.settle()
+        self.assertEqual(self.service.last.take(), GET)
+
+    def test_waiting_requests_fail_if_the_service_goes_down(self):
+        self.limit(1)
+        clients = [self.net.request(GET) for _ in range(3)]
+        self.service.stop_listening()
+        self.net.send(self.service.last, LAST)
+        self.settle()
+        self.assertEqual([each.take()[9:12] for each in clients], [b"200", b"502", b"502"])
+
+    def test_number_of_waiting_requests_is_limited(self):
+        self.limit(1)
+        clients = [self.net.request(GET) for _ in range(MAX_WAITING + 2)]
+        self.assertEqual([each.take()[9:12] for each in clients[-2:]], [b"", b"502"])
+
+    def test_limit_is_refused_for_http2(self):
+        self.assertRaises(ConfigError, self.limit, 1, http2=True)
+
+    def test_log_names_the_limit_once_if_a_service_drops_connections_while_it_serves_others(self):
+        self.start()
+        for serves_others, hints in ((False, 0), (True, 1), (True, 1)):
+            for _ in range(3):
+                self.net.request(GET)
+            for peer in self.service.open[serves_others:]:
+                peer.transport.abortConnection()
+            self.net.advance(1)
+            if not serves_others:
+                self.net.request(GET)
+            self.net.send(self.service.open[0], LAST)
+            self.assertEqual(self.warnings.count("--http-client.max-conns (http_client.max_conns) to 6"), hints)
+
+
+class RedirectTests(DeviceCase):
+    def redirect(self, location, **settings):
+        """Return where the visitor is sent."""
+        self.start(f"{LAN}:82", LAN, 82, **settings)
+        for _ in range(2):
+            client = self.net.request(GET)
+            self.net.send(
+                self.service.last, f"HTTP/1.1 302 \r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n".encode()
+            )
+        return client.take().split(b"\r\n")[1].decode().removeprefix("Location: ")
+
+    def test_log_names_rewrite_host_once_and_without_the_query(self):
+        for origin in (f"http://{LAN}:82", f"http://{LAN}", "http://e.test:82", "http://10.0.0.1", f"https://{LAN}"):
+            self.assertEqual(self.redirect(f"{origin}/?secret"), f"{origin}/?secret")
+            self.assertIn(f"redirects visitors to {origin}, ", self.warnings)
+            self.assertEqual((self.warnings.count("--rewrite-host"), self.warnings.count("secret")), (1, 0))
+
+    def test_rewriting_the_host_covers_the_address_of_the_service(self):
+        for settings in ({"rewrite_host": True}, {"host_header": "device.lan"}):
+            for origin in (f"http://{LAN}:82", f"http://{LAN}"):
+                self.assertEqual((self.redirect(f"{origin}/a", **settings), self.warnings), ("http://e.test/a", ""))
+
+    def test_redirect_to_https_is_not_turned_into_a_loop(self):
+        self.assertEqual(self.redirect(f"https://{LAN}/", rewrite_host=True), f"https://{LAN}/")
+        self.assertIn("if that is the service's HTTPS port, give the agent that address", self.warnings)
+
+    def test_other_redirects_are_not_logged(self):
+        for location in ("/a", "http://e.test/a", "https://example.com:82/", "http://127.0.0.1:5000/callback"):
+            self.assertEqual((self.redirect(location), self.warnings), (location, ""))
+
+
+@implementer(IOpenSSLContextFactory)
+class _Context:
+    def __init__(self, context):
+        self.getContext = lambda: context
+
+
+def with_malformed_certificate(context: SSL.Context, path: str) -> None:
+    """Give a context the certificate in a file, with a version that only OpenSSL accepts."""
+    encoded = PEM_cert_to_DER_cert(Path(path).read_text()).replace(b"\xa0\x03\x02\x01\x02", b"\xa0\x03\x02\x01\x03", 1)
+    context.use_certificate(load_certificate(FILETYPE_ASN1, encoded))
+
+
+class OldTLSTests(DeviceCase):
+    def setUp(self):
+        folder = Path(self.enterContext(TemporaryDirectory()))
+        authority = Authority()
+        self.cert, self.key = authority.write_files(folder, "service")
+        self.ca = str(folder / "ca.pem")
+        Path(self.ca).write_bytes(authority.certificate)
+
+    def ask(self, tls, version=SSL.TLS1_2_VERSION, malformed=False):
+        context = SSL.Context(SSL.TLS_METHOD)
+        context.set_cipher_list(b"ALL:@SECLEVEL=0")
+        context.set_max_proto_version(version)
+        context.use_certificate_file(self.cert)
+        if malformed:
+            with_malformed_certificate(context, self.cert)
+        context.use_privatekey_file(self.key)
+
+        def secured(factory, host, clock):
+            return TLSMemoryBIOFactory(_Context(context), False, factory, clock)
+
+        self.start("https://service:4000", secured=secured, tls=tls)
+        return self.net.request(GET)
+
+    def test_old_versions_need_the_option_which_the_error_names(self):
+        for version in (SSL.TLS1_VERSION, SSL.TLS1_1_VERSION):
+            self.assertIn(b" 502 ", self.ask(ServiceTLS(insecure_skip_verify=True), version).take())
+            self.assertIn("--tls-legacy (tls.legacy)", self.warnings)
+            self.ask(ServiceTLS(root_cas=self.ca, legacy=True), version)
+            self.assertEqual(self.service.last.take(), GET)
+
+    def test_certificate_is_still_verified(self):
+        self.assertIn(b" 502 ", self.ask(ServiceTLS(legacy=True), SSL.TLS1_VERSION).take())
+        self.assertIn("set tls.root_cas", self.warnings)
+
+    def test_tunnel_has_no_such_option(self):
+        self.assertNotIn("legacy", msgspec.structs.asdict(Connect().tls))
+
+    def test_malformed_certificate_is_accepted_only_without_verification(self):
+        self.ask(ServiceTLS(insecure_skip_verify=True), malformed=True)
+        self.assertEqual(self.service.last.take(), GET)
+        client = self.ask(ServiceTLS(insecure_skip_verify=True, pinned_keys=("sha256//x",)), malformed=True)
+        self.assertIn(b" 502 ", client.take())
+        self.assertIn("its certificate is malformed", self.warnings)
+
+    def test_response_without_a_length_is_complete_only_after_an_orderly_close(self):
+        def cut_record(secured):
+            secured.transport.write(b"\x17\x03\x03\x00\x20abc")
+            secured.transport.loseConnection()
+
+        strict, legacy = ServiceTLS(root_cas=self.ca), ServiceTLS(root_cas=self.ca, legacy=True)
+        for tls, close, complete in (
+            (strict, lambda secured: secured.loseConnection(), True),
+            (legacy, lambda secured: secured.transport.loseConnection(), True),
+            (ServiceTLS(insecure_skip_verify=True), lambda secured: secured.transport.loseConnection(), True),
+            (legacy, lambda secured: secured.transport.abortConnection(), False),
+            (legacy, cut_record, False),
+            (strict, lambda secured: secured.transport.loseConnection(), False),
         ):
-            self.assertIn(line + b"\r\n", answer)
-        # Responses to others have nothing of it, although their headers are the same.
-        self.assertIn(b"Location: https://e.example.com/a\r\n", self.ask(b"/open", host=b"e.example.com"))
-
-    def test_browsers_are_refused(self) -> None:
-        answer = self.ask(b"/", b"Sec-Fetch-Mode: navigate", b"Accept: text/html")
-        self.assertEqual(answer[9:12], b"403")
-        self.assertIn(b"This address is for an app", answer)
-        self.assertNotIn(KEY.encode(), answer)
-
-    def test_app_with_a_revoked_address_does_not_lock_out_other_devices(self) -> None:
-        wrong = HOST.replace(b"k7", b"k8")
-        self.assertEqual({self.status_at(wrong) for _ in range(2 * LIMIT)}, {b"403"})
-        self.assertEqual([self.status_at(), self.status_at(b"e.example.com")], [b"200", b"401"])
-
-    def test_client_that_guesses_keys_cannot_recognize_the_right_one(self) -> None:
-        guesses = [HOST.replace(b"k7", b"a%c" % letter) for letter in b"abcdefghjk"[:LIMIT]]
-        self.assertEqual([self.status_at(host) for host in (*guesses, HOST)], [*[b"403"] * LIMIT, b"429"])
-
-    def test_device_stands_in_for_one_rule(self) -> None:
-        self.make(AccessRule(password="heron", path=("/admin/*",)), PASSWORD, state=self.state)
-        for entry, expected in ((KEY, [b"200", b"401"]), (f"{KEY} /admin/*", [b"401", b"200"])):
-            self.store.note("", "e", devices={"Ada's phone": entry})
-            self.assertEqual([self.status_at(path=path) for path in (b"/", b"/admin/x")], expected)
-
-    def test_device_and_its_websocket_end_while_the_agent_runs(self) -> None:
-        self.service.answer = b"HTTP/1.1 101 Switching\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
-        upgrade = (b"Connection: Upgrade", b"Upgrade: websocket")
-        client = self.net.request(request(b"GET /", CLIENT, b"X-Forwarded-Host: " + HOST, *upgrade, host=HOST))
-        self.assertEqual(client.received[9:12], b"101")
-        self.net.advance(20)
-        self.assertFalse(self.service.last.over)
-        self.store.note("", "e", devices={})
-        self.net.advance(20)
-        self.assertTrue(self.service.last.over)
-        self.assertEqual(self.status_at(), b"403")
-
-    def test_damaged_file_revokes_all_devices_and_links(self) -> None:
-        (path,) = (Path(self.state) / "access").glob("*.json")
-        before = path.stat().st_mtime
-        path.write_text("{")
-        os.utime(path, (before + 1, before + 1))
-        self.assertEqual(self.status_at(), b"403")
-        self.assertGreater(self.store.find("", "e").links_ended, before)
-
-    def test_keys_stay_out_of_logs(self) -> None:
-        self.service.answer = b"HTTP/1.1 421 Misdirected Request\r\nContent-Length: 0\r\n\r\n"
-        self.ask(b"/?next=https://" + HOST)
-        text = "\n".join([*self.log.messages("proxy.http"), *(str(record) for record in self.log.records())])
-        self.assertIn("seems to reject the host e--********.example.com", text)
-        self.assertNotIn(KEY, text)
+            client = self.ask(tls)
+            self.net.send(self.service.last, b"HTTP/1.0 200 OK\r\n\r\nok")
+            self.net.advance(0)
+            close(self.service.last.transport)
+            self.net.advance(1)
+            self.assertEqual(client.take().endswith(b"ok\r\n0\r\n\r\n"), complete, (tls, close))
+        self.assertIn("close_notify alert of TLS; allow that with --tls-legacy", self.warnings)

@@ -186,7 +186,7 @@ class HostRewriterTests(SynchronousTestCase):
     def test_pages_of_the_client_host_become_pages_of_the_service(self) -> None:
         for sent, seen in (
             (b"Origin: https://e.test", b"Origin: http://own:4000"),
-            (b"origin:http://E.TEST", b"origin: http://own:4000"),
+            (b"origin:http://E.TEST", b"Origin: http://own:4000"),
             (b"Referer: https://e.test/", b"Referer: http://own:4000/app/"),
             (b"Referer: https://e.test/a?b=https://e.test/", b"Referer: http://own:4000/app/a?b=https://e.test/"),
         ):

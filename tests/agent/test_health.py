@@ -93,6 +93,7 @@ class ProbeTests(SynchronousTestCase):
         for answer, expected in (
             (b"HTTP/1.1 200 OK\r\n", ""),
             (b"HTTP/1.0 302 Found\r\n", ""),
+            (b"\r\nhttp/1.0  200OK\n", ""),
             (b"HTTP/1.1 503 Service Unavailable\r\n", "status 503"),
             (b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 200 OK\r\n", ""),
             (b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n", None),

@@ -45,7 +45,7 @@ class YAMLTests(SynchronousTestCase):
         self.assertNotIn("hunter2", shown)
         lines = [" ".join(line.split()) if "#" in line else line for line in shown.splitlines()]
         self.assertEqual(
-            lines[:43] + lines[49:52],
+            lines[:44] + lines[50:54],
             [
                 "listeners:",
                 "- endpoint_id: one # f:7",
@@ -87,12 +87,14 @@ class YAMLTests(SynchronousTestCase):
                 'server_name: "" # default',
                 "pinned_keys: [] # default",
                 "insecure_skip_verify: false # default",
+                "legacy: false # default",
                 "    access_log:",
                 "level: info # default",
                 "disable: false # default",
                 "    http_client:",
                 "idle_conn_timeout: 1m30s # default",
                 "max_idle_conns: 5 # f:9",
+                "max_conns: 0 # default",
             ],
         )
         for line in (

@@ -403,6 +403,22 @@ TARGETS = (
         ),
     ),
     Target(
+        "HTTP responses of devices",
+        lambda pieces: http_events(fetch(pieces, b"GET", ended=True, lenient=True)),
+        (
+            b"\r\nhttp/1.1  200OK\r\r\nno colon\r\nA: \x01\r\n b\r\nContent-Length: 2\r\n\r\nok",
+            _OK + b"Transfer-Encoding: chunked\r\n\r\n2\nok\n2;a\r\n\r\n\r\n0\n\n",
+            _OK + b"Transfer-Encoding: chunked\n\n2\r\nok\n0\r\nX: y\nZ: y\r\n\n",
+        ),
+        _HTTP_WORDS,
+        (
+            (_OK + b"X: y", b"\r", b"\n\r\n"),
+            (_OK, b"x\n", b"\n"),
+            (_OK + b"Transfer-Encoding: chunked\r\n\r\n", b"1\na\n", b"0\n\n"),
+            (_OK + b"Transfer-Encoding: chunked\r\n\r\n", b"1\na\r\n", b"0\n\n"),
+        ),
+    ),
+    Target(
         "HTTP responses",
         lambda pieces: http_events(fetch(pieces, b"GET", ended=True)),
         (

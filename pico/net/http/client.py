@@ -470,6 +470,15 @@ class Pool:
         self._idle.popleft().close()
         return True
 
+    def drop_any(self) -> bool:
+        """Like :meth:`drop_oldest`, but close a private connection if there is no other."""
+        if self._idle or not self._private:
+            return self.drop_oldest()
+        client = next(iter(self._private))
+        del self._private[client]
+        client.close()
+        return True
+
     def drop_before(self, time: float) -> None:
         """Close the connections that became idle at or before ``time``."""
         while self._idle and self._idle[0].idle_since <= time:

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, cast
 
+from twisted.internet.error import ConnectionDone
 from twisted.internet.interfaces import IHalfCloseableProtocol, IProtocol, IPushProducer, ITransport
+from twisted.protocols.policies import ProtocolWrapper
 from twisted.python.failure import Failure
 from zope.interface import classImplements
 
@@ -82,6 +84,10 @@ class HTTP1ClientProtocol(HTTPClientProtocol):
         pass
 
     def connectionLost(self, reason: Failure) -> None:
+        # TLS reports no half-close. A reset, or a missing close_notify alert, has another reason than ConnectionDone.
+        unframed = self._core.reading is Reading.EOF
+        if unframed and isinstance(self.transport, ProtocolWrapper) and isinstance(reason.value, ConnectionDone):
+            self.events_received(self._core.receive_eof())
         super().connectionLost(reason)
         self._out.clear()
 

@@ -16,6 +16,7 @@ from pico.wire.http1.parser import (
     encode_chunk,
     encode_last_chunk,
     parse_response,
+    repair_lines,
     repair_response,
 )
 
@@ -263,7 +264,7 @@ class ClientConnection:
         except RemoteProtocolError:
             self.keep_alive = False
             try:
-                raw = repair_response(raw)
+                raw = repair_response(repair_lines(raw) if self._limits.lenient else raw)
                 return parse_response(raw, self._cache, self._limits, self._method, self.upgrading)
             except RemoteProtocolError as error:
                 raise self._head.fault(raw + b"\r\n\r\n", complete=True) or error from None
@@ -285,6 +286,8 @@ class ClientConnection:
             if not self._chunks.read(data, events):
                 return b""
             rest = self._chunks.rest
+            if self._chunks.repaired:
+                self.keep_alive = False
             self._chunks = None
             self.reading = _R_IDLE
             return rest

@@ -155,6 +155,8 @@ class HTTP1Limits:
     :ivar trailers: trailer lines.
     :ivar interim: 1xx responses before the final one.
     :ivar hostless: whether requests of HTTP/1.1 may lack the Host header, as those of many health checks do.
+    :ivar lenient: whether responses may also have the flaws that browsers forgive in devices; see
+        :func:`pico.wire.http1.parser.repair_lines`. Requests are not affected.
     """
 
     start_line: int = 16_384
@@ -165,6 +167,7 @@ class HTTP1Limits:
     trailers: int = 64
     interim: int = 1_000
     hostless: bool = False
+    lenient: bool = False
 
 
 DEFAULT_LIMITS: Final = HTTP1Limits()

@@ -1,7 +1,7 @@
 """Parsing of heads (RFC 9112 sections 2 to 6) and chunked bodies (section 7.1).
 
-Requests are parsed strictly. Responses may deviate where RFC 9112 allows a recipient to accept it: their framing is
-written anew, so no client can read them differently.
+Requests are parsed strictly. Responses may deviate where RFC 9112 allows a recipient to accept it, and further if the
+limits are ``lenient``: their framing is written anew, so no client can read them differently.
 
 The result never depends on how the input was split. Errors carry the status for a request; the client's connection
 reports all of them as 502.
@@ -36,6 +36,10 @@ _STATUS_LINE: Final = re.compile(rb"HTTP/(\d)\.(\d) ([1-9]\d\d)(?: ([^\x00-\x08\
 _ABSOLUTE: Final = re.compile(rb"https?://([^/?]+)(.*)", re.IGNORECASE)
 _NOT_ASCII: Final = re.compile(rb"[\x80-\xff]")
 _FOLD: Final = re.compile(rb"\n[ \t]++")
+_LOOSE_STATUS_LINE: Final = re.compile(rb"(?i:HTTP)/(1\.\d)[ \t]++(\d{3})(?!\d)[ \t]*+(.*)")
+_CONTROL: Final = re.compile(rb"[\x01-\x08\x0b\x0c\x0e-\x1f\x7f]")
+_FRAMING_NAME: Final = re.compile(rb"content-length|transfer-encoding", re.IGNORECASE)
+_EMPTY_LINE: Final = re.compile(rb"(?:\A|\n)\r?\n")
 
 #: A response may have this many times as many header lines as a request.
 _MORE_IN_RESPONSES: Final = 4
@@ -247,11 +251,37 @@ def repair_response(head: bytes) -> bytes:
     return b"\r\n".join([start, *lines])
 
 
-def _line_ending_fault(data: bytes | bytearray, start: int, lf_allowed: bool = False) -> tuple[int, str] | None:
+def repair_lines(head: bytes) -> bytes:
+    """Repair the flaws in a response head that browsers forgive, before :func:`repair_response` repairs the others.
+
+    - The status line follows an empty line, is in lower case, or has too many or too few spaces.
+    - Lines end with several CRs.
+    - Control characters become spaces (RFC 9110 section 5.5), and lines that are not headers are dropped.
+
+    A line stays invalid if it may concern the framing, or if it has a NUL or a CR that others take for its end.
+    """
+    start, *others = [line.rstrip(b"\r") for line in head.removeprefix(b"\r\n").removeprefix(b"\n").split(b"\n")]
+    match = _LOOSE_STATUS_LINE.fullmatch(_CONTROL.sub(b" ", start))
+    lines = [start if match is None else b"HTTP/%b %b %b" % match.groups()]
+    for line in _FOLD.sub(b" ", b"\n".join(others)).split(b"\n") if others else others:
+        name, colon, _ = line.partition(b":")
+        if not line:
+            raise RemoteProtocolError(502, "CR without LF")  # It is unclear whether the head ends here.
+        if b"\r" in line or b"\0" in line or _FRAMING_NAME.search(name) is not None:
+            lines.append(line)
+        elif colon and TOKEN.fullmatch(name.rstrip(b" \t")) is not None:
+            lines.append(_CONTROL.sub(b" ", line))
+    return b"\n".join(lines)
+
+
+def _line_ending_fault(
+    data: bytes | bytearray, start: int, lf_allowed: bool = False, crs_allowed: bool = False
+) -> tuple[int, str] | None:
     """Find the first line ending other than CRLF (RFC 9112 section 2.2).
 
     :param start: where to begin; earlier bytes have been checked.
     :param lf_allowed: whether LF alone may end a line.
+    :param crs_allowed: whether several CRs may precede the LF.
     :return: the position of the offending byte and a description of the error, or ``None``.
     """
     bare_lf = -1 if lf_allowed else data.find(b"\n", start)
@@ -259,7 +289,7 @@ def _line_ending_fault(data: bytes | bytearray, start: int, lf_allowed: bool = F
         bare_lf = data.find(b"\n", bare_lf + 1)
     position = data.find(b"\r", max(0, start - 1), None if bare_lf < 0 else bare_lf)
     while 0 <= position < len(data) - 1:
-        if data[position + 1] != 0x0A:
+        if data[position + 1] != 0x0A and not (crs_allowed and data[position + 1] == 0x0D):
             return position + 1, "CR without LF"
         position = data.find(b"\r", position + 1, None if bare_lf < 0 else bare_lf)
     return None if bare_lf < 0 else (bare_lf, "line not ended by CRLF")
@@ -272,10 +302,20 @@ class HeadBuffer:
     :ivar ended_by_crlf: whether the last line of the last head, and the empty line after it, ended with CRLF.
     """
 
-    __slots__ = ("_max_bytes", "_max_line", "_of_requests", "_scanned", "_skipped_line", "ended_by_crlf", "part")
+    __slots__ = (
+        "_lenient",
+        "_max_bytes",
+        "_max_line",
+        "_of_requests",
+        "_scanned",
+        "_skipped_line",
+        "ended_by_crlf",
+        "part",
+    )
 
     def __init__(self, limits: HTTP1Limits, of_requests: bool) -> None:
         """:param of_requests: whether these are heads of requests rather than responses."""
+        self._lenient = limits.lenient
         self._max_bytes = limits.header_bytes
         self._max_line = limits.start_line
         self._of_requests = of_requests
@@ -355,7 +395,7 @@ class HeadBuffer:
         requests = self._of_requests
         max_line = self._max_line
         faults: list[tuple[int, int, str]] = []
-        ending = _line_ending_fault(data, start, lf_allowed=not requests)
+        ending = _line_ending_fault(data, start, lf_allowed=not requests, crs_allowed=self._lenient and not requests)
         if ending is not None:
             faults.append((ending[0], 400, ending[1]))
         if not complete and len(data) >= self._max_bytes:
@@ -393,12 +433,14 @@ _NOT_IN_TRAILERS: Final = frozenset(
 
 class _Expect(enum.Enum):
     SIZE = "the line with a chunk's size"
+    LOOSE_SIZE = "the line with a chunk's size, which may end with LF alone"
     DATA = "a chunk's data"
     END = "the CRLF after a chunk"
     TRAILERS = "the trailers"
 
 
 _SIZE: Final = _Expect.SIZE
+_LOOSE_SIZE: Final = _Expect.LOOSE_SIZE
 _DATA: Final = _Expect.DATA
 _END: Final = _Expect.END
 _TRAILERS: Final = _Expect.TRAILERS
@@ -408,9 +450,10 @@ class ChunkedReader:
     """Decodes one chunked body (RFC 9112 section 7.1).
 
     :ivar rest: an incomplete line; after the end of the body, what follows it.
+    :ivar repaired: whether a line has ended with LF alone, so that the connection must not be reused.
     """
 
-    __slots__ = ("_cache", "_expect", "_left", "_limits", "_of_request", "_scanned", "rest")
+    __slots__ = ("_cache", "_expect", "_left", "_limits", "_of_request", "_scanned", "repaired", "rest")
 
     def __init__(self, cache: HeaderCache, limits: HTTP1Limits, of_request: bool) -> None:
         """:param of_request: whether this is the body of a request rather than a response."""
@@ -420,7 +463,12 @@ class ChunkedReader:
         self._left = 0
         self._of_request = of_request
         self._scanned = 0
+        self.repaired = False
         self.rest = b""
+
+    @property
+    def _lenient(self) -> bool:
+        return self._limits.lenient and not self._of_request
 
     def read(self, data: bytes, events: list[Event]) -> bool:
         """Decode bytes and append to ``events``. The data of all chunks in one call is joined into a single event.
@@ -459,7 +507,12 @@ class ChunkedReader:
                 self._expect = _END
             elif expect is _END:
                 if not b"\r\n".startswith(data[position : position + 2]):
-                    raise RemoteProtocolError(400, "chunk longer than its size")
+                    if data[position] != 0x0A or not self._lenient:
+                        raise RemoteProtocolError(400, "chunk longer than its size")
+                    position += 1
+                    self.repaired = True
+                    self._expect = _LOOSE_SIZE
+                    continue
                 if end - position < 2:
                     self.rest = data[position:]
                     return end
@@ -468,6 +521,9 @@ class ChunkedReader:
             elif expect is _SIZE:
                 found = data.find(b"\r\n", position)
                 if found < 0 or found - position > self._limits.chunk_line:
+                    if self._lenient:
+                        self._expect = _LOOSE_SIZE
+                        continue
                     self._keep(data[position:])
                     if len(self.rest) > self._limits.chunk_line + 1:
                         raise RemoteProtocolError(400, "chunk extension too long")
@@ -487,18 +543,41 @@ class ChunkedReader:
                 pattern = _CHUNK_LINE if self._of_request else _CHUNK_LINE_OF_RESPONSE
                 match = pattern.fullmatch(data, position, found)
                 if match is None:
+                    if self._lenient:
+                        self._expect = _LOOSE_SIZE
+                        continue
                     fault = _line_ending_fault(data[position : found + 2], 0)
                     raise RemoteProtocolError(400, fault[1] if fault else "malformed chunk size")
                 self._left = int(match.group(1), 16)
                 position = found + 2
                 self._expect = _DATA if self._left else _TRAILERS
-            else:
+            elif expect is _TRAILERS:
                 break
+            else:
+                position = self._read_loose_size(data, position)
         return position
+
+    def _read_loose_size(self, data: bytes, position: int) -> int:
+        """Read a size line that may end with LF alone, and return the offset after it."""
+        most = self._limits.chunk_line
+        line, end, _ = data[position : position + most + 2].partition(b"\n")
+        if len(line.removesuffix(b"\r")) > most:
+            raise RemoteProtocolError(400, "chunk extension too long")
+        if not end:
+            self.rest = line
+            return len(data)
+        match = _CHUNK_LINE_OF_RESPONSE.fullmatch(line.removesuffix(b"\r"))
+        if match is None:
+            raise RemoteProtocolError(400, "malformed chunk size")
+        if not line.endswith(b"\r"):
+            self.repaired = True
+        self._left = int(match.group(1), 16)
+        self._expect = _DATA if self._left else _TRAILERS
+        return position + len(line) + 1
 
     def _keep(self, part: bytes) -> None:
         """Buffer incomplete lines until more data arrives. Raise an error if they already contain a bad line ending."""
-        fault = _line_ending_fault(part, self._scanned)
+        fault = _line_ending_fault(part, self._scanned, self._lenient)
         if fault:
             raise RemoteProtocolError(400, fault[1])
         self._scanned = max(0, len(part) - 1)
@@ -511,6 +590,12 @@ class ChunkedReader:
             events.append(END)
             return True
         limits = self._limits
+        empty = _EMPTY_LINE.search(data) if self._lenient else None
+        if empty is not None:
+            strict = data[: empty.end()].replace(b"\r\n", b"\n").replace(b"\n", b"\r\n")
+            if len(strict) > empty.end():
+                self.repaired = True
+                return self._read_trailers(strict + data[empty.end() :], events)
         found = data.find(b"\r\n\r\n")
         if found < 0 or found > limits.trailer_bytes:
             self._keep(data)

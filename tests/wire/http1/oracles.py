@@ -10,7 +10,7 @@ import httptools
 
 from pico.wire.events import Failed
 from pico.wire.http1.client import ClientConnection
-from pico.wire.http1.events import Data, EndOfMessage, Event, RequestHead, ResponseHead
+from pico.wire.http1.events import Data, EndOfMessage, Event, HTTP1Limits, RequestHead, ResponseHead
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.http1.server import Reading, ServerConnection, Writing
 
@@ -192,9 +192,11 @@ def requests_httptools(data: bytes) -> list[Message]:
     return heard.messages
 
 
-def fetch(pieces: Iterable[bytes], method: bytes = b"GET", *, ended: bool = False) -> list[Event]:
+def fetch(
+    pieces: Iterable[bytes], method: bytes = b"GET", *, ended: bool = False, lenient: bool = False
+) -> list[Event]:
     """Read the response to a request, which asks for an upgrade if it is a GET."""
-    connection = ClientConnection(HeaderCache())
+    connection = ClientConnection(HeaderCache(), HTTP1Limits(lenient=lenient))
     upgrade = b"x" if method == b"GET" else None
     connection.send_request(method, b"/", [b"Host: a"], upgrade=upgrade)
     connection.send_end()
