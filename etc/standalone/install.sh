@@ -12,12 +12,12 @@ fail() { echo "install.sh: $*" >&2; exit 1; }
 download() {
     if command -v curl >/dev/null; then
         curl --fail --silent --show-error --location --proto =https --output "$scratch/$1" "$address/$1"
-    elif command -v wget >/dev/null; then
+    elif wget --version 2>/dev/null | grep -q '^GNU Wget'; then
         # wget cannot refuse redirects to plain HTTP, so its log is searched for them.
         wget --server-response --output-file="$scratch/log" --output-document="$scratch/$1" "$address/$1" &&
             ! grep -qiE '^ *location: *(http|ftp):' "$scratch/log"
     else
-        fail "downloading needs curl or wget; install one of them"
+        fail "downloading needs curl or GNU wget, because BusyBox's wget may accept any certificate; install one of them"
     fi || fail "cannot download $address/$1 over HTTPS; check the address"
 }
 

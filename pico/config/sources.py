@@ -386,6 +386,9 @@ class _FileReader:
         if isinstance(node, Scalar) and node.empty:
             if leaf.setting.items is EndpointRules:
                 self._fault(line, path, "must not be empty; add rules for an endpoint, or remove the setting")
+            elif path[-1].startswith("max_") and not leaf.default:
+                problem = "ignored, because it is empty, so it sets no limit; write a value, or remove the setting"
+                self.ignored.append(Fault(self._source, line, ".".join(path), problem))
             return
         if isinstance(node, Scalar) and node.faulty:
             self.faulty.add(leaf.path)

@@ -108,10 +108,13 @@ def parse_size(text: str) -> int:
 
 
 def parse_bandwidth(text: str) -> int:
-    """Read a size per second. A unit such as ``Mb`` is an error, because for a bandwidth it usually means bits."""
-    if _SIZE.fullmatch(text.strip()) and text.strip().endswith("b"):
+    """Read a size per second, such as ``2MB`` or ``2 MB/s``. A unit such as ``Mb`` is an error, because for a bandwidth
+    it usually means bits.
+    """
+    size = text.strip().removesuffix("/s").rstrip()
+    if re.search(r"bits?$|bps$", size) or (_SIZE.fullmatch(size) and size.endswith("b")):
         raise ValueError(f"{quoted(text)} looks like bits; write bytes, such as 2MB for 16 Mbit/s")
-    return parse_size(text)
+    return parse_size(size or text)
 
 
 def format_size(size: int) -> str:

@@ -7,6 +7,7 @@ import socket
 import ssl
 import sys
 from collections.abc import Collection
+from contextlib import suppress
 from typing import cast
 
 from pico.config.sections import ClientTLS
@@ -124,18 +125,30 @@ def load_system_authorities(context: ssl.SSLContext) -> None:
         context.load_verify_locations(bundle)
 
 
-def overlooked_bundle() -> str:
-    """Return the system's file of CAs if Python was built for another system and so does not find it; else ``""``."""
+def overlooked_bundle(platform: str = sys.platform) -> str:
+    """Return a file of CAs that Python would not load by itself; else ``""``.
+
+    That is the system's file if Python was built for another system. On Windows, it is Mozilla's list: Windows
+    downloads most roots only when its own TLS library needs them, so a fresh installation lacks them.
+    """
     paths = ssl.get_default_verify_paths()
     is_chosen = paths.openssl_cafile_env in os.environ or paths.openssl_capath_env in os.environ
-    if is_chosen or paths.cafile or (paths.capath and sys.platform != "darwin") or sys.platform == "win32":
+    if platform == "win32" and not is_chosen:
+        with suppress(ImportError):  # An installation with only an agent's packages may lack it.
+            import certifi
+
+            return certifi.where()
+    if is_chosen or paths.cafile or (paths.capath and platform != "darwin") or platform == "win32":
         return ""
     return next(filter(os.path.isfile, _BUNDLES), "")
 
 
 def default_context() -> ssl.SSLContext:
     """Create a client's context that trusts the system's CAs."""
-    return ssl.create_default_context(cafile=overlooked_bundle() or None)
+    context = ssl.create_default_context()
+    if bundle := overlooked_bundle():
+        context.load_verify_locations(bundle)
+    return context
 
 
 def make_context(tls: ClientTLS, setting: str) -> ssl.SSLContext:

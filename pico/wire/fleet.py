@@ -8,8 +8,10 @@ All binary values are written in URL-safe Base64 without padding.
 
 from __future__ import annotations
 
+import re
 import zlib
 from base64 import urlsafe_b64encode
+from contextlib import suppress
 from typing import Annotated, Final
 
 import msgspec
@@ -46,6 +48,9 @@ INVITATION_PREFIX: Final = "pico1_"
 MAX_SIZE: Final = 16_384
 
 _CHECKSUM_BYTES: Final = 4
+
+#: The maximum number of lines into which an invitation may have been wrapped.
+_MAX_LINES: Final = 1000
 
 _Short = Annotated[str, msgspec.Meta(max_length=255)]
 
@@ -84,21 +89,36 @@ class Invitation(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
 
     @classmethod
     def parse(cls, text: str) -> Invitation:
-        """Read an invitation. White space is ignored, because mail programs wrap long lines.
+        """Find the invitation in a text, such as a mail or a JSON object.
 
-        :raises ValueError: the text is not a whole invitation. The message does not repeat the text.
+        :raises ValueError: the text has no whole invitation, or different ones. The message does not repeat the text.
         """
-        text = "".join(text.removeprefix("\N{BYTE ORDER MARK}").split())
-        if not text.startswith(INVITATION_PREFIX):
+        _, *candidates = re.split(r"\s*".join(INVITATION_PREFIX), text)
+        if not candidates:
             raise ValueError(f"an invitation begins with {INVITATION_PREFIX}; get one with 'pico fleet invite'")
-        try:
-            data = decode_segment(text[len(INVITATION_PREFIX) : MAX_SIZE].encode("ascii"))
-            content, checksum = data[:-_CHECKSUM_BYTES], data[-_CHECKSUM_BYTES:]
-            if zlib.crc32(content) == int.from_bytes(checksum):
-                return msgspec.msgpack.decode(content, type=cls)
-        except ValueError:
-            pass
-        raise ValueError("the invitation is incomplete or was changed; copy all of it again")
+        found = {each.secret: each for each in map(cls._at_start, candidates) if each is not None}
+        if not found:
+            raise ValueError("the invitation is incomplete or was changed; copy all of it again")
+        if len(found) > 1:
+            raise ValueError(f"the text has {len(found)} different invitations; copy only the one for this machine")
+        return found.popitem()[1]
+
+    @classmethod
+    def _at_start(cls, text: str) -> Invitation | None:
+        """Read the invitation with which a text begins, without its prefix.
+
+        Mail programs wrap and quote long lines, so other characters are skipped, and only the checksum tells after
+        which word the invitation ends.
+        """
+        encoded = b""
+        for word in re.findall(r"\\[nr]|([A-Za-z0-9_-]+)", text[: 2 * MAX_SIZE])[:_MAX_LINES]:
+            encoded += word.encode("ascii")
+            with suppress(ValueError):
+                data = decode_segment(encoded[:MAX_SIZE])
+                content, checksum = data[:-_CHECKSUM_BYTES], data[-_CHECKSUM_BYTES:]
+                if zlib.crc32(content) == int.from_bytes(checksum):
+                    return msgspec.msgpack.decode(content, type=cls)
+        return None
 
 
 class Challenge(msgspec.Struct, frozen=True):

@@ -154,6 +154,18 @@ class JoinTests(SystemTestCase):
         self.testbed.start("agent", agent, environment=self.environment)
         self.assert_served(["e"])
 
+    def test_variable_for_the_admin_port_does_not_divert_a_join(self):
+        self.start_node()
+        self.environment["PICO_SERVER__URL"] = f"http://127.0.0.1:{self.node.admin}"
+        done = self.pico("join", self.invite("home"))
+        self.assertEqual((done.returncode, done.stderr), (0, ""))
+
+    def test_settings_can_be_shown_before_the_machine_has_joined(self):
+        done = self.pico("config", "show", "agent", f"--connect.identity={self.file}")
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.assertIn(str(self.file), done.stdout)
+        self.assertIn("there is no identity in", done.stderr)
+
     def test_invitation_is_hidden_in_the_list_of_processes_and_a_failed_join_changes_nothing(self):
         self.start_node()
         with socket.create_server(("127.0.0.1", 0)) as silent:

@@ -78,6 +78,17 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return f"{self.tenant}/{self.name}" if self.tenant else self.name
 
 
+class NotJoined(ConfigError):
+    """The settings name an identity that does not exist yet.
+
+    :ivar loaded: the configuration, which is otherwise valid.
+    """
+
+    def __init__(self, text: str, loaded: Loaded[AgentConfig]) -> None:
+        super().__init__(text)
+        self.loaded = loaded
+
+
 def digest_of(invitation: Invitation) -> str:
     """Return a text by which an invitation is recognized, without its secret."""
     return sha256(f"identity {invitation.secret}".encode()).hexdigest()[:16]
@@ -144,11 +155,17 @@ def use_identity(loaded: Loaded[AgentConfig], path: str, saved: Collection[str])
     fleet = _fleet_of(connect, path)
     has_url = "connect.url" in origins and "connect.url" not in saved
     if not fleet.url and chosen:
-        raise ConfigError(
+        raise NotJoined(
             f"{origins[chosen]}: there is no identity in {path}; get an invitation from the fleet's operator, and "
-            "give it to pico join or set connect.invitation"
+            "give it to pico join or set connect.invitation",
+            loaded,
         )
     if not chosen and (not fleet.url or (has_url and not _overlap(connect.url, (fleet.url, *fleet.other_urls)))):
+        if fleet.url and origins["connect.url"] == "PICO_SERVER__URL":
+            loaded.warnings.append(
+                f"the identity in {path} is not used, because PICO_SERVER__URL also sets an agent's address; if the "
+                "variable names the admin port, unset it for the agent"
+            )
         return loaded
     of_login = {*(f"connect.{name}" for name in _OF_LOGIN), *(f"connect.tls.{name}" for name in _TLS_OF_LOGIN)}
     dropped = of_login & {*saved} if {"connect.url", "connect.token"} & {*saved} else {"connect.token_command"}

@@ -227,6 +227,24 @@ def identity_path(environment: Mapping[str, str]) -> str:
     return os.path.join(directory, "identity.json") if directory else ""
 
 
+def identity_of_another_user(path: str, environment: Mapping[str, str], system: str = SYSTEM_IDENTITY) -> list[str]:
+    """Return a warning if ``pico join`` was run with sudo and this command without it, or the other way round.
+
+    :param path: this user's identity file, which is missing.
+    :param system: root's identity file. Other users can only see its directory.
+    """
+    if path != system:
+        directory = os.path.dirname(system)
+        if not os.path.exists(system if _can_read(directory) else directory):
+            return []
+        return [f"this user has no identity, but root has run pico join; to use {system}, run this command with sudo"]
+    user = environment.get("SUDO_USER", "")
+    other = identity_path({"HOME": os.path.expanduser(f"~{user}")}) if user else ""
+    if not os.path.exists(other):
+        return []
+    return [f"root has no identity, but {user} has run pico join; to use {other}, run this command without sudo"]
+
+
 def with_identity(
     loaded: Loaded[AgentConfig], profiles: Profiles | None, environment: Mapping[str, str]
 ) -> Loaded[AgentConfig]:
@@ -241,6 +259,8 @@ def with_identity(
     # A unit passes a line break if there is no identity.
     is_passed = bool(copies) and os.path.isfile(credential) and os.path.getsize(credential) > 1
     if not (connect.identity or connect.invitation or is_passed or os.path.exists(path)):
+        if not (connect.token or connect.token_command or "connect.url" in loaded.origins):
+            loaded.warnings.extend(identity_of_another_user(path, environment))
         return loaded
     from pico.agent.connect.identity import own_copy, use_identity  # loads Twisted
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shlex
 import sys
 from collections.abc import Sequence
@@ -13,8 +12,8 @@ from typing import Final
 import click
 
 from pico.cli.command import Command, argument, option, output_flag, print_result
-from pico.cli.options import SettingsCommand, load_config, options_of, settings_in, warn
-from pico.config.agent import AgentConfig
+from pico.cli.options import SettingsCommand, options_of, settings_in, warn
+from pico.config.agent import AgentConfig, Connect
 from pico.config.keys import FILE_LEAVES, keys_of
 from pico.errors import ConfigError, PicoError
 from pico.runtime.terminal import has_keyboard, printable
@@ -54,7 +53,7 @@ def join(words: Sequence[str], replace: bool, output: str, **values: object) -> 
     _hide_arguments(words)
     flags = settings_in(values)
     text = _read_invitation(words, flags)
-    connect = load_config(AgentConfig, {**flags, **({"connect.invitation": text} if text else {})}).config.connect
+    connect = _load({**flags, **({"connect.invitation": text} if text else {})})
     if not connect.invitation:
         raise click.UsageError("Missing argument 'INVITATION'; ask the node's operator to run: pico fleet invite")
     import asyncio
@@ -78,6 +77,16 @@ def join(words: Sequence[str], replace: bool, output: str, **values: object) -> 
         warn([f"{', '.join(needed)} {'is' if len(needed) == 1 else 'are'} not saved; give agents the same settings"])
 
 
+def _load(flags: dict[str, str]) -> Connect:
+    from pico.runtime.sources import gather
+
+    # Piko's agents take their node from this variable, but an operator sets it to the admin port.
+    environment = {name: value for name, value in os.environ.items() if name != "PICO_SERVER__URL"}
+    loaded = gather(flags, environment).load(AgentConfig)
+    warn(loaded.warnings)
+    return loaded.config.connect
+
+
 def _hide_arguments(words: Sequence[str]) -> None:
     """Overwrite arguments in the list of processes, which all users can read. Only Linux allows that."""
     with suppress(OSError, ValueError, IndexError), open("/proc/self/mem", "r+b", buffering=0) as memory:
@@ -92,22 +101,19 @@ def _hide_arguments(words: Sequence[str]) -> None:
 
 def _read_invitation(words: Sequence[str], flags: dict[str, str]) -> str:
     """Return the invitation from the arguments or standard input; empty if the settings may have one."""
-    from pico.config.text import bare, decode_secret
-    from pico.wire.fleet import INVITATION_PREFIX, MAX_SIZE, Invitation
+    from pico.config.text import decode_secret
+    from pico.wire.fleet import MAX_SIZE, Invitation
 
     variables = {"PICO_CONNECT__INVITATION", "PICO_CONNECT__INVITATION_FILE", FILE_LEAVES[0].variable}
     if not words and (FILE_LEAVES[0].dotted in flags or not variables.isdisjoint(os.environ)):
         return ""
     if words and list(words) != ["-"]:
-        text = "".join(words)  # A mail program may have wrapped the line.
+        text = " ".join(words)
     elif has_keyboard():
         text = str(click.prompt("Invitation", hide_input=True, err=True))
     else:
         text = decode_secret(sys.stdin.buffer.read(4 * MAX_SIZE))
-    # People also paste the whole command, or the whole output of pico fleet invite.
-    if found := re.search(rf"pico\s*join\s*({INVITATION_PREFIX}.*?)(?:\n\s*\n|\Z)", text, re.DOTALL):
-        text = found[1]
     try:
-        return Invitation.parse(bare(text)).format() if text.strip() else ""
+        return Invitation.parse(text).format() if text.strip() else ""
     except ValueError as error:
         raise ConfigError(str(error)) from None

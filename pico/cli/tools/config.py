@@ -200,7 +200,7 @@ def show(which: Sequence[str], output: str, **values: object) -> None:
     """
     from pico.config.show import show_json, show_yaml
 
-    _, _, loaded = _load(which, values)
+    _, _, loaded = _load(which, values, must_have_joined=False)
     if isinstance(loaded.config, ServerConfig):
         loaded = _with_implied(loaded, loaded.config)
     if output == "json":
@@ -239,8 +239,14 @@ def docs() -> None:
     click.echo(reference(), nl=False)
 
 
-def _load(which: Sequence[str], values: dict[str, object]) -> tuple[Program, Sources, Loaded[msgspec.Struct]]:
-    """Load the configuration, or print all faults and exit."""
+def _load(
+    which: Sequence[str], values: dict[str, object], *, must_have_joined: bool = True
+) -> tuple[Program, Sources, Loaded[msgspec.Struct]]:
+    """Load the configuration, or print all faults and exit.
+
+    :param must_have_joined: whether a missing identity file is a fault, instead of a warning.
+    """
+    from pico.agent.connect.identity import NotJoined
     from pico.runtime.sources import gather
 
     flags = settings_in(values)
@@ -252,7 +258,12 @@ def _load(which: Sequence[str], values: dict[str, object]) -> tuple[Program, Sou
     try:
         sources = gather(flags)
         program = named or sources.detect_program()
-        loaded = sources.load(program.tree)
+        try:
+            loaded = sources.load(program.tree)
+        except NotJoined as error:
+            if must_have_joined:
+                raise
+            loaded = attrs.evolve(error.loaded, warnings=[*error.loaded.warnings, str(error)])
     except ConfigError as error:
         invalid = isinstance(error, InvalidConfig)
         click.echo(str(error) if invalid else f"pico: {error}", err=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -28,6 +29,9 @@ INHERITED: Final = (
     *("XDG_CONFIG_HOME", "XDG_STATE_HOME", "PICO_PROFILE", "PATH", "SSL_CERT_FILE", "SSL_CERT_DIR", "DOCKER_HOST"),
     *("HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "NO_PROXY", "no_proxy"),
 )
+
+#: The first version of systemd that has ``LoadCredential=``. RHEL 8 has 239, and Debian 10 has 241.
+_CREDENTIALS_SINCE: Final = 247
 
 #: How many lines of the log explain a failed start.
 _LOG_LINES: Final = 12
@@ -152,7 +156,7 @@ def install(plan: ServicePlan, manager: Manager) -> str:
     path, texts = manager.directory / plan.unit, (render(plan), render_private(plan))
     if path.exists() and not manager.has(plan.unit):
         raise PicoError(f"{path} exists, and was not written by this command; move it away first")
-    manager.run("show", "--property=Version")  # This fails if there is no service manager to talk to.
+    check_version(plan, manager.run("show", "--property=Version"))  # This fails without a service manager.
     former, former_private = map(_read, (path, manager.private_file(plan.unit)))
     _write(plan.unit, *texts, manager)
     try:
@@ -168,6 +172,21 @@ def install(plan: ServicePlan, manager: Manager) -> str:
         raise PicoError(f"{reason}\nthe service did not start, so {outcome}") from None
     manager.run("enable", plan.unit)
     return texts[0]
+
+
+def check_version(plan: ServicePlan, version: str) -> None:
+    """Raise :class:`PicoError` if the unit needs ``LoadCredential=``, which an old systemd would ignore.
+
+    :param version: the version that systemd reports, such as ``Version=239 (239-78.el8)``.
+    """
+    number = re.search(r"\d+", version)
+    if plan.passed_identity and number and int(number[0]) < _CREDENTIALS_SINCE:
+        own = Path(f"~{plan.user}", ".local/state/pico")
+        raise PicoError(
+            f"systemd {number[0]} cannot pass root's identity to a service of {plan.user}, which needs version "
+            f"{_CREDENTIALS_SINCE}; move {plan.passed_identity} into {own}, make {plan.user} its owner, and run this "
+            "command again"
+        )
 
 
 def _explain_failure(plan: ServicePlan, manager: Manager) -> str:

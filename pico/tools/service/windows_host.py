@@ -148,8 +148,11 @@ if sys.platform == "win32":
             status = self._host.run(
                 lambda: self.ReportServiceStatus(win32service.SERVICE_RUNNING), must_start=self._is_first
             )
-            # 1066 is ERROR_SERVICE_SPECIFIC_ERROR.
-            self.ReportServiceStatus(win32service.SERVICE_STOPPED, 0, 1066 if status else 0, status & 0xFFFF)
+            # A service may report its stop only once, and pywin32 reports a success when this method returns.
+            if status:
+                # 1066 is ERROR_SERVICE_SPECIFIC_ERROR.
+                self.ReportServiceStatus(win32service.SERVICE_STOPPED, 0, 1066, status & 0xFFFF)
+                os._exit(1)
 
         def SvcStop(self) -> None:  # noqa: N802
             self.ReportServiceStatus(win32service.SERVICE_STOP_PENDING, waitHint=int(STOP_TIMEOUT * 1000))

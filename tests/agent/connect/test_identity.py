@@ -9,7 +9,7 @@ import msgspec
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.connect.identity import Identity
-from pico.agent.connect.settings import PRIVATE_PATHS, SYSTEM_IDENTITY, identity_path
+from pico.agent.connect.settings import PRIVATE_PATHS, SYSTEM_IDENTITY, identity_of_another_user, identity_path
 from pico.config.agent import AgentConfig
 from pico.errors import ConfigError
 from pico.runtime.sources import gather
@@ -36,6 +36,18 @@ class IdentityTests(SynchronousTestCase):
     def connect(self, **flags):
         flags = {name if name == "profile" else f"connect.{name}": value for name, value in flags.items()}
         return gather(flags, self.environment).load(AgentConfig).config.connect
+
+    def test_agent_says_when_the_variable_for_the_admin_port_keeps_it_from_its_fleet(self):
+        loaded = gather({}, {**self.environment, "PICO_SERVER__URL": "localhost:8002"}).load(AgentConfig)
+        [warning] = loaded.warnings
+        self.assertIn("is not used, because PICO_SERVER__URL", warning)
+
+    def test_user_without_an_identity_is_told_about_the_identity_of_root(self):
+        [warning] = identity_of_another_user("/home/u/identity.json", {}, str(self.file))
+        self.assertIn(f"to use {self.file}, run this command with sudo", warning)
+        self.file.unlink()
+        self.assertEqual(identity_of_another_user("/home/u/identity.json", {}, str(self.file)), [])
+        self.assertEqual(identity_of_another_user(str(self.file), {"SUDO_USER": "no such user"}, str(self.file)), [])
 
     def test_identity_yields_to_explicit_settings_but_not_to_the_saved_login(self):
         self.log_in()

@@ -5,6 +5,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.errors import PicoError
+from pico.tools.service.install import check_version
 from pico.tools.service.ownership import find_writable
 from pico.tools.service.selinux import advice_for
 from pico.tools.service.units import ServiceCommand, ServicePlan, render, render_private
@@ -15,6 +16,16 @@ def lines(*arguments, **settings):
         **{"pico": ["/p"], "command": ServiceCommand(arguments=arguments), "directory": "/d", **settings}
     )
     return render(plan).splitlines()
+
+
+class VersionTests(SynchronousTestCase):
+    def test_only_the_identity_of_root_needs_a_systemd_with_credentials(self):
+        settings = {"pico": ["/p"], "command": ServiceCommand(arguments=["agent"]), "directory": "/d", "user": "anna"}
+        plan = ServicePlan(**settings, passed_identity="/i.json")
+        error = self.assertRaises(PicoError, check_version, plan, "Version=239 (239-78.el8)\n")
+        self.assertIn("move /i.json into ~anna/.local/state/pico", str(error))
+        check_version(plan, "Version=247.3-7\n")
+        check_version(ServicePlan(**settings), "Version=239\n")
 
 
 class RenderTests(SynchronousTestCase):
