@@ -294,13 +294,14 @@ class Gate(Filter):
         """Whether the gate allows every request, and only logs what it would have denied."""
         return self._settings.dry_run
 
-    def refusal_of(self, client: str) -> str:
+    def refusal_of(self, client: str, *, has_token: bool = False) -> str:
         """Return the rule that denies a TCP, TLS or UDP connection, as text for the log; empty if the connection is
         allowed.
 
         :param client: the client's IP address; empty if unknown.
+        :param has_token: whether the node has verified a token of the client for the endpoint.
         """
-        decision = self._settings.rules.decide_stream(client)
+        decision = self._settings.rules.decide_stream(client, has_token=has_token)
         return "" if decision.verdict is Verdict.ALLOW else self._describe(decision)
 
     def _describe(self, decision: Decision) -> str:

@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 
 import attrs
 
-from pico.access.auth_methods import AuthMethod, CheckAuth, auth_methods_of
+from pico.access.auth_methods import AuthMethod, CheckAuth, TokenAuth, auth_methods_of
 from pico.access.conditions import (
     CONDITIONS,
     AddressCondition,
@@ -199,10 +199,18 @@ class Rules:
             return True
         return all(rule.verdict is Verdict.ALLOW for rule in _candidates(self.rules, request, Rule.match_any_client))
 
-    def decide_stream(self, client: str) -> Decision:
+    def decide_stream(self, client: str, *, has_token: bool = False) -> Decision:
         """Return whether the access rules allow or deny a TCP, TLS or UDP connection from the IP address ``client``.
         The connection is denied if any rule needs HTTP, because it has a path, a method or credentials.
+
+        :param has_token: whether the client has a token for the endpoint. If a rule asks for tokens, only a path or a
+            method denies such a client in advance.
         """
+        conditions = (each for rule in self.rules for each in rule.conditions)
+        if has_token and self.ask_for((TokenAuth,)) and all(each.source is Source.ADDRESS for each in conditions):
+            decision = self.decide(b"", b"/", client)
+            accepts = decision.rule is not None and decision.rule.asks_for((TokenAuth,))
+            return Decision(Verdict.ALLOW, decision.rule) if accepts else decision
         return (
             Decision(Verdict.DENY, self.needs_http) if self.needs_http is not None else self.decide(b"", b"/", client)
         )

@@ -179,6 +179,11 @@ ACCESS = "access"
 #: because it has only rate limits or a dry run. Such an agent does not count as protected.
 UNPROTECTED = "unprotected"
 
+#: The capability of an agent to log whom the node has verified, and the header that says so for a request. Its value is
+#: the client's address, a space, and :attr:`pico.wire.link_streams.Caller.encoded`.
+CALLERS = "callers"
+CALLER_HEADER = b"x-pico-caller"
+
 #: The capability of an agent that keeps its visitors, and the header with which nodes recognize that agent again.
 STICKY = "sticky"
 REPLICA_HEADER = b"x-pico-replica"

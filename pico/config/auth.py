@@ -51,9 +51,14 @@ class Auth(msgspec.Struct, frozen=True, kw_only=True):
         return bool(self.hmac_secret_key or self.rsa_public_key or self.ecdsa_public_key or self.own_keys)
 
     @property
+    def can_verify(self) -> bool:
+        """Whether there is a key or a JWKS URL."""
+        return self.keys or bool(self.jwks.endpoint)
+
+    @property
     def required(self) -> bool:
         """Whether the port requires a token."""
-        return self.keys or bool(self.jwks.endpoint)
+        return self.can_verify
 
 
 class AdminAuth(Auth, frozen=True, kw_only=True):
@@ -73,6 +78,17 @@ class TunnelAuth(Auth, frozen=True, kw_only=True):
 class ClientAuth(Auth, frozen=True, kw_only=True):
     """Settings for the tokens (JWT) that clients must present. If no key is set, clients need no token."""
 
+    #: This is only the setting. Use :attr:`for_everyone` to find out whether clients need a token.
+    required: Annotated[
+        Bool,
+        "If a key is set, require a token from every client. If false, clients need a token only for private "
+        "endpoints, for token rules, and to select a tenant.",
+    ] = True
     disable_disconnect_on_expiry: Annotated[
         Bool, "Keep WebSockets and other upgraded connections open after their token has expired."
     ] = False
+
+    @property
+    def for_everyone(self) -> bool:
+        """Whether every client needs a token."""
+        return self.required and self.can_verify

@@ -195,7 +195,7 @@ def with_addresses(config: ServerConfig) -> ServerConfig:
     config = with_domain(config)
     proxy, upstream, admin, cluster = config.proxy, config.upstream, config.admin, config.cluster
     if not proxy.bind_addr:
-        proxy = replace(proxy, bind_addr=address("proxy", 8000, proxy.auth.required, proxy.tls.client_cas))
+        proxy = replace(proxy, bind_addr=address("proxy", 8000, proxy.auth.for_everyone, proxy.tls.client_cas))
     if not upstream.bind_addr:
         upstream = replace(
             upstream, bind_addr=address("upstream", 8001, _agents_need_tokens(config), upstream.tls.client_cas)
@@ -218,7 +218,7 @@ def open_ports(config: ServerConfig, addresses: Mapping[str, str] | None = None)
     config = with_addresses(config)
     proxy, upstream, admin, cluster = config.proxy, config.upstream, config.admin, config.cluster
     configured = [
-        _open_port("proxy", proxy.bind_addr, proxy.auth.required, proxy.tls),
+        _open_port("proxy", proxy.bind_addr, proxy.auth.for_everyone, proxy.tls),
         _open_port("upstream", upstream.bind_addr, _agents_need_tokens(config), upstream.tls),
         *_shared_port(config),
         replace(

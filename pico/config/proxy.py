@@ -251,5 +251,5 @@ class Proxy(msgspec.Struct, frozen=True, kw_only=True):
         """The allow list of clients that may use TLS passthrough. If none is configured, it is ``all``, or empty if the
         proxy port requires tokens or client certificates.
         """
-        protected = self.auth.required or bool(self.tls.client_cas)
+        protected = self.auth.for_everyone or bool(self.tls.client_cas)
         return self.tls_passthrough.allow or (() if protected else ("all",))

@@ -11,6 +11,7 @@ from zope.interface import Attribute, Interface
 
 from pico.base.names import OWNER_DIGITS, EndpointKey, NodeId, TenantId
 from pico.net.http.client import Backend
+from pico.wire.link_streams import Caller
 
 
 @attrs.define(unsafe_hash=True)
@@ -52,6 +53,7 @@ class Identity:
     :ivar id: the token's ``jti`` claim; may be empty.
     :ivar token: the record of the token for ``pico token list``; ``None`` if the sender has no token.
     :ivar member: ``None`` unless the sender has joined the fleet.
+    :ivar caller: the subject and the ID, as logs and agents get them.
     """
 
     tenant: TenantId
@@ -63,6 +65,9 @@ class Identity:
     ports: bool = True
     token: SeenToken | None = attrs.field(default=None, eq=False, repr=False)
     member: Member | None = None
+    caller: Caller = attrs.field(
+        init=False, eq=False, repr=False, default=attrs.Factory(lambda self: Caller(self.subject, self.id), True)
+    )
 
     def may_use(self, endpoint: str) -> bool:
         """Whether an endpoint is permitted."""
@@ -101,6 +106,42 @@ class IVerifier(Interface):
         :raises pico.errors.RemoteProtocolError: with the status of the response, usually 401; or 503 if the sender
             should try again.
         """
+
+
+@attrs.define(eq=False)
+class PrivateUse:
+    """One connection or request of a client with a token to a private endpoint.
+
+    :ivar agent_id: the ID of the agent that serves it. Like ``agent_name``, it is empty if that agent has not joined.
+    :ivar subject: the ``sub`` claim of the client's token; may be empty, like ``token_id``, its ``jti`` claim.
+    :ivar client: the client's IP address.
+    :ivar protocol: ``tcp``, ``udp``, ``upgrade`` (such as a WebSocket) or ``http``.
+    :ivar transferred: returns the bytes received from the client and sent to it so far. It still works after the end.
+    """
+
+    key: EndpointKey
+    agent_id: str
+    agent_name: str
+    subject: str
+    token_id: str
+    client: str
+    protocol: str
+    transferred: Callable[[], tuple[int, int]]
+
+
+class PrivateObserver:
+    """Is told about each use of a private endpoint at one node: the node to which the client is connected, because
+    only that node sees individual requests. Assign a subclass to ``Clients.private.observer``.
+    """
+
+    def opened(self, use: PrivateUse) -> None:
+        """Called when a TCP connection, UDP session or upgraded connection opens, or its endpoint becomes private."""
+
+    def closed(self, use: PrivateUse) -> None:
+        """Called once with each object that :meth:`opened` was given."""
+
+    def requested(self, use: PrivateUse) -> None:
+        """Called when a plain HTTP request that was sent to an agent has ended."""
 
 
 class ISelector(Interface):

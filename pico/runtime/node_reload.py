@@ -59,7 +59,7 @@ def protection_of(config: ServerConfig) -> set[str]:
     found = {
         "access": config.access,
         "admin.auth": config.admin.auth.required,
-        "proxy.auth": config.proxy.auth.required,
+        "proxy.auth": config.proxy.auth.for_everyone,
         "proxy.oauth": config.proxy.oauth,
         "tenants": config.tenants,
         "upstream.auth": config.upstream.auth.required or config.domain,  # which makes a key of its own

@@ -91,12 +91,12 @@ class AcceptedStream(StreamMessage[Preamble | Malformed]):
     def __init__(self) -> None:
         super().__init__(PreambleReader())
 
-    def accept(self, protocol: object, tunnel: int = 0, keeps_streams: bool = False) -> None:
+    def accept(self, protocol: object, tunnel: int = 0, keeps_streams: bool = False, agent: str = "") -> None:
         """Send the answer that accepts the stream, and hand the stream over to ``protocol``.
 
-        See :class:`~pico.wire.link_streams.Answer` for ``tunnel`` and ``keeps_streams``.
+        See :class:`~pico.wire.link_streams.Answer` for the other parameters.
         """
-        self.transport.write(encode_answer(Answer(Verdict.ACCEPTED, tunnel, keeps_streams)))
+        self.transport.write(encode_answer(Answer(Verdict.ACCEPTED, tunnel, keeps_streams, agent)))
         hand_over(self.transport, cast(IProtocol, protocol))
         self.pass_leftover()
 

@@ -23,6 +23,7 @@ from pico.base.native import mypyc_attr
 from pico.errors import TunnelBusy, TunnelError
 from pico.net.deadlines import Deadlines
 from pico.net.http.client import FRESH, Backend, FailureKind, HTTPClientProtocol, Pool, Requester
+from pico.net.http.exchange import Exchange
 from pico.net.http1.client import HTTP1ClientProtocol
 from pico.tunnel.bandwidth import Bandwidth
 from pico.tunnel.opening import FAILURES, StreamDeclined, StreamMessage
@@ -93,8 +94,10 @@ class StreamPool(Backend):
     :ivar requests: all requests so far, each attempt counted.
     :ivar keeps_streams: whether the agent leaves it to the node to close idle streams. For an endpoint at another node,
         this describes the agent behind the most recently opened stream.
+    :ivar logs_callers: whether the agents log the header that names a request's verified client.
     :ivar number: identifies a tunnel of this node to operators; otherwise 0.
     :ivar pool_hits: requests that were sent over an idle stream.
+    :ivar private: whether only clients with a token get a stream. For all others, the endpoint does not exist here.
     :ivar protocol: what the service speaks, one of :data:`pico.base.names.PROTOCOLS`; empty for HTTP, or if the agent
         does not say; :data:`pico.base.names.CLIENTS` for a program with the SDK.
     :ivar replica: names the sticky or standby agents behind this upstream; empty for other agents.
@@ -116,8 +119,10 @@ class StreamPool(Backend):
         "in_flight",
         "keeps_streams",
         "key",
+        "logs_callers",
         "number",
         "pool_hits",
+        "private",
         "protocol",
         "replica",
         "requests",
@@ -148,8 +153,10 @@ class StreamPool(Backend):
         self.in_flight = 0
         self.keeps_streams = False
         self.key = key
+        self.logs_callers = False
         self.number = 0
         self.pool_hits = 0
+        self.private = False
         self.protocol = ""
         self.replica = ""
         self.requests = 0
@@ -181,6 +188,13 @@ class StreamPool(Backend):
         """Return a stream's opening message (the preamble), with the fields filled in that only the pool knows."""
         return preamble
 
+    def agent_of(self, tunnel: int = 0) -> str:
+        """Return who serves a stream, in the form of :attr:`pico.wire.link_streams.Answer.agent`.
+
+        :param tunnel: the number in the stream's answer; by default, the stream that was opened last is meant.
+        """
+        return ""
+
     def answered(self, answer: Answer) -> None:
         """Handle the peer's reply that says whether it accepts a new stream. Subclasses may override this hook."""
         return
@@ -193,6 +207,9 @@ class StreamPool(Backend):
     # Requests
 
     def acquire(self, exchange: Requester, fresh: bool) -> None:
+        if self.private and not _has_token(exchange):
+            exchange.unreachable(FailureKind.NO_BACKEND)
+            return
         self.in_flight += 1
         self.requests += 1
         if not fresh or (self.keeps_streams and exchange.attempts == 1 and exchange.head.upgrade is None):
@@ -207,6 +224,9 @@ class StreamPool(Backend):
         self._open(exchange, RequestStream(self, exchange))
 
     def reacquire(self, exchange: Requester, client: HTTPClientProtocol) -> None:
+        if self.private and not _has_token(exchange):
+            exchange.unreachable(FailureKind.NO_BACKEND)
+            return
         self.in_flight += 1
         self.requests += 1
         self.pool_hits += 1
@@ -249,8 +269,21 @@ class StreamPool(Backend):
         The consumer's ``stream_opened`` or ``stream_refused`` is called, possibly before this method returns. Unless
         the stream is refused, the consumer must later call :meth:`release_stream`.
         """
+        if self.private and consumer.preamble.caller is None:
+            consumer.stream_refused(FailureKind.NO_BACKEND)
+            return
         self.in_flight += 1
         self._open(consumer, ConsumerStream(self, consumer))
+
+    def make_private(self) -> None:
+        """Serve only clients with a token from now on, and end the raw and relayed streams of all others."""
+        self.private = True
+        for owner in list(self._waiting):
+            if not _has_token(owner) and owner in self._waiting:
+                self._refuse(self._waiting.pop(owner), FailureKind.NO_BACKEND)
+        for consumer, opened in list(self._consumers.items()):
+            if not _has_token(consumer) and opened.opened_stream is not None:
+                opened.opened_stream.abortConnection()
 
     def set_busy(self, consumer: StreamClient, busy: bool) -> None:
         """Set whether the stream of ``consumer``, such as a TCP connection, counts toward this upstream's load
@@ -339,6 +372,14 @@ class StreamPool(Backend):
     def _refuse(self, wanted: NewStream, kind: FailureKind) -> None:
         self.in_flight -= 1
         wanted.refused(kind)
+
+
+def _has_token(user: object) -> bool:
+    """Return whether the client of a request or of a :class:`StreamClient` has a token for the endpoint."""
+    if isinstance(user, Exchange):
+        return user.caller is not None and user.caller.has_token
+    preamble = getattr(user, "preamble", None)
+    return preamble is not None and preamble.caller is not None
 
 
 class NewStream(StreamMessage[Answer]):
@@ -430,16 +471,18 @@ class ConsumerStream(NewStream):
     :ivar busy: whether the stream counts toward the pool's ``in_flight``.
     """
 
-    __slots__ = ("_consumer", "_opening", "busy")
+    __slots__ = ("_consumer", "_opening", "busy", "opened_stream")
 
     def __init__(self, pool: StreamPool, consumer: StreamClient) -> None:
         super().__init__(pool, consumer.preamble.kind)
         self._consumer = consumer
         self._opening = False
         self.busy = True
+        self.opened_stream: TunnelStream | None = None
 
     def opened(self, stream: TunnelStream) -> None:
         self._pool._consumers[self._consumer] = self
+        self.opened_stream = stream
         if self._pool.has_preamble(self.kind):
             stream.on_retire = self._consumer.upstream_leaves
             stream.attach(cast(IProtocol, self))

@@ -9,11 +9,14 @@ anything else. Raw streams between a node and an agent begin in the same way. Nu
                                rest
     fields     tenant, endpoint, client, request ID: each preceded by its length (2 bytes)
                failed tunnels: their number (1 byte), then 4 bytes each
-               server and replica, each preceded by its length (2 bytes); may be missing
+               server, replica and caller, each preceded by its length (2 bytes); may be missing
                anything behind that is from a later version, and ignored
 
     answer     0         1 2 3 4
                verdict   tunnel; the highest bit says that its agent keeps idle streams open
+
+If the preamble has a caller, the highest bit of the verdict may be set. Then the agent follows, preceded by its length
+(2 bytes).
 
 The accepting node also opens one stream of its own, for notices about the other streams::
 
@@ -29,6 +32,7 @@ from __future__ import annotations
 
 import enum
 import struct
+from urllib.parse import quote, unquote
 
 import attrs
 
@@ -57,6 +61,11 @@ MAX_TUNNEL = 0x7FFFFFFF
 MAX_FAILED = 8
 #: The maximum length of a preamble in bytes, without its header.
 MAX_LENGTH = 4096
+
+#: A caller's subject and token ID are each truncated to this many bytes.
+MAX_CLAIM = 256
+
+_AGENT_FOLLOWS = 0x80
 
 ANSWER_SIZE = _ANSWER.size
 
@@ -113,6 +122,35 @@ _VERDICTS = {verdict.value: verdict for verdict in Verdict}
 _NOTICE_TYPES = {kind.value: kind for kind in NoticeType}
 
 
+def _claim(text: str) -> str:
+    return text.encode("utf-8", "replace")[:MAX_CLAIM].decode("utf-8", "ignore")
+
+
+@attrs.frozen
+class Caller:
+    """A client whose identity a node has verified.
+
+    :ivar subject: the ``sub`` claim of the client's token, or the visitor who has logged in.
+    :ivar token_id: the token's ``jti`` claim.
+    :ivar has_token: whether the client's token covers the endpoint. Only such a client reaches a private endpoint.
+    :ivar encoded: the subject and the ID, percent-encoded and separated by a comma.
+    """
+
+    subject: str = attrs.field(default="", converter=_claim)
+    token_id: str = attrs.field(default="", converter=_claim)
+    has_token: bool = True
+    encoded: bytes = attrs.field(init=False, eq=False, repr=False)
+
+    @encoded.default
+    def _encode(self) -> bytes:
+        return f"{quote(self.subject, safe='@')},{quote(self.token_id, safe='')}".encode()
+
+    @classmethod
+    def decode(cls, encoded: bytes) -> Caller:
+        subject, _, token_id = encoded.decode("ascii", "replace").partition(",")
+        return cls(unquote(subject), unquote(token_id))
+
+
 @attrs.frozen
 class Preamble:
     """The first message on a stream, which says what the stream carries and for which endpoint.
@@ -123,6 +161,8 @@ class Preamble:
         service, so that others are preferred.
     :ivar server: the address and port that the client of a raw stream connected to; empty if unknown.
     :ivar replica: which of the endpoint's tunnels may serve the stream; see :mod:`pico.node.cluster.replicas`.
+    :ivar caller: the client of a raw stream, if it has a token. On an HTTP stream, an empty caller promises that the
+        client of every request has a token. Nodes that do not know private endpoints never send this field.
     """
 
     key: EndpointKey
@@ -132,6 +172,7 @@ class Preamble:
     failed: tuple[int, ...] = ()
     server: str = ""
     replica: str = ""
+    caller: Caller | None = None
 
 
 @attrs.frozen
@@ -152,11 +193,14 @@ class Answer:
 
     :ivar tunnel: the chosen tunnel's number at the other node; 0 if the stream was not accepted.
     :ivar keeps_streams: whether the tunnel's agent leaves it to the node to close idle streams.
+    :ivar agent: the ID and the name of that agent, separated by a space, if it has joined the fleet and the preamble
+        has a caller.
     """
 
     verdict: Verdict
     tunnel: int = 0
     keeps_streams: bool = False
+    agent: str = ""
 
 
 @attrs.frozen
@@ -188,10 +232,12 @@ def encode_preamble(preamble: Preamble) -> bytes:
     if len(preamble.failed) > MAX_FAILED:
         raise LocalProtocolError(f"more than {MAX_FAILED} failed tunnels")
     fields += _COUNT.pack(len(preamble.failed)) + struct.pack(f"!{len(preamble.failed)}I", *preamble.failed)
-    if preamble.server or preamble.replica:
+    if preamble.server or preamble.replica or preamble.caller:
         fields += _encode_field("server", preamble.server.encode(), MAX_CLIENT)
-    if preamble.replica:
+    if preamble.replica or preamble.caller:
         fields += _encode_field("replica", preamble.replica.encode(), MAX_CLIENT)
+    if preamble.caller:
+        fields += _encode_field("caller", preamble.caller.encoded, MAX_LENGTH)
     return _HEADER.pack(MAGIC, VERSION, len(fields)) + fields
 
 
@@ -212,7 +258,11 @@ def split_client(client: str) -> tuple[str, int]:
 
 
 def encode_answer(answer: Answer) -> bytes:
-    return _ANSWER.pack(answer.verdict, (answer.tunnel & MAX_TUNNEL) | (answer.keeps_streams << 31))
+    tunnel = (answer.tunnel & MAX_TUNNEL) | (answer.keeps_streams << 31)
+    if not answer.agent:
+        return _ANSWER.pack(answer.verdict, tunnel)
+    agent = _encode_field("agent", answer.agent.encode(), MAX_LENGTH)
+    return _ANSWER.pack(answer.verdict | _AGENT_FOLLOWS, tunnel) + agent
 
 
 def encode_notice(notice: Notice) -> bytes:
@@ -283,10 +333,12 @@ def _decode(fields: bytes) -> Preamble | Malformed:
         failed = struct.unpack_from(f"!{count}I", fields, pos + _COUNT.size)
         pos += _COUNT.size + 4 * count
         server, pos = _decode_field(fields, pos, MAX_CLIENT) if pos < len(fields) else (b"", pos)
-        replica = _decode_field(fields, pos, MAX_CLIENT)[0] if pos < len(fields) else b""
+        replica, pos = _decode_field(fields, pos, MAX_CLIENT) if pos < len(fields) else (b"", pos)
+        encoded = _decode_field(fields, pos, MAX_LENGTH)[0] if pos < len(fields) else b""
+        caller = Caller.decode(encoded) if encoded else None
         tenant, endpoint, client, request_id = values
         key = EndpointKey(TenantId(tenant.decode()), endpoint.decode())
-        return Preamble(key, kind, client.decode(), request_id, failed, server.decode(), replica.decode())
+        return Preamble(key, kind, client.decode(), request_id, failed, server.decode(), replica.decode(), caller)
     except _Invalid as error:
         return Malformed(str(error))
     except UnicodeDecodeError:
@@ -327,8 +379,15 @@ class AnswerReader:
         if len(received) < ANSWER_SIZE:
             return None
         verdict, tunnel = _ANSWER.unpack_from(received)
-        self._received = received[ANSWER_SIZE:]
-        return Answer(_VERDICTS.get(verdict, Verdict.FAILED), tunnel & MAX_TUNNEL, tunnel > MAX_TUNNEL)
+        end, agent = ANSWER_SIZE, ""
+        if verdict == Verdict.ACCEPTED | _AGENT_FOLLOWS:
+            start = ANSWER_SIZE + _LENGTH.size
+            end = start + int.from_bytes(received[ANSWER_SIZE:start])
+            if len(received) < end:
+                return None
+            verdict, agent = Verdict.ACCEPTED, received[start:end].decode("utf-8", "replace")
+        self._received = received[end:]
+        return Answer(_VERDICTS.get(verdict, Verdict.FAILED), tunnel & MAX_TUNNEL, tunnel > MAX_TUNNEL, agent)
 
     def take_leftover(self) -> bytes:
         """Take the bytes that followed the answer."""

@@ -22,6 +22,7 @@ from pico.wire.link_streams import (
     MAX_REQUEST_ID,
     Answer,
     AnswerReader,
+    Caller,
     DatagramReader,
     Kind,
     Malformed,
@@ -139,9 +140,15 @@ class PreambleTests(SynchronousTestCase):
 
     def test_fields_and_flags_of_later_versions_are_ignored(self) -> None:
         preamble, data = TABLE[1]
-        longer = bytearray(framed(data[4:] + field(b"192.0.2.1:443") + field(b"") + b"more of it"))
+        longer = bytearray(framed(data[4:] + field(b"192.0.2.1:443") + field(b"") * 2 + b"more of it"))
         longer[5] = 0xFF
         self.assertEqual(read([bytes(longer) + b"x"]), (attrs.evolve(preamble, server="192.0.2.1:443"), b"x"))
+
+    def test_caller_arrives_as_text_of_bounded_length(self) -> None:
+        for caller in (Caller(), Caller("a,b %41\r\n", "ü"), Caller("ü" * 5000, "\0" * 5000)):
+            preamble = attrs.evolve(TABLE[1][0], caller=caller)
+            self.assertEqual(read([encode_preamble(preamble)]), (preamble, b""))
+            self.assertRegex(caller.encoded, rb"\A[!-~]{1,1537}\Z")
 
     def test_malformed_preamble_is_refused_as_soon_as_possible(self) -> None:
         for data, reason in MALFORMED:
@@ -233,8 +240,14 @@ class AnswerTests(SynchronousTestCase):
         self.assertEqual(encode_answer(Answer(Verdict.ACCEPTED, 258, True)), b"\x00\x80\x00\x01\x02")
         self.assertEqual([verdict.value for verdict in Verdict], list(range(9)))
 
+    def test_answer_may_name_the_agent(self) -> None:
+        answer = Answer(Verdict.ACCEPTED, 3, True, "a1 büro")
+        data, reader = encode_answer(answer), AnswerReader()
+        self.assertEqual({reader.receive_data(bytes([byte])) for byte in data[:-1]}, {None})
+        self.assertEqual((reader.receive_data(data[-1:] + b"HTTP"), reader.take_leftover()), (answer, b"HTTP"))
+
     def test_unknown_verdict_is_a_refusal(self) -> None:
-        for number in range(9, 256):
+        for number in {*range(9, 256)} - {0x80}:
             answer = AnswerReader().receive_data(bytes((number, 0, 0, 0, 0)))
             self.assertEqual(answer, Answer(Verdict.FAILED))
 

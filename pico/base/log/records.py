@@ -27,8 +27,10 @@ class AccessRecord(msgspec.Struct, omit_defaults=True, gc=False, kw_only=True):
     :ivar head_seconds: time until the response headers.
     :ivar seconds: the total duration of the request.
     :ivar retries: number of upstreams tried after the first.
-    :ivar ended: ``complete``, or why the response is missing or incomplete.
+    :ivar ended: ``complete``, or why the response is missing or incomplete; ``opened`` when a connection begins.
     :ivar rule: the access rule that has refused the request, by its file and line.
+    :ivar subject: the ``sub`` claim of the client's verified token, or the visitor who has logged in.
+    :ivar token_id: the ``jti`` claim of that token.
     """
 
     client: str
@@ -48,6 +50,8 @@ class AccessRecord(msgspec.Struct, omit_defaults=True, gc=False, kw_only=True):
     retries: int
     ended: str
     rule: str = ""
+    subject: str = ""
+    token_id: str = ""
     request_id: str = ""
     request_headers: Mapping[str, list[str]] | None = None
     response_headers: Mapping[str, list[str]] | None = None
@@ -72,6 +76,8 @@ class AccessRecord(msgspec.Struct, omit_defaults=True, gc=False, kw_only=True):
             self.response_headers,
             self.rule,
             self.route,
+            self.subject,
+            self.token_id,
         )
 
 

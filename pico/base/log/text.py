@@ -24,6 +24,9 @@ TRUNCATED: Final = "…"
 #: The outcome of a request without errors.
 COMPLETE: Final = "complete"
 
+#: Stands for the end in the record of a connection that has only just been opened.
+OPENED: Final = "opened"
+
 
 def printable(text: str) -> str:
     """Replace unprintable characters by Python's escape sequences, such as ``\\x1b``."""
@@ -71,6 +74,8 @@ def request_text(
     response_headers: Mapping[str, list[str]] | None,
     rule: str = "",
     route: str = "",
+    subject: str = "",
+    token_id: str = "",
 ) -> str:
     """Format a request. The arguments are those of :class:`pico.base.log.records.AccessRecord`; the result is
     printable.
@@ -85,6 +90,10 @@ def request_text(
         text += f" rule={word(rule)}"
     if route:
         text += f" route={word(route)}"
+    if subject:
+        text += f" subject={word(subject)}"
+    if token_id:
+        text += f" token_id={word(token_id)}"
     if request_id:
         text += f" id={request_id}"
     if request_headers:

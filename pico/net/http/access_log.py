@@ -139,7 +139,7 @@ class AccessLogger:
 
     def record(self, exchange: Exchange, now: float, route: Route) -> AccessRecord:
         """Make the record of an exchange; see :meth:`write`."""
-        response = exchange.response
+        response, caller = exchange.response, exchange.caller
         return AccessRecord(
             client=route.client,
             method=_method_of(exchange),
@@ -158,6 +158,8 @@ class AccessLogger:
             retries=max(0, exchange.attempts - 1),
             ended=_end_of(exchange),
             rule=exchange.rule,
+            subject=caller.subject if caller is not None else "",
+            token_id=caller.token_id if caller is not None else "",
             request_id=exchange.request_id.decode("ascii"),
             request_headers=self._headers(exchange.head.headers, self._request_headers),
             response_headers=self._headers(response.headers, self._response_headers) if response is not None else None,
@@ -167,6 +169,7 @@ class AccessLogger:
         """Format the log line of an exchange directly, which takes half as long as building its record."""
         if self._any_headers:
             return str(self.record(exchange, now, route))
+        caller = exchange.caller
         return request_text(
             _method_of(exchange),
             self.path_of(exchange),
@@ -182,6 +185,8 @@ class AccessLogger:
             None,
             exchange.rule,
             route.route,
+            caller.subject if caller is not None else "",
+            caller.token_id if caller is not None else "",
         )
 
     def _event(self, status: int, text: str) -> LogEvent:

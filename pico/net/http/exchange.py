@@ -34,6 +34,7 @@ from pico.net.http.transport import accepted_by_peer
 from pico.net.splice import Splice, SpliceEnd
 from pico.wire.http1.events import Framing, RequestHead, ResponseHead
 from pico.wire.http1.headers import Header
+from pico.wire.link_streams import Caller
 
 _NO_ENDPOINT: Final = EndpointKey(DEFAULT_TENANT, "")
 
@@ -158,6 +159,8 @@ class Exchange(Requester):
     :ivar endpoint: the endpoint, if the gateway routes by endpoint; otherwise its name is empty.
     :ivar request_id: identifies the request in logs; set by the gateway, empty if there is none.
     :ivar backend: the backend that the request was last sent to; ``None`` before the first attempt.
+    :ivar connection: the connection over which the request was last sent, also after the exchange has ended.
+    :ivar caller: the client's verified identity; set by the gateway.
     :ivar tried: the backends that failed.
     :ivar declined: the status with which a backend reported that it could not serve the request; otherwise 0.
     :ivar status: the status sent to the client; 0 until then, and 499 if the client disconnected first.
@@ -190,6 +193,8 @@ class Exchange(Requester):
         "backend",
         "bytes_in",
         "bytes_out",
+        "caller",
+        "connection",
         "declined",
         "encoder",
         "ended",
@@ -228,6 +233,8 @@ class Exchange(Requester):
         self.backend: Backend | None = None
         self.bytes_in = 0
         self.bytes_out = 0
+        self.caller: Caller | None = None
+        self.connection: HTTPClientProtocol | None = None
         self.declined = 0
         self.encoder: BodyEncoder | None = None
         self.ended = 0.0
@@ -436,7 +443,7 @@ class Exchange(Requester):
     def connected(self, client: HTTPClientProtocol) -> None:
         """Send the request and what has arrived of its body."""
         at_once = self.stage is _ROUTING
-        self._client = client
+        self._client = self.connection = client
         self.stage = _WAITING
         if self._rewritten is None:
             self._rewritten = self._gateway.rewrite_request(self)

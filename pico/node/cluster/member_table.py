@@ -42,7 +42,7 @@ class EndpointLocation:
     :ivar leaving: the node is about to stop, so others are preferred.
     :ivar machine: the machine on which an agent of the endpoint runs; may be empty.
     :ivar protocol: the service's protocol. See :class:`~pico.node.cluster.published.Served` for this attribute and for
-        ``public_port``, ``owner``, ``rules``, ``addresses`` and ``replicas``.
+        the attributes that follow it.
     """
 
     peer: NodeInstance
@@ -58,6 +58,8 @@ class EndpointLocation:
     rules: bool = False
     addresses: bool = False
     replicas: Replicas = ()
+    callers: bool = False
+    private: str = ""
 
 
 class Members(Protocol):
@@ -99,6 +101,7 @@ class EndpointChanges:
     :ivar rules: the endpoints in ``served`` whose agents have access rules.
     :ivar addresses: the endpoints in ``served`` whose agents have no access rules, but need the addresses of clients.
     :ivar replicas: the endpoints in ``served`` that have sticky or standby agents.
+    :ivar private: the endpoints in ``served`` that are private.
     :ivar nodes: nodes that have joined, or whose status has changed.
     :ivar facts: the facts that nodes have published; see :mod:`pico.node.facts`.
     """
@@ -111,6 +114,7 @@ class EndpointChanges:
     nodes: list[NodeId] = attrs.field(factory=list)
     facts: dict[FactKey, Period] = attrs.field(factory=dict)
     replicas: list[EndpointKey] = attrs.field(factory=list)
+    private: list[EndpointKey] = attrs.field(factory=list)
 
 
 @attrs.define(eq=False)
@@ -170,6 +174,8 @@ class Entry:
             served.rules,
             served.addresses,
             served.replicas,
+            served.callers,
+            served.private,
         )
 
 
@@ -203,6 +209,10 @@ class MemberTable:
             protected = [location for location in found if location.rules]
             found = self._locations[key] = tuple(protected or found)
         return found
+
+    def privacy(self, key: EndpointKey) -> list[str]:
+        """Return :attr:`Served.private` of an endpoint for each reachable node that serves the endpoint."""
+        return [entry.served[key].private for entry in self._by_key.get(key, {}).values() if entry.serves]
 
     def is_down(self, key: EndpointKey) -> bool:
         """Return whether an agent that is connected to another node reports that the endpoint's service is down."""
@@ -278,6 +288,7 @@ class MemberTable:
             changes.rules.extend(key for key, served in entry.served.items() if served.rules)
             changes.addresses.extend(key for key, served in entry.served.items() if served.addresses)
             changes.replicas.extend(key for key, served in entry.served.items() if served.replicas)
+            changes.private.extend(key for key, served in entry.served.items() if served.private)
         self._forget_locations(entry)
 
     def _change(self, entry: Entry, keys: Iterable[Change], changes: EndpointChanges) -> None:
@@ -331,6 +342,8 @@ class MemberTable:
                     changes.addresses.append(key)
                 if served.replicas:
                     changes.replicas.append(key)
+                if served.private:
+                    changes.private.append(key)
             elif former is not None:
                 changes.lost.append(key)
         if former == served:

@@ -103,6 +103,14 @@ class PortClaims:
         """The port of an endpoint of this node; 0 if it has none."""
         return self._own.get(key, 0)
 
+    def ports_of(self, key: EndpointKey) -> Collection[int]:
+        """Return the ports that any node claims for an endpoint."""
+        return self._claimed(key)
+
+    def reserved_for(self, key: EndpointKey) -> int:
+        """Return the port that stays reserved for an endpoint which no node claims a port for; 0 if there is none."""
+        return self._former.get(key, (0, 0.0))[0]
+
     def claim(self, key: EndpointKey, owner: str = "") -> int:
         """Claim a port for an endpoint of this node. An endpoint that already has a port normally keeps it.
 

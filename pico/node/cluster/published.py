@@ -18,6 +18,8 @@ key                        value
                            endpoint without a tenant, and ``rules`` if its agents have access rules. If they only need
                            the addresses of clients, ``rules open``: earlier versions send addresses only for ``rules``.
                            The ninth word lists sticky and standby agents; see :mod:`pico.node.cluster.replicas`
+                           The tenth is ``callers`` if its agents log verified clients. The value of a private endpoint
+                           begins with ``private:`` and an agent's ID, so that earlier versions ignore the endpoint
 ``!`` tenant NUL endpoint  ``down`` if an agent of the endpoint keeps a tunnel to say that its service is down
 ``=`` tenant NUL session   when the session was ended and when it would have expired, in seconds since the epoch
 ``#`` tenant NUL endpoint  when the endpoint last had access rules and until when it stays protected
@@ -70,6 +72,11 @@ _OWNER = re.compile(rb"[0-9a-f]{%d}" % OWNER_DIGITS)
 _SESSION = re.compile(rb"-([A-Za-z0-9_-]{1,64})")
 _PROTOCOLS = {protocol.encode(): protocol for protocol in (*PROTOCOLS, CLIENTS)}
 
+#: The value of :attr:`Served.private` if the endpoint is private only because of an agent that is not at the node.
+BY_OTHERS = "-"
+
+_PRIVATE = re.compile(rb"private:([!-~]{1,64}) ")
+
 #: The key prefix for endpoints whose service is down.
 _DOWN = b"!"
 
@@ -117,6 +124,8 @@ class Served:
     :ivar rules: whether the endpoint's agents enforce access rules. If so, agents without rules are not counted.
     :ivar addresses: whether an agent without access rules needs the addresses of clients.
     :ivar replicas: the tunnels by name, if any agent is sticky or a standby.
+    :ivar callers: whether all agents speak HTTP and log the clients that a node has verified.
+    :ivar private: empty for a public endpoint; otherwise the ID of a private agent at the node, or :data:`BY_OTHERS`.
     """
 
     tunnels: int
@@ -128,6 +137,8 @@ class Served:
     rules: bool = False
     addresses: bool = False
     replicas: Replicas = ()
+    callers: bool = False
+    private: str = ""
 
 
 @attrs.frozen
@@ -193,6 +204,7 @@ def write_served(served: Served) -> bytes:
     rules = "rules " if served.rules else "rules open" if served.addresses else " "  # always two words
     port, replicas = served.public_port or "", write_replicas(served.replicas)
     words = [served.tunnels, served.load, served.machine, served.protocol, port, served.owner, rules, replicas]
+    words = [*([f"private:{served.private}"] if served.private else []), *words, "callers" if served.callers else ""]
     return " ".join(map(str, words)).rstrip().encode()
 
 
@@ -202,7 +214,9 @@ def read_served(value: bytes) -> Served:
     :raises UnknownKey: the number of tunnels or the load is invalid.
     """
     # Values are short: gossip limits them.
-    tunnels, load, machine, protocol, port, owner, rules, is_open, replicas, *_ = [*value.split(b" "), *[b""] * 8]
+    private = _PRIVATE.match(value)
+    words = [*value[private.end() if private else 0 :].split(b" "), *[b""] * 9]
+    tunnels, load, machine, protocol, port, owner, rules, is_open, replicas, callers, *_ = words
     if not (tunnels.isdigit() and load.isdigit()) or not 0 < int(tunnels) <= _MAX_NUMBER or int(load) > _MAX_NUMBER:
         raise UnknownKey
     return Served(
@@ -215,6 +229,8 @@ def read_served(value: bytes) -> Served:
         rules == b"rules" and is_open != b"open",
         rules == b"rules" and is_open == b"open",
         read_replicas(replicas),
+        callers == b"callers",
+        private[1].decode("ascii") if private else "",
     )
 
 

@@ -198,7 +198,8 @@ class Relay(AcceptedStream):
         self.stage = Stage.JOINED
         self._host.answered(Verdict.ACCEPTED)
         splice = self._splice = Splice(self._over, self._broken)
-        self.accept(splice.left, upstream.number, upstream.keeps_streams)
+        agent = upstream.agent_of() if self.preamble.caller is not None else ""
+        self.accept(splice.left, upstream.number, upstream.keeps_streams, agent)
         stream.attach(cast(IProtocol, splice.right))
 
     def stream_refused(self, kind: FailureKind) -> None:

@@ -8,6 +8,7 @@ from typing import Final, cast
 
 import attrs
 
+from pico.base.bounded import BoundedDict
 from pico.base.metrics import OTHER, Number
 from pico.base.names import EndpointKey, NodeId
 from pico.errors import TunnelError
@@ -24,6 +25,7 @@ from pico.wire.http1.headers import HeaderCache
 from pico.wire.link_streams import (
     MAX_FAILED,
     Answer,
+    Caller,
     Kind,
     Preamble,
     Verdict,
@@ -43,6 +45,11 @@ SWEEP_INTERVAL: Final = 60.0
 SLICE: Final = 1000
 SLICE_INTERVAL: Final = 0.1
 
+#: The number of tunnels of one endpoint at one node whose agents are remembered.
+_MAX_AGENTS: Final = 256
+
+_ALL_HAVE_TOKENS: Final = Caller()
+
 #: A placeholder for a failed tunnel's number, meaning that the link was lost and no tunnel is to blame.
 _LINK: Final = -1
 
@@ -56,6 +63,7 @@ class RemoteUpstream(StreamPool):
     """
 
     __slots__ = (
+        "_agents",
         "_blamed",
         "_failed",
         "_former",
@@ -84,6 +92,8 @@ class RemoteUpstream(StreamPool):
         :param requests: counts requests to the node, whatever their endpoints.
         """
         super().__init__(key, _address_of(location), cache=cache, deadlines=deadlines, settings=settings)
+        #: The agent of each tunnel that an answer has named. The number 0 stands for the latest answer.
+        self._agents: BoundedDict[int, str] = BoundedDict(_MAX_AGENTS)
         #: The tunnel behind the stream that was released last, if that cannot be reused; see :meth:`failed`.
         self._blamed = 0
         #: Tunnels of the node that could not serve a request, and when. The node is told with the next stream.
@@ -99,6 +109,8 @@ class RemoteUpstream(StreamPool):
         self.link = link
         self.location = location
         self.protocol = location.protocol
+        self.logs_callers = location.callers
+        self.private = bool(location.private)
         link.join(self)
 
     @property
@@ -132,6 +144,7 @@ class RemoteUpstream(StreamPool):
             self._former_until = self._clock.seconds() + AVOID
         self.address = _address_of(location)
         self.location = location
+        self.logs_callers = location.callers
         self.protocol = location.protocol
 
     def acquire(self, exchange: Requester, fresh: bool) -> None:
@@ -199,7 +212,11 @@ class RemoteUpstream(StreamPool):
         return True
 
     def complete(self, preamble: Preamble) -> Preamble:
-        return attrs.evolve(preamble, failed=self._failed_now(), replica=self.replica)
+        caller = _ALL_HAVE_TOKENS if self.private and preamble.kind is Kind.HTTP else preamble.caller
+        return attrs.evolve(preamble, failed=self._failed_now(), replica=self.replica, caller=caller)
+
+    def agent_of(self, tunnel: int = 0) -> str:
+        return self._agents.get(tunnel) or ""
 
     def answered(self, answer: Answer) -> None:
         # If the stream was refused, the node has tried its tunnels.
@@ -207,6 +224,9 @@ class RemoteUpstream(StreamPool):
         self._on_answer(answer.verdict)
         if answer.verdict is Verdict.ACCEPTED:
             self.keeps_streams = answer.keeps_streams
+            if answer.agent or self._agents:
+                self._agents.put(answer.tunnel, answer.agent)
+                self._agents.put(0, answer.agent)
         elif answer.verdict is not Verdict.WRONG_PROTOCOL:
             super().failed()
 
@@ -359,11 +379,12 @@ class RemoteUpstreams:
     ) -> Sequence[RemoteUpstream]:
         if self._stopped:
             return ()
-        old = {(each.link, each.replica): each for each in before}
+        old = {(each.link, each.replica, each.private): each for each in before}
         upstreams = []
         for replica, location in _by_replica(locations):
             link = self._link(location)
-            upstream = old.pop((link, replica), None)
+            # A stream on which anyone may have sent requests must not be reused once the endpoint is private.
+            upstream = old.pop((link, replica, bool(location.private)), None)
             if upstream is None:
                 upstream = RemoteUpstream(
                     key,

@@ -229,7 +229,8 @@ class Access(Middleware):
     def refusal_of(self, preamble: Preamble) -> str:
         """Return the access rule that refuses a TCP or UDP client, or an empty string if the client is allowed."""
         client, _ = split_client(preamble.client)
-        return next(filter(None, (gate.refusal_of(client) for gate in self._gates_of(preamble.key))), "")
+        gates, has_token = self._gates_of(preamble.key), preamble.caller is not None
+        return next(filter(None, (gate.refusal_of(client, has_token=has_token) for gate in gates)), "")
 
     def _gates_of(self, key: EndpointKey) -> Sequence[Gate]:
         found = self._found.get(key)

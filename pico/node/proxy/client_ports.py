@@ -84,7 +84,10 @@ class PortRule:
 
     def allows(self, host: str) -> bool:
         """Whether a client may connect."""
-        address = ip_address(host)
+        try:
+            address = ip_address(host)
+        except ValueError:
+            return False  # The client is on a Unix socket.
         return any(address in network for network in self.allowed)
 
 
@@ -115,6 +118,11 @@ class PortList(metaclass=ABCMeta):
         """Return the endpoint of each port that currently has an endpoint."""
         found = {port: self._endpoint_of(port) for port in self._rules}
         return {port: key for port, key in found.items() if key is not None}
+
+    def refuses(self, key: EndpointKey, client: str) -> bool:
+        """Return whether an endpoint has ports, and the allow list of each refuses a client's IP address."""
+        ports = self._endpoints.ports_of(key) if self._rules else ()
+        return bool(ports) and not any(self._rules[port].allows(client) for port in ports if port in self._rules)
 
     def _endpoint_of(self, port: int) -> EndpointKey | None:
         rule = self._rules.get(port)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
+from functools import lru_cache
 from typing import Literal
 
 import msgspec
@@ -21,6 +22,7 @@ from pico.node.proxy.domains import HostRoute, name_of_host
 from pico.node.proxy.middleware import ErrorResponses, Middleware
 from pico.wire.http1.events import ResponseHead
 from pico.wire.http1.headers import Header
+from pico.wire.link_streams import Caller
 
 
 class LoginMiddleware(Middleware):
@@ -62,7 +64,10 @@ class LoginMiddleware(Middleware):
     def person_of(self, exchange: Exchange) -> Person | None:
         """Return the person who has sent a request, or ``None`` if the visitor is not logged in."""
         session = self._sessions.find(exchange, scope_of(exchange))
-        return session.person if session is not None else None
+        if session is None:
+            return None
+        exchange.caller = exchange.caller or visitor_named(session.person.label)
+        return session.person
 
     def begin(self, exchange: Exchange, groups: Sequence[str]) -> Response:
         """Answer a request that needs a login, see :class:`pico.access.authenticators.login.Accounts`."""
@@ -79,6 +84,7 @@ class LoginMiddleware(Middleware):
         if session is None:
             return lines
         self._sessions.used.add(exchange, session)
+        exchange.caller = exchange.caller or visitor_named(session.person.label)
         lines = [line for line in lines if line[:7].lower() != b"remote-"]
         if with_rules:
             return [*lines, USER_HEADER + b": " + write_person(session.person)]
@@ -97,6 +103,11 @@ class LoginMiddleware(Middleware):
 
     def finished(self, exchange: Exchange) -> None:
         self._sessions.used.pop(exchange, None)
+
+
+@lru_cache(maxsize=1024)
+def visitor_named(label: str) -> Caller:
+    return Caller(label, has_token=False)
 
 
 def scope_of(exchange: Exchange) -> Scope:

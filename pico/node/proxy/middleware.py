@@ -17,7 +17,7 @@ from pico.config.server import ServerConfig, tenant_limits
 from pico.errors import RemoteProtocolError
 from pico.net.http.exchange import Exchange, Stage
 from pico.net.http.responses import SHARED_LINES, Response, preflight_response
-from pico.node.proxy.domains import HostRoute, key_of
+from pico.node.proxy.domains import HostRoute
 from pico.node.proxy.headers import TrustedProxies
 from pico.node.proxy.metrics import ProxyMetrics
 from pico.node.proxy.responses import respond_with_error
@@ -185,14 +185,17 @@ class ErrorResponses:
 class TenantLimits(Middleware):
     """The middleware that limits each tenant's concurrent requests and request rate.
 
-    TCP and UDP streams count as requests.
+    TCP and UDP streams count as requests. This middleware comes last, so that requests which the node refuses for
+    another reason do not count.
 
     :ivar used: whether any tenant has such a limit.
     """
 
-    __slots__ = ("_errors", "_limits_of", "_sweep_at", "_tenants", "used")
+    __slots__ = ("_counted", "_errors", "_limits_of", "_sweep_at", "_tenants", "used")
 
     def __init__(self, errors: ErrorResponses, config: ServerConfig) -> None:
+        #: The counters in which each request in flight has a slot.
+        self._counted: dict[Exchange, RequestLimits] = {}
         self._errors = errors
         self._limits_of = tenant_limits(config)
         self._sweep_at = _MANY_TENANTS
@@ -226,19 +229,25 @@ class TenantLimits(Middleware):
         kept.configure(limits.max_requests_in_flight, limits.max_requests_per_second)
         return kept
 
-    def request(self, exchange: Exchange, route: HostRoute) -> Response | None:
-        tenant = route.tenant or exchange.endpoint.tenant
-        limits = self.of(tenant, exchange.started)
-        wait = limits.begin(exchange, exchange.started) if limits is not None else 0
-        if not wait:
+    @property
+    def is_needed(self) -> bool:
+        """Whether a tenant has a limit, or a request still has a slot from before a reload."""
+        return self.used or bool(self._counted)
+
+    def reached(self, exchange: Exchange, route: HostRoute) -> Response | None:
+        limits = self.of(exchange.endpoint.tenant, exchange.started)
+        if limits is None or exchange in self._counted:
             return None
-        exchange.endpoint = key_of(tenant, route.endpoints[0])
+        wait = limits.begin(exchange, exchange.started)
+        if not wait:
+            self._counted[exchange] = limits
+            return None
         detail = "the tenant of this endpoint has reached its limit; try again later"
         lines = (b"Retry-After: %d" % wait,)
         return self._errors.refusal(exchange, 429, "too many requests", detail, label="limit", lines=lines)
 
     def finished(self, exchange: Exchange) -> None:
-        limits = self._tenants.get(exchange.endpoint.tenant)
+        limits = self._counted.pop(exchange, None)
         if limits is not None:
             limits.end(exchange)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -112,11 +112,16 @@ def _authorization_in(head: RequestHead) -> Callable[[bytes], bytes]:
 class OAuth(Middleware):
     """The middleware that requires an OAuth token for a protected endpoint, instead of the proxy port's token."""
 
-    __slots__ = ("_errors", "_resources", "_tokens")
+    __slots__ = ("_errors", "_private", "_resources", "_tokens")
 
     def __init__(
-        self, resources: Mapping[EndpointKey, ProtectedResource], tokens: Tokens, errors: ErrorResponses
+        self,
+        resources: Mapping[EndpointKey, ProtectedResource],
+        tokens: Tokens,
+        errors: ErrorResponses,
+        private: Container[EndpointKey] = (),
     ) -> None:
+        self._private = private
         self._errors = errors
         self._resources = resources
         self._tokens = tokens
@@ -135,7 +140,8 @@ class OAuth(Middleware):
 
     def reached(self, exchange: Exchange, route: HostRoute) -> Response | None:
         resource = self._resources.get(exchange.endpoint)
-        if resource is self._resource_of(route) or (resource is None and not self._tokens.required):
+        needs_token = self._tokens.required or exchange.endpoint in self._private
+        if resource is self._resource_of(route) or (resource is None and not needs_token):
             return None
         # A token of another tenant or for a more specific endpoint has led here. It is not valid for this endpoint.
         issuer = "Pico" if resource is None else "its authorization server"

@@ -12,39 +12,30 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from pathlib import Path
 from typing import Final, cast
 
 import attrs
-from twisted.internet.interfaces import IAddress, IProtocol, IProtocolFactory, IReactorTime
+from twisted.internet.interfaces import IAddress, IProtocol, IProtocolFactory
 from twisted.logger import Logger
 from zope.interface import implementer
 
-from pico.base.names import TLS, EndpointKey, TenantId
-from pico.base.state_files import Saver, StateFile, json_file
+from pico.base.names import TLS, EndpointKey
 from pico.config.proxy import Proxy
 from pico.net.addresses import format_address
 from pico.net.first_message import FirstMessage
 from pico.net.http.headers import RequestIds
 from pico.net.http.transport import IStreamTransport, hand_over, hand_to
 from pico.net.tls_on_demand import UNKNOWN_NAME
-from pico.node.fair_table import FairTable
 from pico.node.proxy.client_ports import PortRule, parse_allowed
 from pico.node.proxy.streams import ConnectedClients, RawStreams, TCPClient
 from pico.node.tokens.audit import log_refusal
+from pico.node.upstream.known_endpoints import KnownEndpoints
 from pico.wire.client_hello import ClientHello, ClientHelloReader, Malformed
 from pico.wire.link_streams import Kind, Preamble
 
 SECTION: Final = "proxy.tls_passthrough"
 
 _log: Final = Logger(namespace="proxy")
-
-#: The maximum number of remembered passthrough endpoints. At the limit, the owner with the most endpoints loses the
-#: endpoint to which an agent connected least recently.
-MAX_KNOWN: Final = 10_000
-
-#: Seconds for which changes are batched before the file of known endpoints is written.
-_DELAY: Final = 1.0
 
 
 class Passthrough(ConnectedClients):
@@ -95,6 +86,8 @@ class Passthrough(ConnectedClients):
         """Return the passthrough endpoint of a host, or ``None`` if the node should terminate TLS itself."""
         keys = self._endpoints_of(host)
         for key in keys:
+            if key in self.streams.private.keys:
+                continue  # No client of this kind has a token.
             protocol = self._protocol_of(key)
             if protocol is not None:
                 if protocol == TLS:
@@ -104,6 +97,10 @@ class Passthrough(ConnectedClients):
             if key in self._known:
                 return key
         return None
+
+    def refuses(self, key: EndpointKey, client: str) -> bool:
+        """Return whether a key is a passthrough endpoint, and the allow list refuses a client's IP address."""
+        return key in self._known and self._protocol_of(key) in (TLS, None) and not self._allows(client)
 
     def connect(self, transport: IStreamTransport, key: EndpointKey, host: str) -> None:
         """Splice a client's connection to an endpoint's service, or abort the connection if the client is refused."""
@@ -198,60 +195,3 @@ class _Hello(FirstMessage[ClientHello | Malformed]):
             refuse("no endpoint for TLS", hello.name or "the client sent no server name")
             self.transport.write(UNKNOWN_NAME)
         self.transport.loseConnection()
-
-
-class KnownEndpoints:
-    """The bounded set of known passthrough endpoints, which is stored in a file."""
-
-    def __init__(
-        self,
-        path: Path | None,
-        clock: IReactorTime,
-        owner_of: Callable[[EndpointKey], str] = lambda key: key.tenant,
-        limit_of: Callable[[str], int] = lambda owner: 0,
-        saver: Saver | None = None,
-    ) -> None:
-        """:param path: the file; ``None`` to keep the endpoints only in memory.
-        :param owner_of: returns the owner of an endpoint, usually its tenant.
-        :param limit_of: see :class:`~pico.node.fair_table.FairTable`.
-        :raises pico.errors.StateUnavailable: the file cannot be read right now.
-        """
-        self._clock = clock
-        self._keys: FairTable[EndpointKey, None] = FairTable(limit_of)
-        self._owner_of = owner_of
-        self._file = json_file(path, list[tuple[str, str]]) if path is not None else None
-        self._saver = saver or Saver(clock)
-        self._will_write = False
-        if self._file is not None:
-            for tenant, endpoint in self._file.load() or ():
-                key = EndpointKey(TenantId(tenant), endpoint)
-                self._keys.put(owner_of(key), key, None)
-
-    def __len__(self) -> int:
-        return len(self._keys)
-
-    def __contains__(self, key: EndpointKey) -> bool:
-        return key in self._keys
-
-    def add(self, key: EndpointKey) -> None:
-        owner = self._owner_of(key)
-        if key not in self._keys:
-            self._write_soon()
-            if len(self._keys) >= MAX_KNOWN:
-                self._keys.pop(self._keys.oldest(self._keys.displaced_by(owner)))
-        self._keys.put(owner, key, None)
-
-    def discard(self, key: EndpointKey) -> None:
-        if key in self._keys:
-            self._keys.pop(key)
-            self._write_soon()
-
-    def _write_soon(self) -> None:
-        if self._file is not None and not self._will_write:
-            self._will_write = True
-            self._clock.callLater(_DELAY, self._write, self._file)
-
-    def _write(self, file: StateFile[list[tuple[str, str]]]) -> None:
-        self._will_write = False
-        rows = [(str(key.tenant), key.endpoint) for key in self._keys]
-        self._saver.save(file, rows, "a restart makes this node forget which endpoints speak TLS themselves")

@@ -16,13 +16,16 @@ from twisted.internet.interfaces import IAddress, IProtocol, IProtocolFactory
 from twisted.logger import Logger
 from zope.interface import classImplements
 
+from pico.access.shared_caches import private_lines
 from pico.base.log.text import without_mistyped_key
 from pico.base.names import (
+    CALLER_HEADER,
     OWN_PATH,
     READING_HEADER,
     TIMEOUT_HEADER,
     TUNNEL_PATHS,
     EndpointKey,
+    TenantId,
 )
 from pico.config.proxy import Proxy
 from pico.errors import RemoteProtocolError
@@ -51,12 +54,20 @@ from pico.node.proxy.middleware import ErrorResponses, Middleware
 from pico.node.proxy.responses import NO_PAGES, ErrorPages, failure_response, failure_to_log
 from pico.node.proxy.sticky import StickyVisitors
 from pico.node.proxy.streams import RawStreams
-from pico.node.proxy.tcp_over_websocket import STREAM_PATHS, WebSocketClient, endpoint_of_path
-from pico.node.proxy.tokens import OTHER_HOST, Tokens, permitted
+from pico.node.proxy.tcp_over_websocket import (
+    STREAM_PATHS,
+    WebSocketClient,
+    endpoint_of_path,
+    make_preamble,
+    stream_failure,
+)
+from pico.node.proxy.tokens import OTHER_HOST, Tokens, has_lost_token, identify, permitted
 from pico.node.tokens.audit import log_refusal
 from pico.node.tokens.authorized_connections import AuthorizedConnections
+from pico.tunnel.stream_pool import StreamPool
 from pico.wire.http1.events import RequestHead, ResponseHead
 from pico.wire.http1.headers import HeaderCache
+from pico.wire.link_streams import Kind, Preamble
 from pico.wire.websocket.handshake import refusal_lines
 
 _log: Final = Logger(namespace="proxy")
@@ -127,6 +138,7 @@ class ProxyPort(Gateway):
         self.streams = streams
         self._selector = streams.selector
         self._usage = streams.usage
+        self._private = streams.private
         self._cache = cache
         self._clock = clock
         self._deadlines = deadlines
@@ -188,7 +200,7 @@ class ProxyPort(Gateway):
 
     def close_refused(self) -> None:
         """Abort the requests, upgraded connections, TCP connections and UDP sessions that are no longer allowed."""
-        handlers = [handler for server in self.clients.open for handler in server.handlers] if self._middleware else ()
+        handlers = [handler for server in self.clients.open for handler in server.handlers]
         in_transit = {each for each in handlers if isinstance(each, Exchange) and each.in_transit}
         for exchange in in_transit.union(self.upgrades):
             # Requests for the node's own pages have no endpoint.
@@ -196,12 +208,16 @@ class ProxyPort(Gateway):
                 _log.info(
                     "{endpoint}: connection of {client} closed: the access rules refuse it now",
                     endpoint=exchange.endpoint.name,
-                    client=self._settings.trusted.client_of(exchange.peer_host, exchange.head.headers),
+                    client=self._client_of(exchange),
                 )
                 exchange.server.abort()
+            elif exchange.stage is Stage.SWITCHED and exchange.caller is not None:
+                self._private.upgraded(exchange, exchange.caller, self._client_of(exchange))
         for stream in list(self.streams.open):
-            if self.streams.refusal_of(stream.preamble):
+            if stream.is_stranger or stream.refusal():
                 stream.abort()
+            else:
+                stream.report()
         # Other requests are checked again when their response begins.
         self._checked = self._clock.seconds()
 
@@ -297,11 +313,21 @@ class ProxyPort(Gateway):
             endpoint = endpoint_of_path(head.path)
             owner = self.domains.find(head.host or b"").tenant
             identity = self._tokens.identify(owner, head)
+            address = self._settings.trusted.client_of(server.peer_host, head.headers)
+            preamble = make_preamble(
+                server, head, key_of(owner, endpoint), received_id(head) or self._ids.make(), address
+            )
+            if self._tokens.optional is not None and head.fields.has_credentials:
+                needed, now = self._needs_token(preamble), self._clock.seconds()
+                identity = self._tokens.offered(owner, head, endpoint, address, now, needed=needed) or identity
             used = permitted(identity, endpoint)
             key = key_of(owner or identity.tenant, endpoint)
-            address = self._settings.trusted.client_of(server.peer_host, head.headers)
-            client = WebSocketClient(self.streams, server, head, key, received_id(head) or self._ids.make(), address)
+            preamble = attrs.evolve(preamble, key=key, caller=identity.caller if identity.authorization else None)
+            client = WebSocketClient(self.streams, server, head, preamble)
         except RemoteProtocolError as error:
+            if error.code == 502:
+                server.respond(stream_failure(head, FailureKind.NO_BACKEND))
+                return None
             refused = "authorization" if error.code == 401 else "endpoint"
             if error.code == 401:
                 log_refusal(
@@ -314,6 +340,16 @@ class ProxyPort(Gateway):
         # Until the connection is lost, whether or not there will be a stream.
         self._authorize(server, used, key, identity, inf)
         return client.start()
+
+    def _needs_token(self, preamble: Preamble) -> bool:
+        """Return whether a TCP or UDP client would be refused without a token."""
+        streams = self.streams
+        return preamble.key in self._private.keys or bool(
+            streams.refusal_of(preamble) or streams.refusal_without_token(preamble)
+        )
+
+    def _client_of(self, exchange: Exchange) -> str:
+        return self._settings.trusted.client_of(exchange.peer_host, exchange.head.headers)
 
     def _authorize(
         self, server: HTTPServerProtocol, key: EndpointKey, reached: EndpointKey, identity: Identity, verified: float
@@ -344,16 +380,54 @@ class ProxyPort(Gateway):
             # Ambiguous requests close the connection: what the client sends next may be ambiguous, too.
             return self.errors.refusal(exchange, error.code, error.reason, error.detail, label="endpoint", close=True)
         if named:
-            if (self.with_rules or self._tokens.resources) and self._is_protected(route, named):
+            if (self.with_rules or self._tokens.resources or self._private.keys) and self._is_protected(route, named):
                 detail = "it has access rules; leave out x-pico-endpoint to reach it, or send the host of the other one"
                 return self.errors.refusal(exchange, 421, OTHER_HOST, detail, label="endpoint")
             route = route_to(route.tenant, named)
         if not route.endpoints:
             return self._missing_endpoint(exchange, route)
+        if head.fields.has_credentials and self._tokens.optional is not None:
+            response = self._use_optional_token(exchange, route)
+            if response is not None:
+                return response
         if self._middleware or head.upgrade is not None:
             # A reload may require a token while another protocol is in use.
             return self._run_middleware(exchange, route, iter((*self._middleware, self._tokens)))
         return self._choose(exchange, route)
+
+    def _use_optional_token(self, exchange: Exchange, route: HostRoute) -> Response | None:
+        """Let a token that the port does not require select the tenant, and open what is closed to other clients."""
+        tokens, name, client = self._tokens, route.endpoints[0], self._client_of(exchange)
+        if tokens.resources and tokens.uses_oauth(route):
+            return None
+        needed = self._is_closed(route.tenant, route.endpoints, client)
+        try:
+            identity = tokens.offered(route.tenant, exchange.head, name, client, exchange.started, needed=needed)
+            if identity is not None:
+                tokens.permit(exchange, route, identity)
+        except RemoteProtocolError as error:
+            if error.code != 502:
+                return self.errors.unauthorized(exchange, error, name)
+            return self._no_endpoint(exchange, key_of(route.tenant, name))
+        return None
+
+    def _is_closed(self, tenant: TenantId, endpoints: Sequence[str], client: str) -> bool:
+        """Return whether one of these endpoints is private, or refuses a client's address at its public ports."""
+        for endpoint in endpoints:
+            key = key_of(tenant, endpoint)
+            if key in self._private.keys or self.streams.port_refusal(key, Kind.HTTP, client):
+                return True
+        return False
+
+    def _is_stranger(self, exchange: Exchange) -> bool:
+        """Return whether a request is for a private endpoint, and has no token for it."""
+        caller = exchange.caller
+        return (caller is None or not caller.has_token) and exchange.endpoint in self._private.keys
+
+    def _no_endpoint(self, exchange: Exchange, key: EndpointKey) -> Response:
+        exchange.endpoint = key
+        exchange.failure = FailureKind.NO_BACKEND
+        return self.failure_response(exchange, FailureKind.NO_BACKEND)
 
     def _route_of_host(self, head: RequestHead) -> HostRoute:
         route = self.domains.find(head.host or b"")
@@ -375,8 +449,22 @@ class ProxyPort(Gateway):
 
     def _refuses(self, exchange: Exchange) -> bool:
         """Return whether the current middleware refuses a request in progress."""
-        route = self._route_taken(exchange)
+        if self._is_stranger(exchange):
+            return True
+        route, optional = self._route_taken(exchange), self._tokens.optional
+        if optional is not None and self._has_optional_token(exchange):
+            owner = self._route_of_host(exchange.head).tenant
+            needed = exchange.endpoint.tenant != owner or exchange.endpoint in self._private.keys
+            if needed and has_lost_token(exchange, route, lambda head: identify(optional, owner, head)):
+                return True
         return any(step.refuses(exchange, route) for step in self._middleware)
+
+    def _has_optional_token(self, exchange: Exchange) -> bool:
+        """Return whether the node has accepted one of its own tokens, although the port does not require it."""
+        caller, tokens = exchange.caller, self._tokens
+        if caller is None or not caller.has_token or tokens.optional is None:
+            return False
+        return not (tokens.resources and tokens.uses_oauth(self._route_taken(exchange)))
 
     def _route_taken(self, exchange: Exchange) -> HostRoute:
         """Return the tenant and candidate endpoints from which a request's endpoint was chosen: those of its host, or
@@ -401,11 +489,11 @@ class ProxyPort(Gateway):
         return route.endpoints[0] if any(map(self._pending_requests.is_known, keys)) else ""
 
     def _is_protected(self, route: HostRoute, named: str) -> bool:
-        """Return whether a host's endpoint has access rules or OAuth, and differs from the endpoint ``named``."""
+        """Return whether a host's endpoint is private or has rules or OAuth, and is not the endpoint ``named``."""
         if named in route.endpoints[:1]:
             return False
         keys = [key_of(route.tenant, endpoint) for endpoint in route.endpoints]
-        return any(key in self.with_rules or key in self._tokens.resources for key in keys)
+        return any(key in self.with_rules or key in self._tokens.resources or key in self._private.keys for key in keys)
 
     def _run_middleware(
         self, exchange: Exchange, route: HostRoute, middleware: Iterator[Middleware]
@@ -437,6 +525,8 @@ class ProxyPort(Gateway):
         tenant = route.tenant or exchange.endpoint.tenant
         for endpoint in route.endpoints:
             key = exchange.endpoint = key_of(tenant, endpoint)
+            if self._private.keys and self._is_stranger(exchange):
+                continue
             upstream = self.sticky.route(exchange) if self._sticky_endpoints and key in self._sticky_endpoints else None
             if upstream is None:
                 upstream = self._selector.choose(key, ())
@@ -444,6 +534,14 @@ class ProxyPort(Gateway):
                 if not self._pending_requests.add(exchange):
                     continue
                 upstream = Stage.PENDING
+            if (not isinstance(upstream, StreamPool) or upstream.protocol) and exchange.caller is None:
+                # An agent for TCP passes requests on like any other bytes.
+                exchange.rule = self.streams.port_refusal(key, Kind.HTTP, self._client_of(exchange))
+                if exchange.rule:
+                    if upstream is Stage.PENDING:
+                        self._stop_waiting(exchange)
+                    detail = "the allow list of this endpoint's port does not contain your address; send a token"
+                    return self.errors.refusal(exchange, 403, "access denied", detail, label="authorization")
             for step in self._middleware:
                 response = step.reached(exchange, route)
                 if response is not None:
@@ -453,9 +551,7 @@ class ProxyPort(Gateway):
                         self._undecided[exchange] = route, iter(())
                     return response
             return upstream
-        exchange.endpoint = key_of(tenant, route.endpoints[0])
-        exchange.failure = FailureKind.NO_BACKEND
-        return self.failure_response(exchange, FailureKind.NO_BACKEND)
+        return self._no_endpoint(exchange, key_of(tenant, route.endpoints[0]))
 
     def reroute(
         self, exchange: Exchange, failed: Backend, kind: FailureKind
@@ -511,19 +607,30 @@ class ProxyPort(Gateway):
             peer=exchange.peer_host,
             secure=self._secure,
             trusted_proxies=self._settings.trusted,
-            needs_token=tokens.required and exchange.endpoint not in tokens.resources,
+            needs_token=exchange.endpoint not in tokens.resources
+            if tokens.required
+            else exchange.caller is not None and self._has_optional_token(exchange),
         )
         lines = [REQUEST_ID_LINE + exchange.request_id, *lines]
         if self.with_rules and exchange.endpoint in self.with_rules:
             # Not among the lines above, which requests share.
-            client = self._settings.trusted.client_of(exchange.peer_host, exchange.head.headers)
+            client = self._client_of(exchange)
             lines += lines_for_rules(exchange.head, client, self.routed_host(exchange))
         for step in self._middleware:
             lines = step.request_lines(exchange, lines)
+        caller, backend = exchange.caller, exchange.backend
+        if caller is not None and isinstance(backend, StreamPool) and backend.logs_callers:
+            lines.append(
+                b"%b: %b %b" % (CALLER_HEADER, self._client_of(exchange).encode("ascii", "replace"), caller.encoded)
+            )
         return exchange.head.path, lines
 
     def rewrite_response(self, exchange: Exchange, head: ResponseHead) -> list[bytes] | Response | None:
+        if self._private.keys and (head.status >= 200 or head.status == 101) and self._is_stranger(exchange):
+            return self._no_endpoint(exchange, exchange.endpoint)  # It has become private since the request was sent.
         if head.status == 101:
+            if exchange.caller is not None:
+                self._private.upgraded(exchange, exchange.caller, self._client_of(exchange))
             key, identity = self.upgrades[exchange]
             self._authorize(exchange.server, key, exchange.endpoint, identity, exchange.started)
         elif head.status == 100:
@@ -538,6 +645,13 @@ class ProxyPort(Gateway):
         if exchange.head.path == LOGOUT_TARGET:
             return self.logout_answered(exchange, head) if head.status >= 200 else None
         lines = response_lines(head, exchange.endpoint)
+        if (
+            exchange.caller is not None
+            and lines is not None
+            and head.status >= 200
+            and self._has_optional_token(exchange)
+        ):
+            lines = private_lines(lines)
         if self._middleware and lines is not None:
             if exchange.started <= self._checked and head.status >= 200 and self._refuses(exchange):
                 detail = "the rules of this endpoint do not permit this request any more"
@@ -553,7 +667,7 @@ class ProxyPort(Gateway):
         return lines
 
     def failure_response(self, exchange: Exchange, kind: FailureKind) -> Response:
-        if kind is FailureKind.NO_BACKEND and self.is_down(exchange.endpoint):
+        if kind is FailureKind.NO_BACKEND and self.is_down(exchange.endpoint) and not self._is_stranger(exchange):
             kind = FailureKind.DECLINED
         return failure_response(exchange, kind, self._settings.pages)
 
@@ -568,6 +682,8 @@ class ProxyPort(Gateway):
             step.finished(exchange)
         if exchange.head.upgrade is not None:
             self.upgrades.pop(exchange, None)
+        if exchange.caller is not None and exchange.caller.has_token:
+            self._private.finished(exchange, exchange.caller, self._client_of(exchange))
         self._proxy_metrics.finished(exchange, now)
         self._usage.add_exchange(exchange)
         if self._access_log.wants(exchange.status):
@@ -592,7 +708,7 @@ class ProxyPort(Gateway):
     def _logged_route(self, exchange: Exchange) -> Route:
         name = exchange.endpoint.name
         return Route(
-            client=self._settings.trusted.client_of(exchange.peer_host, exchange.head.headers),
+            client=self._client_of(exchange),
             endpoint=name if exchange.backend is not None else without_mistyped_key(name),
             # Every upstream has an address.
             tunnel=getattr(exchange.backend, "address", ""),

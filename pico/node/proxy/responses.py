@@ -12,6 +12,7 @@ from pico.net.http.client import FailureKind
 from pico.net.http.exchange import Exchange
 from pico.net.http.headers import header_value
 from pico.net.http.responses import Response, error_response
+from pico.wire.http1.events import RequestHead
 from pico.wire.jwt import read_token
 
 
@@ -88,6 +89,13 @@ FAILURES: Final = {
 }
 
 
+#: Added to the detail of ``NO_BACKEND`` for every token that names a tenant, so that it reveals no private endpoint.
+TENANT_ADVICE: Final = (
+    "; pico fleet list (GET /fleet/agents) shows whether the tenant's agents are offline, and the node's log whether "
+    "it has refused the token"
+)
+
+
 @attrs.frozen
 class ErrorPages:
     """The templates of the operator's error pages for browsers. An empty template selects Pico's built-in page.
@@ -143,8 +151,8 @@ def failure_response(exchange: Exchange, kind: FailureKind, pages: ErrorPages) -
         kind = FailureKind.CONNECT_TIMEOUT
     failure = FAILURES[kind]
     detail = f"{failure.detail}: {exchange.violation}" if exchange.violation else failure.detail
-    if kind is FailureKind.NO_BACKEND and not exchange.endpoint.tenant and _has_token_of_tenant(exchange):
-        detail += "; the token names a tenant, which selects that tenant's endpoints only if the node has proxy.auth"
+    if kind is FailureKind.NO_BACKEND and has_token_of_tenant(exchange.head):
+        detail += TENANT_ADVICE
     return respond_with_error(
         exchange,
         failure.status,
@@ -156,9 +164,9 @@ def failure_response(exchange: Exchange, kind: FailureKind, pages: ErrorPages) -
     )
 
 
-def _has_token_of_tenant(exchange: Exchange) -> bool:
+def has_token_of_tenant(head: RequestHead) -> bool:
     """Return whether a request's unverified token names a tenant. This reveals nothing about the tenant's agents."""
-    headers = exchange.head.headers
+    headers = head.headers
     value = header_value(headers, b"x-pico-authorization") or header_value(headers, b"authorization")
     try:
         claims = read_token(value.rpartition(b" ")[2])["claims"]

@@ -17,7 +17,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from pico.base.log.records import AccessRecord
-from pico.base.log.text import COMPLETE
+from pico.base.log.text import COMPLETE, OPENED
 from pico.base.metrics import Metrics
 from pico.base.names import EndpointKey, NodeId, TenantId
 from pico.config.proxy import Proxy
@@ -30,11 +30,12 @@ from pico.node.fair_table import FairTable
 from pico.node.interfaces import ISelector
 from pico.node.proxy.middleware import RequestLimits
 from pico.node.proxy.pending import PendingRequests
+from pico.node.proxy.private import PrivateUses
 from pico.node.proxy.responses import FAILURES
 from pico.node.proxy.usage import UsageMeter
 from pico.tunnel.stream import TunnelStream
 from pico.tunnel.stream_pool import StreamPool
-from pico.wire.link_streams import Preamble
+from pico.wire.link_streams import Kind, Preamble, split_client
 
 _log: Final = Logger(namespace="proxy")
 
@@ -66,6 +67,8 @@ class RawStreams:
 
     :ivar limits_of: returns a tenant's request limits at a given time, against which streams count as requests.
     :ivar refusal_of: returns the rule or setting that refuses a TCP or UDP client; empty if the client is allowed.
+    :ivar port_refusal: returns the setting whose allow lists refuse a client's IP address at all public ports of an
+        endpoint; empty if one allows it, or if there is no such port.
     :ivar open: the streams that have not ended.
     """
 
@@ -86,6 +89,8 @@ class RawStreams:
         self._gone_check: Deadline = deadlines.watch(self._drop_gone)
         self.limits_of: Callable[[TenantId, float], RequestLimits | None] = lambda tenant, now: None
         self.refusal_of: Callable[[Preamble], str] = lambda preamble: ""
+        self.port_refusal: Callable[[EndpointKey, Kind, str], str] = lambda key, kind, client: ""
+        self.private = PrivateUses()
         self.node_id = node_id
         self.open: dict[ClientStream, None] = {}
         self.pending = pending
@@ -110,6 +115,11 @@ class RawStreams:
         self.timeout = proxy.timeout
         self.attempts = proxy.attempts
         self.access_log = access_log
+
+    def refusal_without_token(self, preamble: Preamble) -> str:
+        """Return the setting that refuses a tokenless client of ``pico forward`` at the endpoint's ports."""
+        client, _ = split_client(preamble.client)
+        return "" if preamble.caller is not None else self.port_refusal(preamble.key, preamble.kind, client)
 
     def progress(self) -> list[tuple[str, int, int]]:
         """Return the endpoint's name, and the bytes received and sent so far, of each stream that has been opened."""
@@ -154,6 +164,7 @@ class ClientStream:
 
     def __init__(self, streams: RawStreams, preamble: Preamble, user: StreamUser, *, via: str) -> None:
         """:param via: the port, path or host through which the client connected, for the access log."""
+        self._agent = ""
         self._deadline: Deadline = streams.deadlines.watch(self._timed_out)
         self._limits: RequestLimits | None = None
         self._refusal = ""
@@ -164,7 +175,7 @@ class ClientStream:
         self._upstream: StreamPool | None = None
         #: The client's handler. It is cleared when the stream ends, to break the reference cycle.
         self._user: StreamUser | None = user
-        self._via = via
+        self.via = via
         self.declined = 0
         self.endpoint: EndpointKey = preamble.key
         self.leaving = False
@@ -180,14 +191,40 @@ class ClientStream:
     def start(self) -> None:
         """Find an upstream, possibly synchronously. Call once."""
         self._streams.open[self] = None
-        limits = self._limits = self._streams.limits_of(self.endpoint.tenant, self._started)
-        self._refusal = self._streams.refusal_of(self.preamble)
+        streams, key = self._streams, self.endpoint
+        self._refusal = self.refusal()
         if self._refusal:
             self.fail(FailureKind.REFUSED)
-        elif limits is not None and limits.begin(self, self._started):
+            return
+        if self.is_stranger:
+            self.fail(FailureKind.NO_BACKEND)
+            return
+        # Clients of endpoints that do not exist must not use up the tenant's rate.
+        limits = self._limits = streams.limits_of(key.tenant, self._started) if streams.pending.is_known(key) else None
+        if limits is not None and limits.begin(self, self._started):
             self.fail(FailureKind.LIMITED)
         else:
             self._open_next(None)
+
+    @property
+    def is_stranger(self) -> bool:
+        """Whether the endpoint is private, and the client has no token."""
+        return self.preamble.caller is None and self.endpoint in self._streams.private.keys
+
+    def refusal(self) -> str:
+        """Return the rule or setting that refuses the client now; empty if there is none."""
+        streams = self._streams
+        # The ports check their own clients. A refusal must not reveal a private endpoint.
+        by_path = self.via.startswith("/") and not self.is_stranger
+        return streams.refusal_of(self.preamble) or (streams.refusal_without_token(self.preamble) if by_path else "")
+
+    def report(self) -> None:
+        """Report an open stream if its endpoint is private."""
+        preamble, user = self.preamble, self.connected_user
+        if preamble.caller is not None and user is not None:
+            client, protocol = split_client(preamble.client)[0], preamble.kind.name.lower()
+            private = self._streams.private
+            private.opened(self, self.endpoint, self._agent, preamble.caller, client, protocol, user.transferred)
 
     def cancel(self) -> None:
         """Stop opening the stream, because the client has disconnected. This does nothing once the stream is open."""
@@ -206,8 +243,11 @@ class ClientStream:
         self._end(failure, 200, received, sent)
 
     def abort(self) -> None:
-        """Close an open stream: its client is not permitted any more."""
-        if self.splice is not None:
+        """Close the stream, or stop opening it: its client is not permitted any more."""
+        if self._stage in (_Stage.OPENING, _Stage.PENDING):
+            self._give_up()
+            self.fail(FailureKind.NO_BACKEND if self.is_stranger else FailureKind.REFUSED)
+        elif self.splice is not None:
             self.splice.abort()
         elif self._stream is not None:
             self._stream.abortConnection()
@@ -219,6 +259,11 @@ class ClientStream:
         self._stage = _Stage.OPEN
         self._stream = stream
         self._deadline.cancel()
+        if self.preamble.caller is not None and self._upstream is not None:
+            self._agent = self._upstream.agent_of()
+            self.report()
+            if self._streams.access_log.wants(200):
+                self._log(OPENED, 200, 0, 0)
         if self._user is not None:
             self._user.stream_opened(stream)
 
@@ -308,6 +353,7 @@ class ClientStream:
         self._stage = _Stage.ENDED
         self._user = self.on_leave = self.splice = self._stream = None
         del streams.open[self]
+        streams.private.closed(self)
         self._deadline.cancel()
         if self._limits is not None:
             self._limits.end(self)
@@ -316,24 +362,30 @@ class ClientStream:
         streams.bytes[(protocol, "in")].value += received
         streams.bytes[(protocol, "out")].value += sent
         if streams.access_log.wants(status):
-            record = AccessRecord(
-                client=self.preamble.client,
-                method=self.preamble.kind.name,
-                path=self._via,
-                status=status,
-                endpoint=self.endpoint.name,
-                tenant=self.endpoint.tenant,
-                tunnel=self._upstream.address if self._upstream is not None else "",
-                node=streams.node_id,
-                request_bytes=received,
-                response_bytes=sent,
-                seconds=round(streams.clock.seconds() - self._started, 6),
-                retries=len(self.tried),
-                ended=ended,
-                rule=self._refusal,
-                request_id=self.preamble.request_id.decode("ascii"),
-            )
-            streams.access_log.write_record(record)
+            self._log(ended, status, received, sent)
+
+    def _log(self, ended: str, status: int, received: int, sent: int) -> None:
+        streams, caller = self._streams, self.preamble.caller
+        record = AccessRecord(
+            client=self.preamble.client,
+            method=self.preamble.kind.name,
+            path=self.via,
+            status=status,
+            endpoint=self.endpoint.name,
+            tenant=self.endpoint.tenant,
+            tunnel=self._upstream.address if self._upstream is not None else "",
+            node=streams.node_id,
+            request_bytes=received,
+            response_bytes=sent,
+            seconds=round(streams.clock.seconds() - self._started, 6),
+            retries=len(self.tried),
+            ended=ended,
+            rule=self._refusal,
+            subject=caller.subject if caller is not None else "",
+            token_id=caller.token_id if caller is not None else "",
+            request_id=self.preamble.request_id.decode("ascii"),
+        )
+        streams.access_log.write_record(record)
 
 
 class TCPClient:

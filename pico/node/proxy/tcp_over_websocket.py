@@ -23,11 +23,11 @@ from pico.errors import RemoteProtocolError
 from pico.net.addresses import format_address, format_host_port
 from pico.net.http.client import FailureKind
 from pico.net.http.headers import header_value
-from pico.net.http.responses import error_response
+from pico.net.http.responses import Response, error_response
 from pico.net.http.server import HTTPServerProtocol
 from pico.net.splice import Splice, SpliceEnd
 from pico.net.websocket import LEAVING, HalfCloseableWebSocket, WebSocketTransport
-from pico.node.proxy.responses import FAILURES
+from pico.node.proxy.responses import FAILURES, TENANT_ADVICE, has_token_of_tenant
 from pico.node.proxy.streams import ClientStream, RawStreams
 from pico.tunnel.stream import TunnelStream
 from pico.wire.http1.events import RequestHead
@@ -59,6 +59,30 @@ def endpoint_of_path(path: bytes) -> str:
     return endpoint
 
 
+def make_preamble(
+    server: HTTPServerProtocol, head: RequestHead, key: EndpointKey, request_id: bytes, client: str
+) -> Preamble:
+    """Describe the stream that a request asks for.
+
+    :param client: the client's IP address. Its port is unknown if there is a proxy in front of the node.
+    """
+    transport = server.transport
+    return Preamble(
+        key,
+        Kind.UDP if head.path.startswith(UDP_PATH) else Kind.TCP,
+        format_address(transport.getPeer()) if client == server.peer_host else format_host_port((client, 0)),
+        request_id,
+        server=format_address(transport.getHost()),
+    )
+
+
+def stream_failure(head: RequestHead, kind: FailureKind) -> Response:
+    """Return the response to a request whose stream cannot be opened."""
+    failure = FAILURES[kind]
+    advice = TENANT_ADVICE if kind is FailureKind.NO_BACKEND and has_token_of_tenant(head) else ""
+    return error_response(failure.status, failure.error, failure.detail + advice, lines=failure.lines, close=True)
+
+
 class WebSocketClient:
     """Handles a request for a TCP or UDP stream, and upgrades the connection to a WebSocket once the stream is open."""
 
@@ -67,13 +91,10 @@ class WebSocketClient:
         streams: RawStreams,
         server: HTTPServerProtocol,
         head: RequestHead,
-        key: EndpointKey,
-        request_id: bytes,
-        client: str,
+        preamble: Preamble,
     ) -> None:
-        """:param client: the client's IP address. Its port is unknown if there is a proxy in front of the node.
-        :raises RemoteProtocolError: the request does not ask for a WebSocket.
-        """
+        """:raises RemoteProtocolError: the request does not ask for a WebSocket."""
+        self._head = head
         self._answered = False
         offered = header_value(head.headers, CAPABILITIES_HEADER).decode("latin-1")
         self._can_half_close = HALF_CLOSE in map(str.strip, offered.split(","))
@@ -83,14 +104,6 @@ class WebSocketClient:
         self._failure = ""
         self._pings = streams.deadlines.watch(self._keep_alive)
         self._splice = Splice(self._ended, self._broken)
-        transport = server.transport
-        preamble = Preamble(
-            key,
-            Kind.UDP if head.path.startswith(UDP_PATH) else Kind.TCP,
-            format_address(transport.getPeer()) if client == server.peer_host else format_host_port((client, 0)),
-            request_id,
-            server=format_address(transport.getHost()),
-        )
         path = head.path.partition(b"?")[0].decode("latin-1")
         self._stream = ClientStream(streams, preamble, self, via=path)
 
@@ -131,10 +144,7 @@ class WebSocketClient:
     def stream_failed(self, kind: FailureKind) -> None:
         """Send the client an error response with the reason why the stream could not be opened."""
         self._answered = True
-        failure = FAILURES[kind]
-        self._server.respond(
-            error_response(failure.status, failure.error, failure.detail, lines=failure.lines, close=True)
-        )
+        self._server.respond(stream_failure(self._head, kind))
 
     def transferred(self) -> tuple[int, int]:
         return self._splice.left.received, self._splice.right.received

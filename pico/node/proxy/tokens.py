@@ -5,6 +5,8 @@ Three settings ask clients for a token: ``proxy.auth`` (:class:`Tokens`), ``prox
 (:class:`pico.node.tokens.authenticator.TokenHolders`). They differ only in the keys that verify the token, and in the
 response to a refusal. All of them decide with :func:`permitted` and :func:`check_other_site` whether the token covers
 the request.
+
+If the port does not require tokens, a client may still offer one; see :meth:`Tokens.offered`.
 """
 
 from __future__ import annotations
@@ -13,13 +15,16 @@ from collections.abc import Callable, Container
 from typing import Final
 
 from pico.access.shared_caches import private_lines
-from pico.base.names import DEFAULT_TENANT, TENANT_HEADERS, EndpointKey, TenantId
+from pico.base.bounded import BoundedDict
+from pico.base.names import DEFAULT_TENANT, TENANT_HEADERS, EndpointKey, TenantId, authorization_of, tenant_header
 from pico.errors import RemoteProtocolError
 from pico.net.http.exchange import Exchange, Stage
 from pico.net.http.responses import SHARED_LINES, Response
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.proxy.domains import HostRoute, key_of
 from pico.node.proxy.middleware import ErrorResponses, Middleware, has_header
+from pico.node.proxy.responses import has_token_of_tenant
+from pico.node.tokens.audit import log_refusal
 from pico.node.tokens.authorized_connections import is_withdrawal
 from pico.wire.http1.events import RequestHead, ResponseHead
 
@@ -33,6 +38,11 @@ _OTHER_SITE: Final = "the token is not for the endpoint that this host belongs t
 #: The error detail for a token that does not permit the requested endpoint.
 NOT_PERMITTED: Final = "pico.endpoints of the token does not contain this endpoint; get a token for it"
 
+#: How many optional tokens are remembered as refused, and for how many seconds. Services have bearer tokens of their
+#: own, whose signatures must not be checked for each request.
+_MAX_REFUSED: Final = 4096
+_REFUSED_SECONDS: Final = 5.0
+
 
 class Tokens(Middleware):
     """The middleware that allows clients to use only the endpoints that their token names.
@@ -41,7 +51,7 @@ class Tokens(Middleware):
     Endpoints that require a token allow cross-origin requests from any site, because those requests need a token too.
     """
 
-    __slots__ = ("_errors", "_other_site", "_upgrades", "_verifier", "required", "resources")
+    __slots__ = ("_errors", "_other_site", "_refused", "_upgrades", "_verifier", "optional", "required", "resources")
 
     def __init__(
         self,
@@ -52,22 +62,26 @@ class Tokens(Middleware):
         *,
         required: bool = False,
         resources: Container[EndpointKey] = (),
+        optional: IVerifier | None = None,
     ) -> None:
         """:param upgrades: the mapping in which each upgrade request is recorded with its endpoint and identity.
         :param other_site: returns the endpoint that a request's host belongs to, if it differs from the given endpoint.
         :param required: whether the port requires tokens, which are then not forwarded to services.
         :param resources: the endpoints that use OAuth, whose tokens are forwarded to the service.
+        :param optional: verifies the tokens that clients offer although the port does not require them.
         """
+        self.optional = optional
         self.required = required
         self.resources = resources
         self._errors = errors
         self._other_site = other_site
+        self._refused: BoundedDict[int, tuple[float, RemoteProtocolError]] = BoundedDict(_MAX_REFUSED)
         self._upgrades = upgrades
         self._verifier = verifier
 
     def request(self, exchange: Exchange, route: HostRoute) -> Response | None:
         if exchange.endpoint.endpoint:
-            return None  # The OAuth middleware has already authenticated the request.
+            return None  # The request has already been authenticated, with OAuth or an optional token.
         try:
             self.permit(exchange, route, self.identify(route.tenant, exchange.head))
         except RemoteProtocolError as error:
@@ -75,9 +89,46 @@ class Tokens(Middleware):
         return None
 
     def refuses(self, exchange: Exchange, route: HostRoute) -> bool:
-        if any(key_of(route.tenant, endpoint) in self.resources for endpoint in route.endpoints):
+        if self.uses_oauth(route):
             return False  # The OAuth middleware decides.
         return has_lost_token(exchange, route, lambda head: self.identify(route.tenant, head))
+
+    def uses_oauth(self, route: HostRoute) -> bool:
+        return any(key_of(route.tenant, endpoint) in self.resources for endpoint in route.endpoints)
+
+    def offered(
+        self, owner: TenantId, head: RequestHead, endpoint: str, client: str, now: float, *, needed: bool
+    ) -> Identity | None:
+        """Return the identity in a request's optional token, if the token covers the endpoint and makes a difference.
+        Any other ``Authorization`` header belongs to the service.
+
+        :param needed: whether a client without a token would be refused.
+        :raises RemoteProtocolError: the token is meant for this endpoint of a tenant, but is not valid. The request
+            must not reach the public endpoint of the same name instead.
+        """
+        value = authorization_of(head.fields.value)
+        if self.optional is None or (owner and not needed) or value[:7].lower() != b"bearer ":
+            return None
+        known = hash((owner, value, tenant_header(head.fields.value)))
+        refused = self._refused.get(known) if self._refused else None
+        if refused is not None and now < refused[0]:
+            _pass_over(refused[1], owner, head, endpoint, client, needed)
+            return None
+        try:
+            identity = identify(self.optional, owner, head)
+        except RemoteProtocolError as error:
+            if error.code != 503:
+                # A copy, because the traceback holds the token.
+                copy = RemoteProtocolError(error.code, error.reason, error.detail, error.sender)
+                self._refused.put(known, (now + _REFUSED_SECONDS, copy))
+            _pass_over(error, owner, head, endpoint, client, needed)
+            return None
+        if not needed and identity.tenant == owner:
+            return None
+        if identity.may_use(endpoint):
+            return identity
+        log_refusal("proxy", client, "endpoint not permitted", NOT_PERMITTED, endpoint=endpoint, sender=identity)
+        return None
 
     def response(self, exchange: Exchange, head: ResponseHead, lines: list[bytes]) -> list[bytes]:
         if not self.required and exchange.endpoint not in self.resources:
@@ -95,6 +146,8 @@ class Tokens(Middleware):
         key = exchange.endpoint = permitted(identity, route.endpoints[0])
         if alone or identity.endpoints is not None:
             check_other_site(identity, self._other_site(exchange.head, key), alone=alone)
+        if identity.authorization:
+            exchange.caller = identity.caller
         if exchange.head.upgrade is not None:
             self._upgrades[exchange] = exchange.endpoint, identity
 
@@ -130,6 +183,25 @@ def identify(verifier: IVerifier, owner: TenantId, head: RequestHead) -> Identit
         sender = identity
     detail = "this host belongs to another tenant than the token; use a host of its tenant, or another token"
     raise RemoteProtocolError(401, "unknown tenant", detail, sender)
+
+
+def _pass_over(
+    error: RemoteProtocolError, owner: TenantId, head: RequestHead, endpoint: str, client: str, needed: bool
+) -> None:
+    """Log the refusal of an optional token if the token matters; see :meth:`Tokens.offered`."""
+    misleads = not owner and _is_for_tenant(error, head, endpoint)
+    if needed or misleads:
+        log_refusal("proxy", client, error.reason, error.detail, endpoint=endpoint, sender=error.sender)
+    if misleads:
+        raise RemoteProtocolError(502, error.reason)
+
+
+def _is_for_tenant(error: RemoteProtocolError, head: RequestHead, endpoint: str) -> bool:
+    """Return whether a refused token is, or may be, one of Pico's tokens for a tenant's endpoint of this name."""
+    if error.sender is None:
+        return error.code == 503 and has_token_of_tenant(head)
+    endpoints = getattr(error.sender, "endpoints", None)
+    return bool(getattr(error.sender, "tenant", "")) and (endpoints is None or endpoint in endpoints)
 
 
 def has_lost_token(exchange: Exchange, route: HostRoute, verify: Callable[[RequestHead], Identity]) -> bool:

@@ -10,6 +10,7 @@ from pico.config.tenants import Tenant
 from pico.net.http.server import ServerSettings
 from pico.net.tls_on_demand import IssuedCertificates
 from pico.node.cluster.remote import RemoteUpstream
+from pico.node.proxy.headers import TrustedProxies
 from pico.node.server.base import Node, Part, stream_pool_settings
 from pico.node.server.cluster import Cluster
 from pico.node.server.listener import make_listener
@@ -58,6 +59,7 @@ class Agents(Part):
             metrics=node.metrics,
             rebalancer=self._rebalancer,
         )
+        self.port.client_of = TrustedProxies(config.proxy.trusted_proxies).client_of
         self.port.traffic.of_other_processes = node.view.tunnels_of_other_processes
         self.bandwidths = TenantBandwidths(node.clock, _rates(config))
         self.port.bandwidth_of = self.bandwidths.of
@@ -81,10 +83,12 @@ class Agents(Part):
     def prepare(self, config: ServerConfig) -> Callable[[], None]:
         use_certificates = self.listener.prepare(config.upstream.tls)
         settings = upstream_settings(config, self._id)
+        trusted = TrustedProxies(config.proxy.trusted_proxies)
 
         def commit() -> None:
             use_certificates()
             self.port.configure(settings)
+            self.port.client_of = trusted.client_of
             self.bandwidths.configure(_rates(config))
             self._rebalancer.configure(config.upstream.rebalance)
 

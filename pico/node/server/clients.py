@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -37,7 +38,9 @@ from pico.node.proxy.tokens import Tokens, check_other_site, permitted
 from pico.node.server.agents import Agents
 from pico.node.server.base import Node, Part, http_limits, make_domains
 from pico.node.server.cluster import Cluster
-from pico.node.server.tokens import AllowAll, PortVerifiers
+from pico.node.server.tokens import AllowAll, AllowAnonymous, PortVerifiers
+from pico.node.upstream.known_endpoints import KnownEndpoints
+from pico.node.upstream.privacy import Privacy
 from pico.node.upstream.protection import Protection
 from pico.node.upstream.sharing import SharingNotices
 from pico.wire.link_streams import Preamble
@@ -47,8 +50,13 @@ if TYPE_CHECKING:
     from pico.access.gate import Gate
     from pico.node.server.access import Gates
 
-#: Seconds for which logouts are batched, because closing their connections requires scanning all connections.
+#: Seconds for which logouts and new private endpoints are batched, because closing their connections requires scanning
+#: all connections.
 _CLOSING_DELAY = 1.0
+
+#: The files in ``state_dir`` that list the endpoints which were private, or had access rules, when last served.
+_PRIVATE_ENDPOINTS = "private-endpoints.json"
+_GUARDED_ENDPOINTS = "endpoints-with-rules.json"
 
 
 class Clients(Part):
@@ -57,6 +65,7 @@ class Clients(Part):
     :ivar metrics: the metrics of the proxy port.
     :ivar port: the proxy port. Its listener belongs to :class:`~pico.node.server.client_listeners.ClientListeners`.
     :ivar pending: the waiting requests for endpoints that have just lost their last upstream.
+    :ivar private: reports the use of private endpoints to its ``observer``.
     """
 
     def __init__(
@@ -84,6 +93,12 @@ class Clients(Part):
         self._agents.public_port = public.port if public else 0
         self._agents.proxy_secure = public.scheme == "https" if public else config.proxy.tls.enabled
         self.port = self._make_port(verifiers, metrics)
+        known = self._known(_PRIVATE_ENDPOINTS, "are private")
+        self._privacy = Privacy(node.registry, node.table, known, node.deadlines)
+        self._privacy.on_private = self._close_refused_soon
+        self._agents.on_grant = self._privacy.tunnel_changed
+        self.private = self.port.streams.private
+        self.private.keys = self._privacy.keys
         self.port.sticky.choose = cluster.selector.choose_agent
         self._limits = TenantLimits(self.port.errors, config)
         self.port.streams.limits_of = self._limits.of
@@ -108,13 +123,19 @@ class Clients(Part):
         # Agents show how clients reach them.
         self._agents.access_lines = self.access_lines
         self._sharing_notices = SharingNotices(node.registry, node.members, node.deadlines.turn)
-        self._protection = Protection(node.registry, node.members, node.facts, node.deadlines, node.time_of_day)
+        known = self._known(_GUARDED_ENDPOINTS, "had access rules")
+        self._protection = Protection(node.registry, node.members, node.facts, node.deadlines, node.time_of_day, known)
         self.port.with_rules = self._protection.with_clients
         self._agents.check_without_rules = self._protection.check_agent_without_rules
         node.registry.on_unguarded = lambda key: self._protection.update(EndpointChanges(lost=[key]))
         self.port.is_down = lambda key: key in node.registry.down or node.table.is_down(key)
         node.endpoint_changed.observers.append(self._endpoint_changed)
         node.others_changed.observers.append(self._others_changed)
+
+    def _known(self, name: str, which: str) -> KnownEndpoints:
+        node = self._node
+        path = Path(node.config.state_dir) / name if node.config.state_dir else None
+        return KnownEndpoints(path, node.clock, saver=node.saver, which=which)
 
     def _make_port(self, verifiers: PortVerifiers, metrics: ProxyMetrics) -> ProxyPort:
         node, config = self._node, self._node.config
@@ -152,7 +173,7 @@ class Clients(Part):
 
         See :func:`pico.node.proxy.domains.access_lines`.
         """
-        needs_token = self._verifiers.config.proxy.auth.required
+        needs_token = self._verifiers.config.proxy.auth.for_everyone
         lines = access_lines(
             key, self.port.domains, self._domain, needs_token=needs_token, has_certificate=self.has_certificate
         )
@@ -162,19 +183,23 @@ class Clients(Part):
         """Install on the proxy port the middleware that the current configuration needs."""
         port, verifiers = self.port, self._verifiers
         resources, hsts = verifiers.resources, port.server_settings.own_lines
-        required = verifiers.config.proxy.auth.required
+        required = verifiers.config.proxy.auth.for_everyone
         tokens = Tokens(
-            verifiers.clients, port.errors, port.upgrades, port.other_site, required=required, resources=resources
+            verifiers.clients,
+            port.errors,
+            port.upgrades,
+            port.other_site,
+            required=required,
+            resources=resources,
+            optional=verifiers.optional,
         )
         middleware: list[Middleware] = []
         if hsts:
             middleware.append(HSTS(hsts))
         if resources:
-            middleware.append(OAuth(resources, tokens, port.errors))
+            middleware.append(OAuth(resources, tokens, port.errors, self.private.keys))
         if resources or not isinstance(verifiers.clients, AllowAll):
             middleware.append(tokens)
-        if self._limits.used:
-            middleware.append(self._limits)
         if self._has_ended_sessions:
             middleware.append(self._logouts)
         access = self._access
@@ -182,6 +207,8 @@ class Clients(Part):
             middleware.append(access)
         if self._login is not None:
             middleware.append(self._login)
+        if self._limits.is_needed:
+            middleware.append(self._limits)
         port.use_middleware(middleware, tokens)
 
         def refusal_of(preamble: Preamble) -> str:
@@ -227,6 +254,9 @@ class Clients(Part):
         if not self._has_ended_sessions:
             self._has_ended_sessions = True
             self._install_middleware()
+        self._close_refused_soon()
+
+    def _close_refused_soon(self) -> None:
         now = self._node.clock.seconds()
         if now >= self._next_closing:
             self._next_closing = now + _CLOSING_DELAY
@@ -244,6 +274,7 @@ class Clients(Part):
             self._others_changed(EndpointChanges([key], rules=rules, addresses=addresses, replicas=replicas))
 
     def _others_changed(self, changes: EndpointChanges) -> None:
+        self._privacy.update(changes)
         self._protection.update(changes)
         self._sharing_notices.check([*changes.served, *changes.lost])
         self._update_sticky(changes)
@@ -294,8 +325,9 @@ class Clients(Part):
             self._gates.use_verifiers(verifiers)
             self._access.check_connections()
         self._install_middleware()
+        optional = AllowAnonymous(verifiers.optional) if verifiers.optional is not None else None
         self.port.authorized.use_verifier(
-            None if isinstance(verifiers.clients, AllowAll) else verifiers.clients,
+            optional if isinstance(verifiers.clients, AllowAll) else verifiers.clients,
             {key: resource.verifier for key, resource in verifiers.resources.items()},
         )
         self.port.close_refused()
@@ -308,6 +340,7 @@ class Clients(Part):
 
     async def close(self) -> None:
         self._closing.cancel()
+        self._privacy.stop()
         self._protection.stop()
         self.port.sticky.stop()
 

@@ -173,7 +173,7 @@ def load_destination(settings: FleetSettings) -> Destination:
 
 def _reach_of(config: ServerConfig, tenant: str, endpoints: Sequence[str]) -> tuple[Reach, str]:
     """Say who can reach endpoints of a tenant, as far as the node's settings decide that."""
-    if config.proxy.auth.required:
+    if config.proxy.auth.for_everyone:
         return "token", f"Only clients with a token{f' of the tenant {tenant}' if tenant else ''} can reach them."
     if tenant and not any(each.id == tenant and each.domains for each in config.tenants):
         return "nobody", f"No one can reach them until you set proxy.auth, or give the tenant {tenant} a domain."

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import cast
 
@@ -20,15 +20,17 @@ from pico.net.pages.site import PageRequest
 from pico.node.cluster.member_table import EndpointChanges
 from pico.node.proxy.client_ports import TCP_SETTING, UDP_SETTING, TCPPorts, UDPPorts, port_rules
 from pico.node.proxy.passthrough import SECTION as PASSTHROUGH
-from pico.node.proxy.passthrough import KnownEndpoints, Passthrough, PassthroughPort
+from pico.node.proxy.passthrough import Passthrough, PassthroughPort
 from pico.node.server.agents import Agents
 from pico.node.server.base import Node, Part
 from pico.node.server.clients import Clients
 from pico.node.server.cluster import Cluster
 from pico.node.server.listener import PortListener, behind_balancers
 from pico.node.upstream.assigned_ports import AssignedPorts
+from pico.node.upstream.known_endpoints import KnownEndpoints
 from pico.node.upstream.port import UpstreamPort
 from pico.node.upstream.tunnel import TunnelUpstream
+from pico.wire.link_streams import Kind
 
 #: The file in ``state_dir`` that lists the known TLS passthrough endpoints.
 _TLS_ENDPOINTS = "tls-endpoints.json"
@@ -91,6 +93,9 @@ class RawClients(Part):
             setting, address = f"{PASSTHROUGH}.bind_addr", proxy.tls_passthrough.bind_addr
             self.listener = PortListener(node, factory, setting, address, max_unsent=http.max_unsent_bytes)
 
+        self._streams = port.streams
+        if not proxy.tls.client_cas:  # A client with a certificate is no stranger.
+            port.streams.port_refusal = self._port_refusal
         agents.port.port_for = self._port_for
         agents.bandwidths.on_drop = self.udp.count_over_limit
         node.endpoint_changed.observers.append(self._endpoint_changed)
@@ -173,18 +178,38 @@ class RawClients(Part):
         ports = self._assigned.get(tunnel.protocol)
         return ports.port_for(tunnel) if ports is not None else 0
 
+    def _port_refusal(self, key: EndpointKey, kind: Kind, client: str) -> str:
+        """Return the setting that refuses a client at all of an endpoint's public ports; empty if there is none."""
+        if kind is Kind.UDP:
+            return UDP_SETTING if self.udp.refuses(key, client) else ""
+        if self.tcp.refuses(key, client):
+            return TCP_SETTING if kind is Kind.TCP or self._cluster.selector.protocol(key) in (TCP, None) else ""
+        return f"{PASSTHROUGH}.allow" if kind is Kind.TCP and self.passthrough.refuses(key, client) else ""
+
+    def _close_lost_ports(self, keys: Sequence[EndpointKey]) -> None:
+        """Close the connections that have come through a port to which their endpoint has lost its right."""
+        if not self._streams.open:
+            return
+        tcp, udp = self._assigned[TCP], self._assigned[UDP]
+        lost = {f"port {port}" for key in keys if (port := tcp.lost_by(key))}
+        lost |= {f"port {port}/udp" for key in keys if (port := udp.lost_by(key))}
+        for stream in [each for each in self._streams.open if each.via in lost] if lost else ():
+            stream.abort()
+
     def _endpoint_changed(self, key: EndpointKey) -> None:
         served = self._node.registry.served(key)
         if served is not None and served.protocol == TLS:
             self.passthrough.served([key])
         for ports in self._assigned.values():
             ports.check(key)
+        self._close_lost_ports([key])
         self._publish_endpoint(key)
 
     def _others_changed(self, changes: EndpointChanges) -> None:
         self.passthrough.served(changes.tls)
         for ports in self._assigned.values():
             ports.check_others([*changes.served, *changes.lost])
+        self._close_lost_ports(changes.served)
 
     def _publish_endpoint(self, key: EndpointKey) -> None:
         served = self._node.registry.served(key)

@@ -22,10 +22,10 @@ from twisted.internet.interfaces import IReactorTCP, IReactorTime
 from twisted.logger import Logger
 from zope.interface import implementer
 
-from pico.base.names import DEFAULT_TENANT, EndpointKey, TenantId
+from pico.base.names import DEFAULT_TENANT, EndpointKey, TenantId, authorization_of
 from pico.base.state_files import StateFile, write_private
 from pico.config.addresses import parse_public_url
-from pico.config.auth import Auth, KeySet
+from pico.config.auth import Auth, ClientAuth, KeySet
 from pico.config.exposure import with_domain
 from pico.config.server import ServerConfig
 from pico.config.text import bare, decode_secret, encode_secret, readings
@@ -166,6 +166,17 @@ class AllowAll:
         return _ANONYMOUS
 
 
+@implementer(IVerifier)
+@attrs.frozen
+class AllowAnonymous:
+    """Accepts a client without a token, and verifies the token of any other client."""
+
+    _verifier: IVerifier
+
+    def verify(self, header: Callable[[bytes], bytes]) -> Identity:
+        return self._verifier.verify(header) if authorization_of(header) else _ANONYMOUS
+
+
 @attrs.frozen
 class PortVerifiers:
     """The token verifiers of a node's ports. A port without keys accepts every client.
@@ -175,7 +186,7 @@ class PortVerifiers:
     :ivar operate: the verifier for all other requests to the admin port.
     :ivar resources: the endpoints whose clients need a token from an OAuth authorization server.
     :ivar sources: the sources of all the verifiers' keys.
-    :ivar access: the verifier for access rules that require a token.
+    :ivar access: the verifier of clients' tokens, also if the proxy port does not require them from everyone.
     :ivar tunnels: the verifier of the upstream port, which accepts joined agents in addition to ``agents``.
     :ivar fleet: the verifier for requests to the admin port that change the fleet.
     """
@@ -190,6 +201,11 @@ class PortVerifiers:
     access: IVerifier
     tunnels: IVerifier
     fleet: IVerifier
+
+    @property
+    def optional(self) -> IVerifier | None:
+        """The verifier of clients' tokens, if there is one and the proxy port does not require tokens."""
+        return self.access if isinstance(self.clients, AllowAll) and not isinstance(self.access, AllowAll) else None
 
 
 def make_port_verifiers(
@@ -263,12 +279,14 @@ def make_port_verifiers(
     with_tenants = make_with_tenants if _is_set(config.proxy.auth) else lambda *args: make(*args)[0]
     clients = override or with_tenants("proxy.auth", config.proxy.auth, "connect")
     status, operate, fleet = make("admin.auth", config.admin.auth, "status", "operate", "fleet")
-    # A port with keys of its own asks all clients for a token. Otherwise, the upstream port's keys are used.
+    # If the proxy port has no keys, the upstream port's keys verify the clients that have a token.
     access = clients
-    if not override and _asks_for_tokens(config) and not _is_set(config.proxy.auth):
+    if not override and not _is_set(config.proxy.auth):
         access = make_with_tenants("upstream.auth", config.upstream.auth, "connect")
-        if isinstance(access, AllowAll):
+        if isinstance(access, AllowAll) and _asks_for_tokens(config):
             raise ConfigError("access: a rule asks for a token, but this node has no key for them; set upstream.auth")
+    if not override and not config.proxy.auth.required:
+        clients = AllowAll()
     resources = _make_resources(
         config, lambda section, auth, right, tenant: make(section, auth, right, tenant=tenant)[0]
     )
@@ -304,7 +322,8 @@ def _asks_for_tokens(config: ServerConfig) -> bool:
 
 
 def _is_set(auth: Auth) -> bool:
-    return auth != type(auth)()
+    unset = type(auth)()
+    return auth != (replace(unset, required=auth.required) if isinstance(auth, ClientAuth) else unset)
 
 
 def check_tokens(config: ServerConfig) -> None:
@@ -332,7 +351,7 @@ def unreachable_tenants(config: ServerConfig) -> Sequence[str]:
     """Return a warning for each tenant whose endpoints no client can reach, because the tenant has no domain and
     clients cannot select it with a token.
     """
-    if config.proxy.auth.required:
+    if config.proxy.auth.for_everyone:
         return []
     return [
         f"tenants[{number}]: no client can reach the endpoints of {tenant.id!r}; set its domains or proxy.auth"
@@ -348,7 +367,7 @@ def auth_sections(config: ServerConfig) -> Sequence[Auth]:
 
 def check_revoked_tokens(config: ServerConfig) -> None:
     """Refuse a configuration that revokes tokens, but never verifies one."""
-    needed = config.domain or config.login.issuer or any(auth.required for auth in auth_sections(config))
+    needed = config.domain or config.login.issuer or any(auth.can_verify for auth in auth_sections(config))
     if config.revoked_tokens and not needed:
         raise ConfigError(
             "revoked_tokens: has no effect, because no port requires tokens; set a key, such as "

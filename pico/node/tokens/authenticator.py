@@ -37,8 +37,10 @@ class TokenHolders(Authenticator[TokenAuth]):
         name = self._permitted(visit)
         if not name:
             return None
+        identity = self._identify(visit)
+        visit.exchange.caller = identity.caller
         if visit.exchange.head.upgrade is not None:
-            self.on_upgrade(visit.exchange, self._identify(visit))
+            self.on_upgrade(visit.exchange, identity)
         value = visit.exchange.head.fields.value
         # Only one of the headers has the token of Pico. The other one may be for the service.
         removed = () if any(map(value, TOKEN_HEADERS)) else (b"authorization",)

@@ -57,14 +57,17 @@ class AuthorizedConnections(Generic[_Connection]):
         deadlines: Deadlines,
         time_of_day: Callable[[], float] = time.time,
         ask_to_renew: Callable[[_Connection], None] = lambda connection: None,
+        on_outdated: Callable[[_Connection], None] = lambda connection: None,
     ) -> None:
         """:param on_expired: called with a connection whose token has expired.
         :param on_revoked: called with a connection whose token the verifier no longer accepts, and the reason.
         :param time_of_day: returns the seconds since the epoch. Only this clock advances while the machine is
             suspended.
         :param ask_to_renew: called with the connection of a joined agent that should send a new token.
+        :param on_outdated: called with such a connection if its present token is no longer valid.
         """
         self._ask_to_renew = ask_to_renew
+        self._on_outdated = on_outdated
         #: When each connection with an outdated token is closed, on the reactor's clock.
         self._renewing: dict[_Connection, float] = {}
         self._verifier: IVerifier | None = verifier
@@ -134,25 +137,29 @@ class AuthorizedConnections(Generic[_Connection]):
             self._timer.cancel()
             self._timer = None
 
-    def renew(self, connection: _Connection, authorization: bytes) -> None:
-        """Let a new token of the same joined agent authorize a connection. An invalid token changes nothing."""
+    def renew(self, connection: _Connection, authorization: bytes) -> Identity | None:
+        """Let a new token of the same joined agent authorize a connection. An invalid token changes nothing.
+
+        :return: the new identity, if it authorizes the connection.
+        """
         key, _, former = self._connections.get(connection, (None, None, None))
         if key is None or former is None or former.member is None or self._verifier is None:
-            return
+            return None
         try:
             found = self._verifier.verify(attrs.evolve(former, authorization=authorization).header)
         except RemoteProtocolError:
-            return
+            return None
         if found.member is None or found.subject != former.subject:
-            return
+            return None
         if not found.may_use(key.endpoint) or (former.ports and not found.ports):
             self._on_revoked(connection, "endpoint not permitted")
-            return
+            return None
         self._renewing.pop(connection, None)
         end, _ = self._ends.pop(connection, (None, 0.0))
         if end is not None:
             end.cancel()
         self.add(connection, key, found, expires=end is not None)
+        return found
 
     def identities(self) -> list[Identity]:
         """Return the identity of each tracked connection."""
@@ -251,5 +258,6 @@ class AuthorizedConnections(Generic[_Connection]):
         now = self._clock.seconds()
         if connection not in self._renewing:
             self._renewing[connection] = now + RENEWAL_TIMEOUT
+            self._on_outdated(connection)
             self._ask_to_renew(connection)
         return now < self._renewing[connection]

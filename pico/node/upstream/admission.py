@@ -68,6 +68,16 @@ class Agent:
     replica: str = ""
 
     @property
+    def member_id(self) -> str:
+        """The agent's ID in the fleet; empty if it has not joined."""
+        return self.identity.subject if self.identity is not None and self.identity.member is not None else ""
+
+    @property
+    def is_private(self) -> bool:
+        """Whether the agent's token makes its endpoints private."""
+        return self.identity is not None and self.identity.member is not None and self.identity.member.private
+
+    @property
     def has_rules(self) -> bool:
         """Whether the agent has access rules that restrict who may use its endpoint."""
         return ACCESS in self.capabilities and UNPROTECTED not in self.capabilities
@@ -116,7 +126,7 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
         machine.decode("ascii") if re.fullmatch(rb"[!-~]{1,%d}" % MAX_MACHINE, machine) else "",
         tuple(sorted(offered & known)),
         is_piko=not offered,
-        may_get_port=identity.ports,
+        may_get_port=may_get_port(identity),
         owner=identity.owner,
         id=header_value(head.headers, b"x-pico-agent")[:MAX_AGENT_ID].decode("latin-1"),
         identity=identity,
@@ -125,6 +135,11 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
         boot=_description(head, b"x-pico-boot"),
         replica=replica_name(sticky_id, standby=STANDBY in offered),
     )
+
+
+def may_get_port(identity: Identity) -> bool:
+    """Return whether an agent's token entitles it to public ports. No client of such a port could have a token."""
+    return identity.ports and not (identity.member is not None and identity.member.private)
 
 
 def _offered(head: RequestHead) -> set[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final
 
 from twisted.internet.interfaces import IDelayedCall
@@ -42,7 +42,7 @@ class AssignedPorts:
         """
         self._claims = PortClaims((), deadlines.clock.seconds, limit_of)
         self._clock = deadlines.clock
-        self._fixed: dict[EndpointKey, int] = {}
+        self._fixed: dict[EndpointKey, list[int]] = {}
         self._free: list[int] = []
         self._members = members
         self._protocol = protocol
@@ -56,14 +56,30 @@ class AssignedPorts:
 
         :param ports: maps each port to its configured endpoint, or to ``None`` if it is assigned dynamically.
         """
-        # Of several ports of an endpoint, its agents show the first.
-        self._fixed = {key: port for port, key in reversed(list(ports.items())) if key is not None}
+        self._fixed = {}
+        for port, key in ports.items():
+            if key is not None:
+                self._fixed.setdefault(key, []).append(port)
         self._free = [port for port, key in ports.items() if key is None]
         self._announce(self._claims.use_ports(self._free))
 
     def owner(self, port: int) -> EndpointKey | None:
         """Return the endpoint to which a dynamic port is currently assigned, if any."""
-        return self._claims.owner(port)
+        key = self._claims.owner(port)
+        return key if key is not None and self.lost_by(key) != port else None
+
+    def lost_by(self, key: EndpointKey) -> int:
+        """Return the reserved port of an endpoint that is now served without the right to a port; otherwise 0."""
+        port = self._claims.reserved_for(key)
+        return port if port and (self._registry.count(key) or self._members.locations(key)) else 0
+
+    def ports_of(self, key: EndpointKey) -> Collection[int]:
+        """Return all ports that lead to an endpoint, at any node."""
+        reserved = self._claims.reserved_for(key) if self._free else 0
+        assigned = (
+            [reserved] if reserved and not self.lost_by(key) else self._claims.ports_of(key) if self._free else ()
+        )
+        return [*self._fixed.get(key, ()), *assigned]
 
     def port_of(self, key: EndpointKey) -> int:
         """Return the dynamic port that an endpoint of this node has been assigned; 0 if there is none."""
@@ -71,7 +87,8 @@ class AssignedPorts:
 
     def port_for(self, tunnel: TunnelUpstream) -> int:
         """Return the port for a new, not yet registered tunnel, claiming a port if necessary; 0 if there is none."""
-        fixed = self._fixed.get(tunnel.key, 0)
+        # Of several ports of an endpoint, its agents show the first.
+        fixed = self._fixed.get(tunnel.key, [0])[0]
         if fixed or not self._free:
             return fixed
         key = tunnel.key

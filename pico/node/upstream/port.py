@@ -23,6 +23,7 @@ from zope.interface import implementer
 from pico.base.metrics import Metrics
 from pico.base.names import (
     ACCESS,
+    CALLERS,
     CAPABILITIES_HEADER,
     CLIENTS,
     GO_AWAY,
@@ -38,7 +39,7 @@ from pico.base.names import (
 )
 from pico.config.server import AdminMetrics
 from pico.errors import RemoteProtocolError
-from pico.net.addresses import format_address
+from pico.net.addresses import format_address, format_host_port
 from pico.net.congestion import prefer_bbr
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.http.headers import header_value
@@ -52,7 +53,7 @@ from pico.node.fair_table import FairTable
 from pico.node.interfaces import Identity, ITunnels, IVerifier, TunnelStatus
 from pico.node.tokens.audit import log_connection, log_disconnection, log_refusal
 from pico.node.tokens.authorized_connections import AuthorizedConnections
-from pico.node.upstream.admission import Agent, TenantTunnels, TunnelLimits, endpoint_of, read_agent
+from pico.node.upstream.admission import Agent, TenantTunnels, TunnelLimits, endpoint_of, may_get_port, read_agent
 from pico.node.upstream.metrics import Traffic
 from pico.node.upstream.rebalancer import Rebalancer, close_idle
 from pico.node.upstream.registry import Registry
@@ -64,14 +65,14 @@ from pico.tunnel.session import STALL_CHECK_INTERVAL, TunnelSession, TunnelSetti
 from pico.tunnel.stream_pool import StreamPoolSettings
 from pico.wire.fleet import AGENT_PATHS, MAX_SIZE, NEW_TOKEN, RENEW, RENEW_NOW, TOKEN_PART
 from pico.wire.http1.events import RequestHead
-from pico.wire.http1.headers import HeaderCache
+from pico.wire.http1.headers import Header, HeaderCache
 from pico.wire.websocket.connection import ByteStream, Side
 from pico.wire.websocket.handshake import check_request, refusal_lines, response_lines
 from pico.wire.yamux.session import Role
 from pico.wire.yamux.stream import GoAwayCode
 
 #: The capabilities that this node implements.
-CAPABILITIES = frozenset({ACCESS, UNPROTECTED, GO_AWAY, RENEW, CLIENTS, STICKY, STANDBY, *PROTOCOLS})
+CAPABILITIES = frozenset({ACCESS, CALLERS, UNPROTECTED, GO_AWAY, RENEW, CLIENTS, STICKY, STANDBY, *PROTOCOLS})
 
 #: A notice from an agent is truncated to this many bytes.
 MAX_NOTICE = 300
@@ -136,6 +137,8 @@ class UpstreamPort(Application):
     :ivar on_tunnel: called with a tunnel that has opened or closed, or whose agent has reported its service as down.
     :ivar bandwidth_of: returns the limit on a tenant's bandwidth.
     :ivar check_without_rules: raises RemoteProtocolError if an agent without access rules cannot be accepted for now.
+    :ivar on_grant: called with a tunnel before it is registered, when its token was renewed, and when it has closed.
+    :ivar client_of: returns the address of an agent from the peer's address and the headers of a trusted proxy.
     """
 
     def __init__(
@@ -174,6 +177,7 @@ class UpstreamPort(Application):
             self._token_revoked,
             deadlines=deadlines,
             ask_to_renew=lambda upstream: upstream.notify(RENEW_NOW),
+            on_outdated=TunnelUpstream.await_token,
         )
         #: The beginning of the new token that each agent is sending.
         self._new_tokens: dict[TunnelUpstream, bytes] = {}
@@ -185,7 +189,9 @@ class UpstreamPort(Application):
         self.access_lines: Callable[[EndpointKey], Sequence[bytes]] = lambda key: ()
         self.bandwidth_of: Callable[[TenantId], Bandwidth | None] = lambda tenant: None
         self.port_for: Callable[[TunnelUpstream], int] = lambda tunnel: 0
-        self.check_without_rules: Callable[[EndpointKey], None] = lambda key: None
+        self.check_without_rules: Callable[[EndpointKey, Agent], None] = lambda key, agent: None
+        self.client_of: Callable[[str, Sequence[Header]], str] = lambda peer, headers: peer
+        self.on_grant: Callable[[TunnelUpstream], None] = lambda tunnel: None
         self.on_tunnel: Callable[[TunnelUpstream], None] = lambda tunnel: None
         self._next_number = 1
         self._refusals = metrics.counters(
@@ -288,6 +294,9 @@ class UpstreamPort(Application):
         return self.request_received(server, head)
 
     def request_received(self, server: HTTPServerProtocol, head: RequestHead) -> RequestHandler | None:
+        peer = server.transport.getPeer()
+        # A proxy may use one connection for several agents.
+        host = server.peer_host = self.client_of(host_of(peer), head.headers)
         if self.fleet is not None and head.path.startswith(AGENT_PATHS):
             return self.fleet.request_received(server, head)
         step = "path"
@@ -310,19 +319,13 @@ class UpstreamPort(Application):
             lines = [b"Upgrade: websocket", b"Connection: Upgrade", *response_lines(check_request(head))]
             step = self._stage.value
             self._check_capacity(key, is_internal=server in self._internal)
-            agent = read_agent(head, format_address(server.transport.getPeer()), identity, CAPABILITIES)
+            address = format_address(peer) if host == host_of(peer) else format_host_port((host, 0))
+            agent = read_agent(head, address, identity, CAPABILITIES)
             if not agent.has_rules:
-                self.check_without_rules(key)
+                self.check_without_rules(key, agent)
         except RemoteProtocolError as error:
             if step in ("authorization", "endpoint"):
-                log_refusal(
-                    "upstream",
-                    host_of(server.transport.getPeer()),
-                    error.reason,
-                    error.detail,
-                    endpoint=endpoint,
-                    sender=error.sender,
-                )
+                log_refusal("upstream", host, error.reason, error.detail, endpoint=endpoint, sender=error.sender)
             more = (b"Retry-After: 1",) if step == self._stage.value else refusal_lines(error.code)
             self._refuse(server, error_response(error.code, error.reason, error.detail, lines=more), step)
             return None
@@ -464,6 +467,7 @@ class UpstreamPort(Application):
         upstream.session = session
         upstream.bandwidth = self.bandwidth_of(key.tenant)
         upstream.stall_check = self._internal.get(server)
+        self.on_grant(upstream)
         if not agent.is_piko:
             lines = [*lines, *self._lines_for(upstream, access)]
         self._handshakes.pop(server)
@@ -501,11 +505,14 @@ class UpstreamPort(Application):
         if upstream.protocol:
             # The keys of device addresses are checked in HTTP requests.
             access = [line for line in access if not line.startswith(b"x-pico-proxy-private:")]
+        if upstream.private:
+            kept = [line for line in access if line.startswith(b"x-pico-proxy-host:")]
+            access = [b"x-pico-proxy-needs: token", *kept]
         port, scheme = self.public_port or self.proxy_port, "https" if self.proxy_secure else "http"
-        own_port = self.port_for(upstream) if upstream.protocol else 0
+        own_port = self.port_for(upstream) if upstream.protocol and not upstream.private else 0
         if own_port:
             port, scheme = own_port, upstream.protocol
-        elif upstream.protocol == TLS:
+        elif upstream.protocol == TLS and not upstream.private:
             port, scheme = self.tls_port, "https"
         if port:
             lines += [b"x-pico-proxy-port: %d" % port, b"x-pico-proxy-scheme: " + scheme.encode(), *access]
@@ -561,7 +568,7 @@ class UpstreamPort(Application):
         if text.startswith((TOKEN_PART.encode(), NEW_TOKEN.encode())):
             token = (self._new_tokens.pop(upstream, b"") + text.partition(b": ")[2])[:MAX_SIZE]
             if text.startswith(NEW_TOKEN.encode()):
-                self._authorized.renew(upstream, b"Bearer " + token)
+                self._renew(upstream, b"Bearer " + token)
             elif upstream in self._upstreams:
                 self._new_tokens[upstream] = token
             return
@@ -578,6 +585,21 @@ class UpstreamPort(Application):
             reason=upstream.problem,
         )
 
+    def _renew(self, upstream: TunnelUpstream, authorization: bytes) -> None:
+        """Apply what the new token of a joined agent grants to the agent's open tunnel."""
+        identity, former = self._authorized.renew(upstream, authorization), upstream.agent
+        if identity is None:
+            return
+        agent = upstream.agent = attrs.evolve(former, identity=identity, may_get_port=may_get_port(identity))
+        if (agent.is_private, agent.may_get_port) != (former.is_private, former.may_get_port):
+            self.on_grant(upstream)
+            if agent.is_private != former.is_private:
+                upstream.notify(f"this endpoint is now {'private' if upstream.private else 'public'}")
+            if agent.may_get_port and upstream.available and (port := self.port_for(upstream)):
+                upstream.notify(f"clients now reach this endpoint at port {port}")
+            self._registry.changed(upstream.key)
+        upstream.token_renewed()
+
     def _agent_leaves(self, upstream: TunnelUpstream) -> None:
         self._withdraw(upstream)
         _log.info("tunnel leaving: {endpoint} from {peer}", endpoint=upstream.key.name, peer=upstream.address)
@@ -593,6 +615,7 @@ class UpstreamPort(Application):
         self._authorized.remove(upstream)
         self._new_tokens.pop(upstream, None)
         upstream.stop()
+        self.on_grant(upstream)
         self.on_tunnel(upstream)
         server.switched_lost()
         detail = upstream.end or describe_disconnect(reason, "the agent closed it")

@@ -6,6 +6,9 @@ the last one has left. Without that hold, another agent would let everyone in wh
 A running process sees agents leave, and measures the hold on its own clock. For processes that start later, the
 protection is also a fact (:mod:`pico.node.facts`). That fact is renewed while agents with rules are connected,
 because a node that crashes cannot record that they have left.
+
+A standby is meant to start unattended, possibly long after the hold. So a standby without rules is refused
+until an ordinary agent without rules has served the endpoint.
 """
 
 from __future__ import annotations
@@ -18,8 +21,11 @@ from pico.base.names import EndpointKey, TenantId
 from pico.errors import RemoteProtocolError
 from pico.net.deadlines import Deadline, Deadlines
 from pico.node.cluster.member_table import EndpointChanges, Members
+from pico.node.cluster.replicas import STANDBY_MARK
 from pico.node.facts import CATCH_ALL, MAX_FACTS, FactKey, FactKind, Facts
 from pico.node.fair_table import FairTable
+from pico.node.upstream.admission import Agent
+from pico.node.upstream.known_endpoints import KnownEndpoints
 from pico.node.upstream.registry import Registry
 
 #: Seconds for which an endpoint stays protected after its last agent with access rules has left.
@@ -48,8 +54,16 @@ class Protection:
     """
 
     def __init__(
-        self, registry: Registry, members: Members, facts: Facts, deadlines: Deadlines, time_of_day: Callable[[], float]
+        self,
+        registry: Registry,
+        members: Members,
+        facts: Facts,
+        deadlines: Deadlines,
+        time_of_day: Callable[[], float],
+        known: KnownEndpoints | None = None,
     ) -> None:
+        """:param known: the endpoints whose last ordinary agent had access rules."""
+        self._known = known if known is not None else KnownEndpoints(None, deadlines.clock)
         self.with_clients: set[EndpointKey] = set()
         self._registry = registry
         self._members = members
@@ -70,23 +84,31 @@ class Protection:
     def stop(self) -> None:
         """Cancel all timers, so that no endpoint is released any more."""
         self._is_stopped = True
+        self._known.flush()
         self._renewal.cancel()
         for hold in self._holds.values():
             hold.deadline.cancel()
 
-    def check_agent_without_rules(self, key: EndpointKey) -> None:
-        """Refuse an agent without access rules if the node cannot tell whether its endpoint is protected.
+    def check_agent_without_rules(self, key: EndpointKey, agent: Agent) -> None:
+        """Refuse an agent without access rules if the node cannot tell whether its endpoint is protected, or if
+        it is a standby for agents with rules.
 
-        :raises RemoteProtocolError: with status 503, because records of protection were lost or there are too many.
+        :raises RemoteProtocolError: with status 503 if records of protection were lost or there are too many, else 409.
         """
         if any(self._facts.get(FactKey(_KIND, tenant, CATCH_ALL)) for tenant in (key.tenant, None)):
             detail = "for up to six minutes, this node accepts only agents with access rules; its log says why"
             raise RemoteProtocolError(503, "protected endpoints are unknown", detail)
+        if agent.replica.startswith(STANDBY_MARK) and key in self._known and key not in self._registry.protected:
+            detail = "the endpoint's last agent had access rules; give this standby the same rules, or --allow everyone"
+            raise RemoteProtocolError(409, "standby without access rules", detail)
 
     def update(self, changes: EndpointChanges) -> None:
         """Process changes in the tunnels of this node or other nodes."""
         for key in changes.rules:
             self._guard(key)
+        for key in changes.served if self._known else ():
+            if key in self._known and key not in self._registry.protected and self._has_ordinary_agent(key):
+                self._known.discard(key)
         self.with_clients.update(changes.addresses)
         if not self.with_clients:
             return  # This is the usual case, and there may be very many keys.
@@ -97,6 +119,11 @@ class Protection:
                 self._facts.add(_KIND, key.tenant, key.endpoint, self._time_of_day() + HOLD)
             self._forget_unless_needed(key)
 
+    def _has_ordinary_agent(self, key: EndpointKey) -> bool:
+        elsewhere = [name for each in self._members.locations(key) for name, _ in each.replicas or [("", 1)]]
+        names = [*(tunnel.replica for tunnel in self._registry.tunnels(key)), *elsewhere]
+        return any(not name.startswith(STANDBY_MARK) for name in names)
+
     def _has_rules(self, key: EndpointKey) -> bool:
         return key in self._registry.guards or any(each.rules for each in self._members.locations(key))
 
@@ -104,6 +131,7 @@ class Protection:
         if key not in self._guarded:
             if not self._guarded:
                 self._renewal.set(RENEWAL_INTERVAL)
+            self._known.add(key)
             self._guarded.add(key)
             self._end_hold(key)  # A new hold begins when this process sees the agents leave.
             self._renew(key)

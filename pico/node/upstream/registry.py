@@ -12,7 +12,7 @@ from zope.interface import classImplements
 
 from pico.base.names import ACCESS, GO_AWAY, EndpointKey
 from pico.node.cluster.member_table import EndpointLocation
-from pico.node.cluster.published import Served
+from pico.node.cluster.published import BY_OTHERS, Served
 from pico.node.cluster.remote import RemoteUpstream, RemoteUpstreams
 from pico.node.cluster.replicas import STANDBY_MARK, count_replicas, is_wanted, sticky_agent_of
 from pico.node.interfaces import ISelector
@@ -186,6 +186,10 @@ class Registry:
                 del self.guards[upstream.key]
                 self.on_unguarded(upstream.key)
 
+    def changed(self, key: EndpointKey) -> None:
+        """Report that a property of an endpoint's tunnels has changed."""
+        self._on_change(key)
+
     def count_down(self, key: EndpointKey, change: int) -> None:
         """Add ``change`` (1 or -1) to the number of an endpoint's agents that report their service as down."""
         before, now = self.down[key], self.down[key] + change
@@ -300,6 +304,10 @@ class Registry:
             rules=oldest.has_rules,
             addresses=not oldest.has_rules and self.needs_addresses(key),
             replicas=count_replicas([each.replica for each in tunnels]) if key in self.with_replicas else (),
+            callers=all(each.logs_callers for each in tunnels),
+            private=max(
+                each.agent.member_id if each.agent.is_private else BY_OTHERS * each.private for each in tunnels
+            ),
         )
 
     def load(self, key: EndpointKey) -> int:

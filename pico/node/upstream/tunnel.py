@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from pico.base.names import CLIENTS, GO_AWAY, PROTOCOLS, UDP, EndpointKey
-from pico.errors import TunnelError
+from pico.base.names import CALLERS, CLIENTS, GO_AWAY, PROTOCOLS, UDP, EndpointKey
+from pico.errors import TunnelBusy, TunnelError
 from pico.net.deadlines import Deadlines
 from pico.net.http.client import FailureKind, HTTPClientProtocol
 from pico.net.websocket import WebSocketTransport
@@ -31,11 +31,13 @@ class TunnelUpstream(StreamPool):
     :ivar left_out: whether the agent gets no requests, because it has no access rules and the endpoint is protected.
     :ivar machine: the name that the agent gave for its machine and service, or else the agent's IP address.
     :ivar notified: whether the agent has been told that another agent serves the endpoint too.
+    :ivar outdated: whether the agent's token is being replaced. New clients wait, as the new token may refuse them.
     :ivar owner: the owner of the endpoint, see :attr:`pico.node.interfaces.Identity.owner`.
     :ivar problem: the agent's explanation of why its service is down; empty if the service is not reported as down.
     :ivar session: the multiplexed session; ``None`` once the tunnel has closed.
     :ivar stall_check: replaces the session's stall check for an in-process agent, which always answers pings.
     :ivar stalled: whether the agent was unresponsive at the last :meth:`check`.
+    :ivar was_private: whether the tunnel has ever had a token that makes its endpoint private.
     :ivar warned: whether the agent has been told that it is left out.
     """
 
@@ -48,12 +50,14 @@ class TunnelUpstream(StreamPool):
         "left_out",
         "machine",
         "notified",
+        "outdated",
         "owner",
         "problem",
         "session",
         "stall_check",
         "stalled",
         "warned",
+        "was_private",
     )
 
     def __init__(
@@ -76,10 +80,13 @@ class TunnelUpstream(StreamPool):
         self.machine = agent.machine or agent.address.rpartition(":")[0]
         self.notified = False
         self.number = number
+        self.outdated = False
+        self.private = self.was_private = agent.is_private
         self.owner = agent.owner
         self.protocol = next((each for each in (*PROTOCOLS, CLIENTS) if each in agent.capabilities), "")
         # Behind an agent for TCP, each stream holds a connection to the service.
         self.keeps_streams = GO_AWAY in agent.capabilities and self.protocol in ("", CLIENTS)
+        self.logs_callers = CALLERS in agent.capabilities and not self.protocol
         self.problem = ""
         self.replica = agent.replica
         self.session: TunnelSession | None = None
@@ -123,13 +130,35 @@ class TunnelUpstream(StreamPool):
         Once it is excluded, other nodes and authenticated clients must not reuse their streams to this tunnel.
         """
         if left_out and not self.left_out:
-            self._pool.clear()
-            for consumer in list(self._consumers):
-                consumer.upstream_leaves()
+            self._retire_streams()
         self.left_out = left_out
 
+    def await_token(self) -> None:
+        """Let new clients wait until :meth:`token_renewed` is called or the tunnel closes."""
+        self.outdated = True
+        self._retire_streams()
+
+    def token_renewed(self) -> None:
+        self.outdated = False
+        self.open_waiting()
+
+    def set_private(self, private: bool) -> None:
+        """Set whether clients need a token; see :meth:`make_private`."""
+        if private and not self.private:
+            self.make_private()
+        self.private = private
+
+    def agent_of(self, tunnel: int = 0) -> str:
+        identity = self.agent.identity
+        return f"{identity.subject} {identity.member.name}" if identity is not None and identity.member else ""
+
+    def _retire_streams(self) -> None:
+        self._pool.clear()
+        for consumer in list(self._consumers):
+            consumer.upstream_leaves()
+
     def release(self, client: HTTPClientProtocol) -> None:
-        if self.left_out:
+        if self.left_out or self.outdated:
             client.retire()
         super().release(client)
         if not self.in_flight:
@@ -192,6 +221,8 @@ class TunnelUpstream(StreamPool):
         session = self.session
         if session is None:
             raise TunnelError("the tunnel is gone")
+        if self.outdated and self.available:
+            raise TunnelBusy("the agent's token is being replaced")
         stream = session.open_stream()
         if session.ids_left < MIN_STREAM_IDS and not session.going_away:
             # Stream ids run out. An agent of Pico's now connects another tunnel before it closes this one.

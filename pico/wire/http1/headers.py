@@ -28,6 +28,8 @@ class Role(enum.IntEnum):
     EXPECT = 5
     UPGRADE = 6
     AUTHORIZATION = 7
+    X_PICO_AUTHORIZATION = 8
+    X_PIKO_AUTHORIZATION = 9
 
 
 _ROLES: Final = {role.name.lower().replace("_", "-").encode(): int(role) for role in Role if role}
@@ -94,6 +96,7 @@ class Fields:
     :ivar keep_alive: what Connection says about the connection; ``None`` leaves it to the HTTP version.
     :ivar connection_options: names of headers, in lower case, that Connection limits to this connection.
     :ivar upgrade: the protocols offered by Upgrade, if Connection names it.
+    :ivar has_credentials: whether there is a header that may carry a token.
     :ivar logs_in: whether Authorization authenticates the whole connection, so that other clients must not share it.
     :ivar note: a slot in which the application may cache data that it has derived from ``headers``.
     :ivar values: the header values by name; built by the first call of :meth:`value`.
@@ -106,6 +109,7 @@ class Fields:
         "connection_options",
         "content_length",
         "expect",
+        "has_credentials",
         "headers",
         "host",
         "host_fault",
@@ -127,6 +131,7 @@ class Fields:
         self.keep_alive: bool | None = None
         self.connection_options: frozenset[bytes] | None = None
         self.expect: bytes | None = None
+        self.has_credentials = False
         self.logs_in = False
         self.upgrade: bytes | None = None
         self.note: object = None
@@ -161,6 +166,9 @@ class Fields:
                 self.expect = value
             elif role == Role.AUTHORIZATION:
                 self.logs_in = self.logs_in or value.lower().startswith(CONNECTION_LOGINS)
+                self.has_credentials = True
+            elif role != Role.UPGRADE:
+                self.has_credentials = True
             else:
                 self.upgrade = value if self.upgrade is None else self.upgrade + b", " + value
         if coding is not None:
@@ -213,6 +221,7 @@ class Fields:
         fields.keep_alive = self.keep_alive
         fields.connection_options = self.connection_options
         fields.expect = self.expect
+        fields.has_credentials = self.has_credentials
         fields.logs_in = self.logs_in
         fields.upgrade = self.upgrade
         fields.rest = self

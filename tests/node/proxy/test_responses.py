@@ -11,7 +11,7 @@ from tests.node.tokens.support import sign
 
 
 class OfflineEndpointTests(SynchronousTestCase):
-    def test_a_token_of_a_tenant_gets_a_hint_if_the_node_ignores_tokens(self) -> None:
+    def test_a_token_of_a_tenant_gets_a_hint_where_to_look(self) -> None:
         net = Network()
         host = net.host("node")
         node = make_server(ServerConfig(protected_mode=False), host, clock=host, wall_time=host.seconds)
@@ -28,4 +28,4 @@ class OfflineEndpointTests(SynchronousTestCase):
             head = b"GET / HTTP/1.1\r\nHost: shop.localhost\r\nAuthorization: Bearer %b\r\n\r\n" % token
             response = net.request(head, PROXY).received
             self.assertIn(b"no agent serves this endpoint", response)
-            self.assertEqual(b"proxy.auth" in response, hinted, token)
+            self.assertEqual(b"pico fleet list" in response, hinted, token)

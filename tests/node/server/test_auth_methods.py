@@ -123,7 +123,7 @@ class AskingTests(SynchronousTestCase):
             ([f"Authorization: Bearer {token('shop')}"], 200, ""),
             ([f"x-pico-authorization: Bearer {token('shop')}", "Authorization: mine"], 200, ""),
             ([f"Authorization: Bearer {token('blog')}"], 401, "endpoint not permitted"),
-            ([f"Authorization: Bearer {token('shop', tenant='acme')}"], 401, "endpoint not permitted"),
+            ([f"Authorization: Bearer {token('shop', tenant='acme')}"], 502, "no available upstreams"),
             (["Authorization: Bearer x"], 401, "invalid token"),
         ):
             client = self.ask("/", *lines)

@@ -8,7 +8,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.base.names import DEFAULT_TENANT, EndpointKey, TenantId
-from pico.node.proxy.passthrough import MAX_KNOWN, KnownEndpoints
+from pico.node.upstream.known_endpoints import MAX_KNOWN, KnownEndpoints
 from tests.log_events import keep_log_events
 
 A, B = EndpointKey(DEFAULT_TENANT, "a"), EndpointKey(TenantId("acme"), "*.b")
