@@ -19,6 +19,7 @@ from twisted.internet.interfaces import (
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from pico.agent.hints import needs_close_notify
 from pico.agent.unix import UnixEndpoint
 from pico.config.addresses import ServiceAddress
 from pico.config.agent import ListenerConfig
@@ -76,8 +77,9 @@ class ServiceConnector:
         if service.scheme == "https":
             trust = make_trust(config.tls, f"{config.endpoint_id}: tls", legacy=config.tls.legacy)
             names, protocols = config.server_names(service), (b"h2",) if config.http2 else ()
+            optional = not needs_close_notify(config.tls)
             self._endpoints = [
-                TLSEndpoint(plain, name, clock, config.timeout, trust, protocols, names, self._tls_failed)
+                TLSEndpoint(plain, name, clock, config.timeout, trust, protocols, names, self._tls_failed, optional)
                 for name in names
             ]
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from pico.agent.rewriter import client_host, is_lan_address, origins_of
 from pico.config.addresses import ServiceAddress
-from pico.config.agent import ListenerConfig
+from pico.config.agent import ListenerConfig, ServiceTLS
 from pico.wire.http1.events import RequestHead
 
 #: The origin of a URL. The groups are the scheme, the host and the port. The rest of the URL may contain secrets.
@@ -17,9 +17,17 @@ _ORIGIN: Final = re.compile(r"(https?)://([\w.-]{1,253}|\[[0-9a-f:.]{2,45}\])(?:
 _MIN_DROPPED: Final = 2
 
 
+def needs_close_notify(tls: ServiceTLS) -> bool:
+    """Return whether a response that ends with its TLS connection is complete only after a close_notify alert.
+
+    The alert protects against truncation by an attacker, who could replace an unverified service anyway.
+    """
+    return not tls.legacy and (not tls.insecure_skip_verify or bool(tls.pinned_keys))
+
+
 class ServiceHints:
-    """Watches the responses and failures of one service. Each hint is given once, and continues a sentence that begins
-    with the service's URL.
+    """Watches the responses and failures of one service. Each hint continues a sentence that begins with the service's
+    URL.
     """
 
     def __init__(self, config: ListenerConfig, service: ServiceAddress, is_route: bool) -> None:
@@ -38,7 +46,7 @@ class ServiceHints:
         self._dropped_at = now
 
     def recovered(self, started: float) -> str:
-        """Return a hint if the service has dropped connections while it served a request, so that it was not down.
+        """Return a hint, once, if the service has dropped connections while it was serving another request.
 
         :param started: when the request began that got the first response after a failure.
         """
@@ -52,8 +60,17 @@ class ServiceHints:
             f"{self._setting('http_client.max_conns')} to {f'less than {limit}' if limit else '6 or less'}"
         )
 
+    def cut_short(self) -> str:
+        """Return the advice for a response without a length whose connection has not ended properly."""
+        if self._service.scheme != "https" or self._config.http2 or not needs_close_notify(self._config.tls):
+            return ""
+        return (
+            "; if the response was complete, the service omits the close_notify alert of TLS; allow that with "
+            f"{self._setting('tls.legacy')}"
+        )
+
     def redirected(self, location: bytes, request: RequestHead) -> str:
-        """Return a hint if a redirect, which the agent has not translated, leads to the service's own address."""
+        """Return a hint, once, if a redirect that the agent has not translated leads to the service's own address."""
         match = _ORIGIN.match(location.decode("latin-1").lower()) if self._watches_redirects else None
         advice = self._advise(match, client_host(request).decode("latin-1").lower()) if match is not None else ""
         if match is None or not advice:
@@ -76,4 +93,4 @@ class ServiceHints:
         return advice if rewrites else f"{advice}, and set {self._setting('rewrite_host')}"
 
     def _setting(self, name: str) -> str:
-        return name + self._where if self._where else f"--{name.replace('_', '-')} ({name})"
+        return name + self._where if self._where else f"--{name.replace('_', '-').replace('tls.', 'tls-')} ({name})"

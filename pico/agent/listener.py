@@ -96,11 +96,6 @@ _OF_FEW_SOCKETS: Final = (FailureKind.UNREACHABLE, FailureKind.CONNECT_TIMEOUT, 
 
 _REDIRECTS: Final = (301, 302, 303, 307, 308)
 
-_NO_ALERT_ADVICE: Final = (
-    "; if the response was complete, the service omits the close_notify alert of TLS; allow that with --tls-legacy "
-    "(tls.legacy)"
-)
-
 #: What to check if a service without an address refuses a connection.
 _LOCAL_ADVICE: Final = "; check that it is running, and look for its errors"
 
@@ -466,8 +461,8 @@ class AgentListener(Gateway):
         if failure is FailureKind.UNREACHABLE and self._settings.local:
             return _LOCAL_ADVICE
         response = exchange.response
-        if response is not None and response.framing is Framing.EOF and not self._settings.http2:
-            return _NO_ALERT_ADVICE if self._settings.service.startswith("https://") else ""
+        if response is not None and response.framing is Framing.EOF and self._settings.hints is not None:
+            return self._settings.hints.cut_short()
         return FAILURES[failure].advice
 
     def _hint_at_host(self, exchange: Exchange) -> None:

@@ -243,11 +243,6 @@ class Trust:
     _seen: FileStates = attrs.field(factory=list)
     legacy: bool = False
 
-    @property
-    def accepts_any(self) -> bool:
-        """Whether a server's certificate is not checked at all."""
-        return self.tls.insecure_skip_verify and not self.tls.pinned_keys
-
     def explain_refusal(self, error: int, certificate: bytes) -> str:
         """Say why a certificate was refused, and what to do.
 
@@ -473,6 +468,7 @@ class TLSEndpoint:
     :param aliases: other names that the certificate may be for.
     :param on_alert: is told why the server ends a connection after the handshake. With TLS 1.3, a server refuses a
         client certificate only then.
+    :param alert_optional: whether the server may close the connection without a close_notify alert.
     """
 
     _below: IStreamClientEndpoint
@@ -483,11 +479,12 @@ class TLSEndpoint:
     _protocols: Sequence[bytes] = ()
     _aliases: Sequence[str] = ()
     _on_alert: Callable[[str], None] | None = None
+    _alert_optional: bool = False
 
     def connect(self, protocolFactory: IProtocolFactory) -> Deferred[IProtocol]:  # noqa: N803 - Twisted's name
         self._trust.reload_if_changed()
         host = self._trust.tls.server_name or self._host
-        handshake = _Handshake(host, self._trust, self._aliases, self._on_alert)
+        handshake = _Handshake(host, self._trust, self._aliases, self._on_alert, self._alert_optional)
         factory = cast(IProtocolFactory, SingleProtocolFactory(handshake))
         secured = TLSMemoryBIOFactory(_Connections(host, self._trust, self._protocols), True, factory, self._clock)
         secured.protocol = DirectTLSProtocol
@@ -520,7 +517,15 @@ class _Handshake(Protocol):
     transport: IStreamTransport
     completed: Deferred[IStreamTransport]
 
-    def __init__(self, host: str, trust: Trust, aliases: Sequence[str], on_alert: Callable[[str], None] | None) -> None:
+    def __init__(
+        self,
+        host: str,
+        trust: Trust,
+        aliases: Sequence[str],
+        on_alert: Callable[[str], None] | None,
+        alert_optional: bool,
+    ) -> None:
+        self._alert_optional = alert_optional
         self._aliases = aliases
         self._on_alert = on_alert
         self._host = host
@@ -544,14 +549,13 @@ class _Handshake(Protocol):
         else:
             secured = cast(DirectTLSProtocol, self.transport)
             secured.on_alert = self._on_alert
-            # The alert protects against truncation by an attacker, who could replace an unverified server anyway.
-            secured.alert_optional = self._trust.legacy or self._trust.accepts_any
+            secured.alert_optional = self._alert_optional
             self.completed.callback(self.transport)
 
     def _check(self, certificate: X509 | None) -> None:
         if certificate is None:
             raise TLSFailed("the server has no certificate")
-        if self._trust.accepts_any:
+        if self._trust.tls.insecure_skip_verify and not self._trust.tls.pinned_keys:
             return  # Many devices have certificates that OpenSSL can parse, but cryptography cannot.
         try:
             check_server(certificate.to_cryptography(), self._trust, self._host, self._aliases)

@@ -153,7 +153,7 @@ class ErrorTests(ErrorMixin, SharedTestbedTestCase):
         for target in (
             "/hang-up",
             "/raw?bytes=hello",
-            "/raw?bytes=HTTP/1.1%20200%20OK%0D%0Ax%20y:%20z%0D%0A%0D%0A",
+            "/raw?bytes=HTTP/1.1%20200%20OK%0D%0AContent-Length%200%0D%0A%0D%0A",
             "/raw?bytes=HTTP/1.1%20200%20OK%0D%0AContent-Length:%20-1%0D%0A%0D%0A",
             "/raw?bytes=HTTP/1.1%20200%20OK%0D%0AContent-Length:%201%0D%0AContent-Length:%202%0D%0A%0D%0Aab",
             "/raw?bytes=HTTP/2.0%20200%20OK%0D%0A%0D%0A",
