@@ -24,6 +24,7 @@ from twisted.python.failure import Failure
 from pico.access.filter import Filter
 from pico.agent.backend import LimitedBackend, ServiceBackend
 from pico.agent.compression import Compression
+from pico.agent.connect.core import refusal_delays
 from pico.agent.connect.dialer import (
     Dialer,
     LocalNode,
@@ -149,8 +150,11 @@ def make_agent(
         raise ConfigError("no listeners configured: name an endpoint and its service")
     observers, local = observers or Observers(), local or {}
     factory = EndpointFactory(config, runtime, observers, dial or DialOptions(), mcp, state, wait_for_folders)
-    endpoints = [factory.make(each, local.get(each.endpoint_id)) for each in config.listeners]
-    agent = AgentService(EndpointSet(endpoints, factory.make, runtime.deadlines, config.grace_period))
+
+    def make(listener: ListenerConfig) -> Endpoint:
+        return factory.make(listener, local.get(listener.endpoint_id))
+
+    agent = AgentService(EndpointSet([*map(make, config.listeners)], make, runtime.deadlines, config.grace_period))
     if observers.inspector is not None:
         _add_inspector(agent, observers.inspector, config.connect.tenant_id)
     if config.server.enabled:
@@ -257,7 +261,7 @@ class EndpointFactory:
         :param local: a part of this program that replaces the service at ``addr``.
         :raises pico.errors.ConfigError: a setting cannot be used.
         """
-        runtime, written = self._runtime, config
+        runtime, written, connect = self._runtime, config, self._config.connect
         if config.routes or not _parse_service(config).is_on_network:
             if self._dial.node is not None:
                 raise ConfigError(f"{config.endpoint_id}: an agent inside a node cannot use routes, folders or sockets")
@@ -267,7 +271,7 @@ class EndpointFactory:
         nodes: Sequence[TunnelDialer] = self._dialers_for(config)
         gate, nodes = self._access.protect(config, nodes) if config.rules else (None, nodes)
         # Listeners start with different nodes.
-        first = runtime.rng.randrange(len(self._config.connect.url))
+        first = runtime.rng.randrange(len(connect.url))
         connections = config.connections or self._config.connections
         status = EndpointStatus(config.endpoint_id, connections, self._observers.on_event, runtime.time_of_day)
         service = _parse_service(config)
@@ -280,6 +284,7 @@ class EndpointFactory:
             watcher=status,
             rng=runtime.rng,
             connections=status.wanted,
+            refusals=refusal_delays(connect.keepalive_interval, joined=bool(connect.identity)),
         )
         is_checked = config.health.seconds or config.health.status
         check = self._make_check(config, service, local, status) if is_checked else None

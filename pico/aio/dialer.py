@@ -23,15 +23,18 @@ from pico.base.names import HALF_CLOSE
 from pico.config.addresses import NodeURL
 from pico.config.sections import ClientTLS
 from pico.errors import ConfigError, PicoError, describe_errno
+from pico.net.attempts import AddressOrder, Attempt, limit_segments
 from pico.net.blocking_tls import advice_for, default_context, describe_tls_error
 from pico.net.find_proxy import Proxy, ProxyResponseReader
 from pico.tunnel.endpoint import machine_name
 from pico.tunnel.handshake import (
     NOT_IN_HEADER,
+    STALLED,
     TCP_PATH,
     Accepted,
     DialError,
     Refused,
+    Stalled,
     Upgrade,
     head_lines,
     is_valid_header_value,
@@ -41,6 +44,12 @@ from pico.wire.websocket.connection import END, GOING_AWAY, Bytes, ByteStream, N
 from pico.wire.websocket.handshake import KEY_SIZE, make_key
 
 _log = logging.getLogger("pico")
+
+#: Seconds after which the next address of a name is tried as well (RFC 8305 section 5).
+_ATTEMPT_DELAY = 0.25
+
+#: The maximum number of a name's addresses at which one request tries a handshake.
+_MAX_HANDSHAKES = 4
 
 _Message = TypeVar("_Message")
 _Opened = TypeVar("_Opened", bound=asyncio.Protocol)
@@ -59,6 +68,7 @@ class DialSettings:
     :ivar find_proxy: returns the HTTP proxy for a node.
     :ivar tls_settings: the settings that ``tls`` uses, for error messages.
     :ivar pacing: see :class:`pico.aio.tunnel.Tunnel`, like ``bbr``.
+    :ivar segment_size: see :class:`pico.net.attempts.Attempt`.
     """
 
     urls: Sequence[NodeURL]
@@ -72,6 +82,7 @@ class DialSettings:
     tls_settings: ClientTLS = attrs.field(factory=ClientTLS)
     pacing: bool = True
     bbr: bool = True
+    segment_size: int = 0
 
 
 def describe(error: Exception) -> str:
@@ -147,8 +158,9 @@ class TokenSource:
 class NodeClient:
     """Opens WebSocket connections to nodes. If a node refuses or does not respond, the next node is tried."""
 
-    def __init__(self, settings: DialSettings) -> None:
+    def __init__(self, settings: DialSettings, order: AddressOrder | None = None) -> None:
         self.settings = settings
+        self._order = order or AddressOrder()
         self._cache = HeaderCache(size=64)
         self._next = 0
         self._tls: ssl.SSLContext | None = None
@@ -191,11 +203,11 @@ class NodeClient:
         if not is_valid_header_value(tenant):
             raise ConfigError(f"the tenant {NOT_IN_HEADER}")
 
-        async def attempt(url: NodeURL) -> _Opened:
+        async def ask(url: NodeURL, attempt: Attempt) -> _Opened:
             head = head_lines(url, offered, token=token, tenant=tenant, version=__version__, machine=machine_name())
             key = make_key(os.urandom(KEY_SIZE))
             upgrade = Upgrade(url.target(path), [*head, *lines], key, self._cache, offered, with_detail=with_detail)
-            outcome, transport = await self.exchange(url, upgrade)
+            outcome, transport = await self.exchange(url, upgrade, attempt)
             if isinstance(outcome, Refused):
                 transport.close()
                 raise outcome.error(url)
@@ -208,10 +220,11 @@ class NodeClient:
             transport.resume_reading()
             return opened
 
-        return await self.try_each(attempt)
+        return await self.try_each(ask)
 
-    async def try_each(self, attempt: Callable[[NodeURL], Awaitable[_Message]]) -> _Message:
-        """Make an attempt with one node after the other, and return the first result.
+    async def try_each(self, ask: Callable[[NodeURL, Attempt], Awaitable[_Message]]) -> _Message:
+        """Ask one node after the other, and return the first result. After a failed handshake, the node's other
+        addresses come first.
 
         :raises DialError: all nodes failed; the error is the last node's.
         """
@@ -222,48 +235,105 @@ class NodeClient:
             url = urls[self._next % len(urls)]
             self._next += 1
             timeout = min(settings.timeout, SLOW_NODE_TIMEOUT) if left else settings.timeout
-            try:
-                async with asyncio.timeout(timeout):
-                    return await attempt(url)
-            except DialError as failed:
-                error = failed
-            except TimeoutError:
-                error = DialError(f"cannot connect to {url.text}: no answer within {timeout:g}s")
-            except OSError as failed:
-                reason = _describe(failed, settings.tls_settings, "connect.tls")
-                advice = f"; {url.advice_if_refused}" if reason == "connection refused" else ""
-                error = DialError(f"cannot connect to {url.text}: {reason}{advice}")
+            tried: list[str] = []
+            for _ in range(_MAX_HANDSHAKES):
+                attempt, earlier = Attempt(self._order, settings.segment_size, tried), error
+                try:
+                    async with asyncio.timeout(timeout):
+                        return await ask(url, attempt)
+                except DialError as failed:
+                    error = failed
+                except TimeoutError:
+                    reason = f"cannot connect to {url.text}: no answer within {timeout:g}s"
+                    error = Stalled(reason, attempt.address) if attempt.address and url.secure else DialError(reason)
+                except OSError as failed:
+                    reason = _describe(failed, settings.tls_settings, "connect.tls")
+                    advice = f"; {url.advice_if_refused}" if reason == "connection refused" else ""
+                    error = DialError(f"cannot connect to {url.text}: {reason}{advice}")
+                if tried and not attempt.address:
+                    error = earlier  # A failed handshake says more than an unreachable address.
+                if not attempt.has_alternative:
+                    break
+                tried.append(attempt.address)
         raise error or DialError("there is no node to connect to")
 
     async def exchange(
-        self, url: NodeURL, request: NodeRequest[_Message]
+        self, url: NodeURL, request: NodeRequest[_Message], attempt: Attempt
     ) -> tuple[_Message | Refused, asyncio.Transport]:
         """Connect to one node, through an HTTP proxy and TLS if needed, and send a request.
 
         :return: the outcome, and the paused transport, which the caller must hand over or close.
         """
+        outcome: _Message | Refused = STALLED
+        reply: _Reply[_Message | Refused] = _Reply(request.receive_data)
+        try:
+            transport = await self._connect_to(url, reply, attempt)
+            outcome = await reply.ask(request.request) or request.receive_eof()
+        finally:
+            attempt.end(reached_node=not isinstance(outcome, Refused) or outcome.is_from_node)
+        return outcome, transport
+
+    async def _connect_to(self, url: NodeURL, reply: asyncio.Protocol, attempt: Attempt) -> asyncio.Transport:
         if url.secure and self._tls is None:
             self._tls = self.settings.tls()
         tls = self._tls if url.secure else None
-        server_name = url.host if url.secure else None
-        loop = asyncio.get_running_loop()
         proxy = self.settings.find_proxy(url)
-        reply: _Reply[_Message | Refused] = _Reply(request.receive_data)
         if proxy is None:
-            transport, _ = await loop.create_connection(
-                lambda: reply, url.host, url.port, ssl=tls, server_hostname=server_name, happy_eyeballs_delay=0.25
-            )
-        else:
-            transport = await _through_proxy(proxy, url)
-            transport.set_protocol(reply)
-            if tls is not None:
-                secure = await loop.start_tls(transport, reply, tls, server_hostname=server_name)
-                transport = cast(asyncio.Transport, secure)
-            reply.connection_made(transport)
-        return await reply.ask(request.request) or request.receive_eof(), transport
+            return await _connect(reply, url.host, url.port, tls, attempt)
+        transport = await _through_proxy(proxy, url, attempt)
+        transport.set_protocol(reply)
+        if tls is not None:
+            secure = await asyncio.get_running_loop().start_tls(transport, reply, tls, server_hostname=url.host)
+            transport = cast(asyncio.Transport, secure)
+        reply.connection_made(transport)
+        return transport
 
 
-async def _through_proxy(proxy: Proxy, url: NodeURL) -> asyncio.Transport:
+async def _connect(
+    protocol: asyncio.Protocol, host: str, port: int, tls: ssl.SSLContext | None, attempt: Attempt
+) -> asyncio.Transport:
+    """Connect to the first address of a name that accepts. asyncio can do that too, but not in a given order."""
+    loop = asyncio.get_running_loop()
+    left = attempt.sort(await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM), lambda each: str(each[4][0]))
+    pending: set[asyncio.Task[None]] = set()
+    winner: list[socket.socket] = []
+
+    async def dial(family: int, address: tuple[Any, ...]) -> None:
+        made = socket.socket(family)
+        try:
+            made.setblocking(False)
+            limit_segments(made, attempt.segment_size)
+            await loop.sock_connect(made, address)
+            if not winner:
+                winner.append(made)
+                attempt.address = address[0]
+        finally:
+            if made not in winner:
+                made.close()
+
+    try:
+        while not winner:
+            if left:
+                family, *_, address = left.pop(0)
+                pending.add(loop.create_task(dial(family, address)))
+            delay = _ATTEMPT_DELAY if left else None
+            done, pending = await asyncio.wait(pending, timeout=delay, return_when=asyncio.FIRST_COMPLETED)
+            errors = [error for task in done if (error := task.exception())]
+            if not (winner or left or pending):
+                raise errors[0]
+    except BaseException:
+        for made in winner:
+            made.close()
+        raise
+    finally:
+        for task in pending:
+            task.add_done_callback(lambda task: task.cancelled() or task.exception())  # Else asyncio logs the error.
+            task.cancel()
+    name = host if tls is not None else None
+    return (await loop.create_connection(lambda: protocol, sock=winner[0], ssl=tls, server_hostname=name))[0]
+
+
+async def _through_proxy(proxy: Proxy, url: NodeURL, attempt: Attempt) -> asyncio.Transport:
     """Open a connection to a node through an HTTP proxy with CONNECT. The node sends nothing until it gets a request.
 
     :raises DialError: the proxy is unreachable or refuses the connection.
@@ -271,9 +341,8 @@ async def _through_proxy(proxy: Proxy, url: NodeURL) -> asyncio.Transport:
     address = proxy.address
     reply = _Reply(ProxyResponseReader(proxy, url.port).receive_data)
     try:
-        transport, _ = await asyncio.get_running_loop().create_connection(
-            lambda: reply, address.host, address.port, ssl=address.scheme == "https" or None
-        )
+        tls = default_context() if address.scheme == "https" else None
+        transport = await _connect(reply, address.host, address.port, tls, attempt)
         problem = await reply.ask(proxy.request(url.host, url.port))
     except OSError as error:
         raise DialError(f"proxy {address}: {_describe(error, ClientTLS(), '')}") from error
@@ -292,6 +361,8 @@ class _Reply(asyncio.Protocol, Generic[_Message]):
     def __init__(self, receive_data: Callable[[bytes], _Message | None]) -> None:
         """:param receive_data: returns the reply once it is complete."""
         self._receive_data = receive_data
+        #: Why the connection was lost. In the future, asyncio would log it if a failed handshake prevents :meth:`ask`.
+        self._error: Exception | None = None
         self._received: asyncio.Future[_Message | None] = asyncio.get_running_loop().create_future()
 
     async def ask(self, request: bytes) -> _Message | None:
@@ -300,7 +371,10 @@ class _Reply(asyncio.Protocol, Generic[_Message]):
         """
         try:
             self._transport.write(request)
-            return await self._received
+            message = await self._received
+            if self._error is not None:
+                raise self._error
+            return message
         except BaseException:
             self._transport.abort()
             raise
@@ -315,12 +389,9 @@ class _Reply(asyncio.Protocol, Generic[_Message]):
             self._received.set_result(message)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        if self._received.done():
-            return
-        if exc is None:
+        if not self._received.done():
+            self._error = exc
             self._received.set_result(None)
-        else:
-            self._received.set_exception(exc)
 
 
 async def open_connection(client: NodeClient, endpoint: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:

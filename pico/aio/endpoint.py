@@ -11,7 +11,16 @@ from types import TracebackType
 from typing import Self
 from urllib.parse import quote
 
-from pico.agent.connect.core import OVERLAP, PROTECTED, PROTECTED_GRACE, NoticeFilter, Serving, State, TunnelPlan
+from pico.agent.connect.core import (
+    OVERLAP,
+    PROTECTED,
+    PROTECTED_GRACE,
+    NoticeFilter,
+    Serving,
+    State,
+    TunnelPlan,
+    refusal_delays,
+)
 from pico.agent.connect.machine import machine_lines
 from pico.aio.dialer import DialSettings, NodeClient, describe
 from pico.aio.transport import StreamTransport
@@ -20,7 +29,7 @@ from pico.base.names import CLIENTS, GO_AWAY
 from pico.config.addresses import NodeURL
 from pico.tunnel.drain import SessionDrain
 from pico.tunnel.endpoint import explain_whole_host, link_to
-from pico.tunnel.handshake import OFFERED, TUNNEL_PATH, Accepted, DialError
+from pico.tunnel.handshake import OFFERED, TUNNEL_PATH, Accepted, DialError, keepalive_lines
 from pico.wire.backoff import WORTH_LOGGING, Backoff, ReconnectPolicy, is_permanent
 
 _log = logging.getLogger("pico")
@@ -40,7 +49,8 @@ class Listener:
     :ivar url: the public URL, once the listener is connected.
     """
 
-    def __init__(self, endpoint: str, settings: DialSettings, *, grace: float = 30.0) -> None:
+    def __init__(self, endpoint: str, settings: DialSettings, *, grace: float = 30.0, joined: bool = False) -> None:
+        """:param joined: whether the token comes from a fleet."""
         self._attempt: asyncio.Task[None] | None = None
         self._client = NodeClient(settings)
         #: A future that completes when the first tunnel is connected, or fails if connecting is given up.
@@ -49,7 +59,7 @@ class Listener:
         self._ended = asyncio.Event()
         self._grace = grace
         self._notices = NoticeFilter()
-        self._plan = TunnelPlan(ReconnectPolicy(Backoff()))
+        self._plan = TunnelPlan(ReconnectPolicy(Backoff()), refusal_delays(settings.keepalive[0], joined=joined))
         #: Why the last tunnel was lost or refused; empty while one is connected.
         self._problem = ""
         self._renewing: asyncio.Task[None] | None = None
@@ -208,8 +218,9 @@ class Listener:
 
     async def _dial(self) -> None:
         path = TUNNEL_PATH + quote(self.endpoint, safe="")
+        lines = [*machine_lines(), *keepalive_lines(self._settings.keepalive[0])]
         try:
-            tunnel = await self._client.request(path, _OFFERED, self._open, lines=machine_lines())
+            tunnel = await self._client.request(path, _OFFERED, self._open, lines=lines)
         except Exception as error:
             self._attempt = None
             self._failed(error)

@@ -7,6 +7,7 @@ import logging
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TypeVar
 
 from pico.agent.connect.member import Member, Reports, try_with_token
@@ -17,6 +18,7 @@ from pico.aio.settings import dial_settings
 from pico.aio.tunnel import Tunnel
 from pico.config.addresses import NodeURL
 from pico.config.agent import Connect
+from pico.net.attempts import AddressOrder, Attempt
 from pico.tunnel.handshake import Accepted, Refused
 from pico.wire.fleet import RENEW, RENEW_NOW, token_notices
 
@@ -25,12 +27,15 @@ _log = logging.getLogger("pico")
 _Opened = TypeVar("_Opened", bound=asyncio.Protocol)
 
 
-async def send(connect: Connect, path: str, body: bytes) -> bytes:
-    """Implement :data:`pico.agent.connect.member.Send`."""
-    client = NodeClient(dial_settings(connect))
+async def send(connect: Connect, path: str, body: bytes, order: AddressOrder | None = None) -> bytes:
+    """Implement :data:`pico.agent.connect.member.Send`.
 
-    async def post(url: NodeURL) -> bytes:
-        outcome, transport = await client.exchange(url, Post(url, path, body))
+    :param order: what earlier requests have found out about the nodes' addresses.
+    """
+    client = NodeClient(dial_settings(connect), order)
+
+    async def post(url: NodeURL, attempt: Attempt) -> bytes:
+        outcome, transport = await client.exchange(url, Post(url, path, body), attempt)
         transport.abort()
         if isinstance(outcome, Refused):
             raise outcome.error(url)
@@ -41,7 +46,7 @@ async def send(connect: Connect, path: str, body: bytes) -> bytes:
 
 def make_member(connect: Connect, reports: Reports | None = None) -> Member:
     """Return the membership of an agent, for use on asyncio."""
-    return Member(connect, send, time.monotonic, reports)
+    return Member(connect, partial(send, order=AddressOrder()), time.monotonic, reports)
 
 
 class FleetClient(NodeClient):
@@ -107,7 +112,7 @@ class FleetListener(Listener):
 
     def __init__(self, endpoint: str, connect: Connect, *, grace: float) -> None:
         """:raises pico.errors.ConfigError: the identity cannot be used."""
-        super().__init__(endpoint, dial_settings(connect), grace=grace)
+        super().__init__(endpoint, dial_settings(connect), grace=grace, joined=True)
         self._member = make_member(connect, Reports(_log.info, _log.warning))
         self._member.check_invitation()
         self._client = self._fleet = FleetClient(self._member)

@@ -15,6 +15,7 @@ from pico.aio.dialer import DialSettings
 from pico.config.addresses import UPSTREAM_PORT, parse_node_url
 from pico.config.agent import AgentConfig, Connect, ForwardConfig, NodeConnection
 from pico.config.load import Loaded
+from pico.net.attempts import check_segment_size
 from pico.net.blocking_tls import make_context
 from pico.net.find_proxy import find_proxy
 
@@ -36,6 +37,7 @@ def dial_settings(connect: NodeConnection, port: int = UPSTREAM_PORT, token_file
     :param token_file: the file from which the token was read, which is read again periodically.
     """
     keepalive = (connect.keepalive_interval, connect.keepalive_timeout) if isinstance(connect, Connect) else (0.0, 0.0)
+    check_segment_size(connect.max_segment_size)
     urls = [parse_node_url(url, port) for url in connect.url]
     for url in urls:
         if (connect.token or connect.token_command) and not url.is_private:
@@ -52,6 +54,7 @@ def dial_settings(connect: NodeConnection, port: int = UPSTREAM_PORT, token_file
         tls_settings=connect.tls,
         pacing=isinstance(connect, Connect) and connect.pacing,
         bbr=isinstance(connect, Connect) and connect.bbr,
+        segment_size=connect.max_segment_size,
     )
 
 

@@ -13,7 +13,7 @@ from pico.agent.connect.core import NoticeFilter
 from pico.aio.transport import StreamHost, StreamTransport
 from pico.base.names import CLIENTS, NO_REQUESTS
 from pico.config.addresses import NodeURL
-from pico.net.congestion import prefer_bbr, round_trip_of
+from pico.net.congestion import prefer_bbr, rely_on_pings, round_trip_of
 from pico.tunnel.handshake import Accepted, shown
 from pico.wire.events import Failed
 from pico.wire.keepalive import Action, KeepAlive
@@ -58,6 +58,7 @@ class Tunnel(asyncio.Protocol, StreamHost):
         self._bbr = bbr
         self._flush_due = False
         self._keepalive = KeepAlive(*keepalive)
+        self._ping_interval = keepalive[0]
         self._notices = notices
         self._on_stream = on_stream
         self._pace_timer: asyncio.TimerHandle | None = None
@@ -118,6 +119,7 @@ class Tunnel(asyncio.Protocol, StreamHost):
         self._transport = cast(asyncio.Transport, transport)
         if self._bbr:
             prefer_bbr(transport.get_extra_info("socket"))
+        rely_on_pings(transport.get_extra_info("socket"), self._ping_interval)
         self._keepalive.received(self.loop.time())
         self._set_timer()
 

@@ -27,7 +27,7 @@ from twisted.internet.interfaces import (
 from twisted.logger import Logger
 from zope.interface import implementer
 
-from pico.agent.connect.core import PROTECTED
+from pico.agent.connect.core import PROTECTED, refusal_delays
 from pico.agent.connect.dialer import RoundRobinDialer, make_agent_token, make_dialers
 from pico.agent.connect.listener import Listener
 from pico.agent.connect.node_client import NodeClient, make_dial_settings
@@ -147,7 +147,7 @@ class ServedEndpoint:
     def refused(self, endpoint: str, reason: str) -> None:
         """Fail :meth:`start` if the endpoint has never been connected; otherwise log the node's refusal."""
         if not self.give_up(DialError(f"{endpoint}: {reason}")):
-            retry = "" if reason == PROTECTED else "; retrying once a minute"
+            retry = "" if reason == PROTECTED else "; retrying at growing intervals"
             _log.error("{endpoint}: {reason}{retry}", endpoint=endpoint, reason=reason, retry=retry)
 
     def lost(self, endpoint: str, reason: str, retry_in: float) -> None:
@@ -186,6 +186,7 @@ class EndpointPort(ServedEndpoint):
             clock=clock,
             on_stream=self._accept,
             watcher=self,
+            refusals=refusal_delays(endpoint.connect.keepalive_interval, joined=bool(endpoint.connect.identity)),
         )
 
     def startListening(self) -> None:

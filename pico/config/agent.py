@@ -448,6 +448,12 @@ class NodeConnection(msgspec.Struct, frozen=True, kw_only=True):
         "HTTP proxy, such as http://user:password@proxy:3128. If this setting is empty, the variables "
         "HTTPS_PROXY and NO_PROXY apply, but only to nodes with an https:// URL.",
     ] = ""
+    max_segment_size: Annotated[
+        Count,
+        "Largest TCP segment between this machine and the node, in bytes (0 = the system decides). Set it to 1200 if "
+        "the network silently drops large packets (MTU). Only Linux supports this setting.",
+        Traits(most=9000),
+    ] = 0
     tls: ClientTLS = ClientTLS()
 
 
@@ -464,7 +470,11 @@ class Connect(NodeConnection, frozen=True, kw_only=True):
     ] = ""
     #: Whether ``url`` comes from the identity, and so changes when the fleet moves. This is no setting.
     follows_fleet: bool = False
-    keepalive_interval: Annotated[Duration, "Probe the node after this much inactivity (0 = never)."] = 5.0
+    keepalive_interval: Annotated[
+        Duration,
+        "Probe the node after this much inactivity (0 = never). With a longer interval, the node probes less often "
+        "too, and a refused agent retries less often, which saves mobile data.",
+    ] = 5.0
     keepalive_timeout: Annotated[
         Duration, "Reconnect if the node does not answer a probe within this time.", Traits(least=0.001)
     ] = 5.0

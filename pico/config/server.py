@@ -64,6 +64,11 @@ class Upstream(msgspec.Struct, frozen=True, kw_only=True):
         Duration, "Timeout for the WebSocket upgrade request with which an agent opens a tunnel (0 = unlimited)."
     ] = 10.0
     keepalive_interval: Annotated[Duration, "Probe a tunnel after this much inactivity (0 = never)."] = 10.0
+    max_keepalive_interval: Annotated[
+        Duration,
+        "Longest inactivity before a probe, for agents that have raised their connect.keepalive_interval to save "
+        "data (0 = always use upstream.keepalive_interval).",
+    ] = 300.0
     keepalive_timeout: Annotated[
         Duration, "Close a tunnel if a probe is not answered within this time.", Traits(least=0.001)
     ] = 8.0

@@ -1,4 +1,4 @@
-"""Chooses the TCP congestion control algorithm of a tunnel's socket.
+"""Tunes the socket of a tunnel: its TCP congestion control algorithm and keep-alive.
 
 A tunnel carries all requests on one TCP connection. CUBIC, the default of most systems, takes every lost packet for
 congestion, so a line that loses one packet in a hundred slows the whole tunnel to a fraction of its rate. BBR measures
@@ -16,6 +16,9 @@ from typing import Protocol
 from pico.config.addresses import is_local
 
 BBR = "bbr"
+
+#: The seconds of silence after which :func:`pico.net.transport.keep_alive` makes the kernel send a probe.
+_TCP_PROBES_AFTER = 60
 
 #: The size of the buffer for an algorithm's name (``TCP_CA_NAME_MAX``).
 _NAME_BYTES = 16
@@ -45,6 +48,16 @@ def prefer_bbr(connected: ConnectedSocket | None) -> None:
         peer = connected.getpeername()
         if isinstance(peer, tuple) and not is_local(peer[0]):
             connected.setsockopt(socket.IPPROTO_TCP, option, BBR.encode())
+
+
+def rely_on_pings(connected: ConnectedSocket | None, interval: float) -> None:
+    """Turn off TCP keep-alive for a tunnel whose own pings are so rare that the kernel's probes would add traffic.
+
+    :param interval: the seconds of silence before a ping; 0 for never.
+    """
+    if connected is not None and interval >= _TCP_PROBES_AFTER:
+        with suppress(OSError):  # The connection has ended.
+            connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, bytes(4))
 
 
 def round_trip_of(connected: ConnectedSocket | None) -> float:

@@ -46,6 +46,7 @@ from zope.interface import implementer
 
 from pico.errors import ListenError
 from pico.net.addresses import format_host_port
+from pico.net.attempts import Attempt, limit_segments
 from pico.net.handshakes import HandshakeQueue, has_given_up, server_name_of
 from pico.net.kept_ports import KeptPorts, Port, allow_overlap
 from pico.net.transport import DirectClient, DirectServer, SocketName, address_of, keep_alive
@@ -210,6 +211,7 @@ def make_client_endpoint(
     port: int,
     timeout: float = 30.0,
     random_bytes: Callable[[int], bytes] | None = None,
+    attempt: Attempt | None = None,
 ) -> IStreamClientEndpoint:
     """Make an endpoint that connects to an address or name. All addresses of a name are tried in parallel (RFC 8305).
 
@@ -217,8 +219,9 @@ def make_client_endpoint(
         :class:`twisted.internet.error.TimeoutError`.
     :param random_bytes: if given, each connection begins with a random one of the name's addresses. Otherwise it is the
         one that the system prefers, often always the same.
+    :param attempt: for an endpoint that is used once, to reach a node.
     """
-    return _DirectEndpoint(reactor, host, port, timeout, random_bytes)
+    return _DirectEndpoint(reactor, host, port, timeout, random_bytes, attempt)
 
 
 class DirectPort(tcp.Port):
@@ -330,12 +333,17 @@ class _DirectConnector(tcp.Connector):
     """
 
     built: IProtocol | None = None
+    segment_size = 0
 
     def _makeTransport(self) -> DirectClient:
         # Its constructor is Twisted's, which has no types.
-        return DirectClient(  # type: ignore[no-untyped-call]
+        made = DirectClient(  # type: ignore[no-untyped-call]
             self.host, self.port, self.bindAddress, self, self.reactor
         )
+        # The socket connects in the reactor's next iteration. It is missing if the process has too many.
+        if self.segment_size and getattr(made, "socket", None) is not None:
+            limit_segments(made.socket, self.segment_size)
+        return made
 
     def buildProtocol(self, addr: IAddress) -> IProtocol | None:
         self.built = tcp.Connector.buildProtocol(self, addr)
@@ -383,6 +391,7 @@ class _DirectReactor:
     """The part of a reactor that Twisted's client endpoints need, with our own connector."""
 
     _reactor: PosixReactorBase
+    _segment_size: int
 
     def connectTCP(
         self,
@@ -393,6 +402,7 @@ class _DirectReactor:
         bindAddress: tuple[str, int] | None = None,  # noqa: N803 - Twisted's name
     ) -> IConnector:
         connector = _DirectConnector(host, port, factory, timeout, bindAddress, self._reactor)
+        connector.segment_size = self._segment_size
         connector.connect()
         return connector
 
@@ -405,11 +415,13 @@ class _DirectEndpoint:
     _port: int
     _timeout: float
     _random_bytes: Callable[[int], bytes] | None
+    _attempt: Attempt | None
 
     def connect(self, protocolFactory: IProtocolFactory) -> Deferred[IProtocol]:  # noqa: N803 - Twisted's name
         reactor: object = self._reactor
+        attempt = self._attempt
         if isinstance(reactor, PosixReactorBase):
-            reactor = _DirectReactor(reactor)
+            reactor = _DirectReactor(reactor, attempt.segment_size if attempt is not None else 0)
         clock = IReactorTime(self._reactor)
 
         def dial(address: IPAddress) -> Deferred[IProtocol]:
@@ -418,7 +430,12 @@ class _DirectEndpoint:
                 endpoint = TCP4ClientEndpoint(reactor, address.host, address.port, self._timeout)
             else:
                 endpoint = TCP6ClientEndpoint(reactor, address.host, address.port, self._timeout)
-            return endpoint.connect(protocolFactory).addCallback(_unwrapped)
+            return endpoint.connect(protocolFactory).addCallback(connected, address)
+
+        def connected(protocol: IProtocol, address: IPAddress) -> IProtocol:
+            if attempt is not None:
+                attempt.address = address.host
+            return _unwrapped(protocol)
 
         def race(addresses: list[IPAddress]) -> Deferred[IProtocol]:
             return Race(dial, self._ordered(addresses), clock, delay=ATTEMPT_DELAY).won
@@ -427,11 +444,11 @@ class _DirectEndpoint:
 
     def _ordered(self, addresses: list[IPAddress]) -> list[IPAddress]:
         random_bytes = self._random_bytes
-        if random_bytes is None:
-            return addresses
-        # The system knows whether IPv6 works.
-        preferred = type(addresses[0])
-        return sorted(addresses, key=lambda address: (type(address) is not preferred, random_bytes(4)))
+        if random_bytes is not None:
+            # The system knows whether IPv6 has a route.
+            preferred = type(addresses[0])
+            addresses = sorted(addresses, key=lambda address: (type(address) is not preferred, random_bytes(4)))
+        return addresses if self._attempt is None else self._attempt.sort(addresses, lambda address: address.host)
 
     def _addresses(self) -> Deferred[list[IPAddress]]:
         if isIPAddress(self._host):

@@ -19,6 +19,7 @@ from zope.interface import implementer
 
 from pico.config.sections import ClientTLS
 from pico.errors import PicoError, describe_error
+from pico.net.attempts import Attempt
 from pico.net.find_proxy import Proxy, ProxyResponseReader
 from pico.net.first_message import FirstReply
 from pico.net.http.transport import hand_over
@@ -46,13 +47,14 @@ class ProxyEndpoint:
     _reactor: IReactorTCP
     _clock: IReactorTime
     _timeout: float
+    _attempt: Attempt | None = None
 
     def connect(self, protocolFactory: IProtocolFactory) -> Deferred[IProtocol]:  # noqa: N803 - Twisted's name
         return Deferred.fromCoroutine(self._connect(protocolFactory))
 
     async def _connect(self, factory: IProtocolFactory) -> IProtocol:
         address = self._proxy.address
-        endpoint = make_client_endpoint(self._reactor, address.host, address.port, self._timeout)
+        endpoint = make_client_endpoint(self._reactor, address.host, address.port, self._timeout, attempt=self._attempt)
         if address.scheme == "https":
             endpoint = TLSEndpoint(endpoint, address.host, self._clock, self._timeout)
         reply = FirstReply(ProxyResponseReader(self._proxy, self._port), self._proxy.request(self._host, self._port))

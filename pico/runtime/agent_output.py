@@ -37,6 +37,7 @@ from pico.net.find_proxy import find_proxy
 from pico.net.waiters import Waiters
 from pico.runtime.terminal import request_line, use_color_on
 from pico.tunnel.endpoint import Link, explain_whole_host, has_tls, link_to
+from pico.tunnel.handshake import NOT_A_NODE
 from pico.wire.backoff import WORTH_LOGGING
 
 if TYPE_CHECKING:
@@ -273,8 +274,9 @@ class AgentLog:
             _log.error("{endpoint}: {reason}", endpoint=event.endpoint, reason=event.reason)
         elif isinstance(event, AgentRefused):
             _log.error(
-                "{endpoint}: the node refused the connection: {reason}; retrying once a minute{earlier}",
+                "{endpoint}: {what}: {reason}; retrying at growing intervals{earlier}",
                 endpoint=event.endpoint,
+                what="cannot reach the node" if NOT_A_NODE in event.reason else "the node refused the connection",
                 reason=self._with_advice(event.reason),
                 earlier=f", and when {self._token_file} changes" if self._token_file else "",
             )

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import html
 import json
 import re
+from math import ceil
 
 import attrs
 
@@ -30,11 +32,22 @@ TCP_PATH = "/_piko/v1/tcp/"
 #: The header of a node's 101 with its ID.
 NODE = b"x-pico-node"
 
+#: The header with the seconds of silence after which an agent pings, and the default of that interval.
+KEEPALIVE_HEADER = b"x-pico-keepalive"
+USUAL_KEEPALIVE = 5.0
+
+#: Is part of the reason for a refusal that has none of a node's errors.
+NOT_A_NODE = "something other than a node has answered"
+
 _HOST = re.compile(r"[a-z0-9.-]+")
 
 #: Bytes of a refusal's body that are read, and characters of its error that are shown.
 MAX_REFUSAL = 1024
 _MAX_SHOWN = 200
+
+#: The characters of another program's page that are quoted, and the length above which a word may be a secret.
+_MAX_QUOTED = 120
+_MAX_WORD = 24
 
 _LIMITS = HTTP1Limits(header_bytes=65_536, headers=100)
 
@@ -54,6 +67,16 @@ class DialError(PicoError):
         super().__init__(reason)
         self.status = status
         self.retry_after = retry_after
+
+
+class Stalled(DialError):
+    """An address has accepted the TCP connection, but the TLS handshake or the proxy's response has timed out."""
+
+    def __init__(self, reason: str, address: str) -> None:
+        super().__init__(
+            f"{reason}, although {address} accepts the connection; the network may drop large packets (MTU), which "
+            "pico doctor agent tests"
+        )
 
 
 def is_valid_header_value(text: str) -> bool:
@@ -80,6 +103,11 @@ def head_lines(
     if machine:
         lines.append(b"x-pico-machine: " + machine.encode("ascii"))
     return lines
+
+
+def keepalive_lines(interval: float) -> list[bytes]:
+    """Return the header line that asks a node to ping as rarely as the agent does; none for the default interval."""
+    return [b"%b: %d" % (KEEPALIVE_HEADER, ceil(interval))] if interval > USUAL_KEEPALIVE else []
 
 
 def offer(capabilities: frozenset[str] = OFFERED) -> bytes:
@@ -114,6 +142,22 @@ def shown(text: str) -> str:
     print.
     """
     return "".join(char if char.isprintable() else " " for char in text[:_MAX_SHOWN]).strip()
+
+
+def describe_page(head: ResponseHead, body: bytes) -> str:
+    """Describe a response that does not come from a node, such as the page of a web filter or a login portal."""
+    page = body[:MAX_REFUSAL].decode("utf-8", "replace")
+    title = re.search(r"(?i)<title[^<>]*>([^<]+)", page)
+    text = title[1] if title else re.sub(r"(?is)<(script|style).*?(</\1|$)|<[^<>]*>?", " ", page).replace(">", " ")
+    # A page may repeat the request, whose token and query string are secret.
+    words = ["..." if len(word) > _MAX_WORD or "=" in word else word for word in html.unescape(text).split()]
+    said = shown(" ".join(words)[:_MAX_QUOTED]) if not header_value(head.headers, b"content-encoding") else ""
+    target = re.match(rb"(https?://)(?:[^/?#]*@)?([\w.:\[\]-]+)", header_value(head.headers, b"location"))
+    details = [f"redirects to {shown(b''.join(target.groups()).decode())}"] if target else []
+    details += [f'says "{said}"'] if said else []
+    return f"{NOT_A_NODE}, such as a proxy, a web filter or a login portal" + (
+        f"; it {' and '.join(details)}" if details else ""
+    )
 
 
 @attrs.frozen
@@ -180,10 +224,19 @@ class Refused:
     status: int | None = None
     retry_after: float = 0.0
 
+    @property
+    def is_from_node(self) -> bool:
+        """Whether a node has refused, so that the network is not at fault."""
+        return self.status is not None and NOT_A_NODE not in self.reason
+
     def error(self, url: NodeURL) -> DialError:
         """Return the exception that reports this refusal by the node at ``url``."""
         reason = self.reason if self.status is not None else f"{url.text}: {self.reason}"
         return DialError(reason, self.status, self.retry_after)
+
+
+#: The result of a request to which no response has arrived in time.
+STALLED = Refused("it did not respond in time")
 
 
 class Upgrade:
@@ -209,7 +262,8 @@ class Upgrade:
         self._key = key
         self._offered = offered
         self._core = ClientConnection(cache, _LIMITS)
-        self._head: ResponseHead | None = None
+        #: The head of the node's response, once it has arrived.
+        self.head: ResponseHead | None = None
         self._body = b""
         self._leftover = b""
         head = self._core.send_request(b"GET", target, [*lines, *request_lines(key)], upgrade=PROTOCOL)
@@ -224,12 +278,12 @@ class Upgrade:
 
     def receive_eof(self) -> Refused:
         """Return the refusal that results when the node closes the connection during the handshake."""
-        outcome = self._outcome(self._core.receive_eof()) if self._head is not None else None
+        outcome = self._outcome(self._core.receive_eof()) if self.head is not None else None
         return outcome if isinstance(outcome, Refused) else Refused("it closed the connection without a response")
 
     def give_up(self) -> Refused:
         """Return the refusal that results when the handshake times out."""
-        return self._refused(self._head) if self._head is not None else Refused("it did not respond in time")
+        return self._refused(self.head) if self.head is not None else STALLED
 
     def take_leftover(self) -> bytes:
         """Return and clear the bytes that arrived after a successful handshake response, which are the first WebSocket
@@ -242,15 +296,16 @@ class Upgrade:
         for event in events:
             if isinstance(event, ResponseHead):
                 if event.status == 101:
+                    self.head = event
                     return self._accepted(event)
                 if not event.informational:
-                    self._head = event
+                    self.head = event
             elif isinstance(event, Data):
                 self._body += event.data[: MAX_REFUSAL - len(self._body)]
-            elif isinstance(event, Failed) and self._head is None:
+            elif isinstance(event, Failed) and self.head is None:
                 return Refused(f"it does not speak HTTP: {event.error.reason}")
-            if self._head is not None and (isinstance(event, EndOfMessage | Failed) or len(self._body) == MAX_REFUSAL):
-                return self._refused(self._head)
+            if self.head is not None and (isinstance(event, EndOfMessage | Failed) or len(self._body) == MAX_REFUSAL):
+                return self._refused(self.head)
         return None
 
     def _accepted(self, head: ResponseHead) -> Accepted | Refused:
@@ -266,11 +321,20 @@ class Upgrade:
         )
 
     def _refused(self, head: ResponseHead) -> Refused:
-        is_json = header_value(head.headers, b"content-type").lower().startswith(b"application/json")
+        kind = header_value(head.headers, b"content-type").lower()
+        is_json = kind.startswith(b"application/json") or (not kind and self._body.startswith(b"{"))
         # Only the detail says why a token was refused.
         error = error_message(self._body, with_detail=self._with_detail or head.status == 401) if is_json else ""
         message = error or shown(head.reason.decode("latin-1")) or "refused"
-        if 300 <= head.status < 400 and header_value(head.headers, b"location").startswith(b"https://"):
+        location = header_value(head.headers, b"location")
+        if 300 <= head.status < 400 and self._is_own_https(location):
             message += "; use https://"
+        elif not is_json and (self._body or location or head.status < 300 or head.status in (403, 511)):
+            message += f"; {describe_page(head, self._body)}"
         wait = retry_after(head.status, header_value(head.headers, b"retry-after"))
         return Refused(f"{head.status}: {message}", head.status, wait)
+
+    def _is_own_https(self, location: bytes) -> bool:
+        """Whether a redirect leads to the requested host with TLS. A portal redirects to a host of its own."""
+        host = re.search(rb"(?i)\r\nhost: (\[.*?\]|[^:\r]*)", self.request)
+        return host is not None and bool(re.match(rb"(?i)https://%b([:/]|$)" % re.escape(host[1]), location))

@@ -113,7 +113,7 @@ class ConnectingTests(SynchronousTestCase):
         net.advance(59)
         self.assertEqual(len(node.requests), 1)
         net.advance(4 * 60)
-        self.assertIn(len(node.requests), (4, 5))
+        self.assertIn(len(node.requests), (3, 4))
         self.assertEqual(net.events, [AgentRefused("e", "401: invalid token")])
 
     def test_rejection_after_a_success_is_reported_again(self) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import logging
 import selectors
+import socket
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
@@ -52,25 +53,32 @@ class Loop(asyncio.SelectorEventLoop):
         selector.network = host.network
         super().__init__(selector)
         self._host = host
+        self._ends: dict[socket.socket, End] = {}
+        #: The hosts that a name leads to, if there are several.
+        self.names: dict[str, list[str]] = {}
 
     def time(self) -> float:
         return self._host.seconds()
 
-    async def create_connection(
-        self, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int, **options: object
-    ) -> tuple[asyncio.Transport, asyncio.Protocol]:
-        end = End(protocol_factory)
-        connecting = TCP4ClientEndpoint(self._host, host, port).connect(SingleProtocolFactory(end))
+    async def getaddrinfo(self, host: str, port: int, **options: object) -> list[tuple[object, ...]]:
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (each, port)) for each in self.names.get(host, [host])]
+
+    async def sock_connect(self, sock: socket.socket, address: tuple[str, int]) -> None:
+        end = End(asyncio.Protocol)
         try:
-            await connecting.asFuture(self)
+            await TCP4ClientEndpoint(self._host, *address).connect(SingleProtocolFactory(end)).asFuture(self)
         except ConnectError as error:
-            # As asyncio does if a name has several addresses.
-            failed = [
-                f"[Errno {errno.ECONNREFUSED}] Connect call failed ('{address}', {port})"
-                for address in ("::1", "127.0.0.1")
-            ]
-            raise OSError(f"Multiple exceptions: {', '.join(failed)}") from error
-        return end, end.get_protocol()
+            raise OSError(errno.ECONNREFUSED, f"Connect call failed {address}") from error
+        self._ends[sock] = end
+
+    async def create_connection(
+        self, protocol_factory: Callable[[], asyncio.Protocol], *, sock: socket.socket, **options: object
+    ) -> tuple[asyncio.Transport, asyncio.Protocol]:
+        sock.close()
+        end, protocol = self._ends.pop(sock), protocol_factory()
+        end.set_protocol(protocol)
+        protocol.connection_made(end)
+        return end, protocol
 
 
 @implementer(IHalfCloseableProtocol, IPushProducer)

@@ -248,7 +248,7 @@ class AgentLogTests(SynchronousTestCase):
             events = keep_log_events(self)
             output.event(AgentRefused("e", reason))
             output.event(AgentLost("e", reason, 1.0))
-            refused = f"error: e: the node refused the connection: {reason}{advice}; retrying once a minute"
+            refused = f"error: e: the node refused the connection: {reason}{advice}; retrying at growing intervals"
             self.assertEqual(events.messages("client"), [refused, f"warn: e: {reason}{advice}; reconnecting in 1.0s"])
 
     def test_silence_behind_a_proxy_names_the_proxy(self) -> None:
@@ -262,7 +262,7 @@ class AgentLogTests(SynchronousTestCase):
         events = keep_log_events(self)
         AgentLog(AgentConfig(), "/etc/token").event(AgentRefused("e", "401: expired token"))
         (message,) = events.messages("client")
-        self.assertTrue(message.endswith("; retrying once a minute, and when /etc/token changes"), message)
+        self.assertTrue(message.endswith("; retrying at growing intervals, and when /etc/token changes"), message)
 
     def test_log_counts_the_tunnels_of_an_endpoint(self) -> None:
         output = AgentLog(AgentConfig())

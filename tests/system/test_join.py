@@ -176,7 +176,7 @@ class JoinTests(SystemTestCase):
             silent.settimeout(30)
             with silent.accept()[0]:
                 self.assertIn(b"join\0****", Path(f"/proc/{program.pid}/cmdline").read_bytes())
-                self.assertEqual(list(json.loads(self.file.read_text())), ["next_key", "next_invitation"])
+                self.assertFalse(self.file.exists())
         self.assertEqual(program.wait(), 1)
         self.assertNotIn(invitation[-30:], program.log)
         self.assertIn("incomplete", self.pico("join", invitation[:-1]).stderr)

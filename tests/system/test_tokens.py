@@ -48,7 +48,7 @@ class TokensTests(SystemTestCase):
         token.write_text(self.issue("--endpoint=e", "--expires=5s"))
         agent = self.testbed.agent(node, "e", self.testbed.run(HTTPService("s")).port, {"connect.token_file": token})
         agent.wait_for_log("e: its token has expired; reconnecting")
-        agent.wait_for_log(f"401: expired token: .*; retrying once a minute, and when {token} changes")
+        agent.wait_for_log(f"401: expired token: .*; retrying at growing intervals, and when {token} changes")
         node.program.wait_for_log(r"tunnel closed: e from \S+: its token has expired\n")
         node.program.wait_for_log(r"refused: expired token: .*\(endpoint e, token \w+\)\n")
         self.assertEqual(node.status("/status/upstream/endpoints"), {})

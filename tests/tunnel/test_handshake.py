@@ -32,6 +32,8 @@ SWITCHED = (
     b"Sec-WebSocket-Accept: " + accept_key(KEY) + b"\r\n"
 )
 
+OTHER = "; something other than a node has answered, such as a proxy, a web filter or a login portal"
+
 Outcome = Accepted | Refused | None
 
 
@@ -99,13 +101,16 @@ CASES: dict[str, tuple[bytes, Outcome]] = {
         json(b"401 Unauthorized", b'{"error":"invalid token"}\n'),
         Refused("401: invalid token", 401),
     ),
-    "no JSON": (answer(b"404 Not Found", b"404 page not found"), Refused("404: Not Found", 404)),
+    "no JSON": (
+        answer(b"404 Not Found", b"404 page not found"),
+        Refused(f'404: Not Found{OTHER}; it says "404 page not found"', 404),
+    ),
     "JSON by another name": (
         answer(b"400 Bad Request", b'{"error":"x"}', b"Content-Type: text/plain"),
-        Refused("400: Bad Request", 400),
+        Refused(f'400: Bad Request{OTHER}; it says "{{"error":"x"}}"', 400),
     ),
     "redirect to https": (
-        answer(b"301 Moved Permanently", b"", b"Location: https://example.com/"),
+        answer(b"301 Moved Permanently", b"", b"Location: https://node:8443/"),
         Refused("301: Moved Permanently; use https://", 301),
     ),
     "broken JSON": (json(b"502 Bad Gateway", b'{"error":'), Refused("502: Bad Gateway", 502)),
@@ -125,12 +130,24 @@ CASES: dict[str, tuple[bytes, Outcome]] = {
         json(b"400 Bad Request", b'{"error":"x","more":"' + b"y" * 2000 + b'"}'),
         Refused("400: Bad Request", 400),
     ),
-    "no reason": (answer(b"403 "), Refused("403: refused", 403)),
+    "no reason": (answer(b"403 "), Refused(f"403: refused{OTHER}", 403)),
+    "a web filter": (
+        answer(b"403 Forbidden", b"<html><style>p {}</style><TITLE>Blocked &amp;\n\x1b logged</TITLE><p>Policy 7"),
+        Refused(f'403: Forbidden{OTHER}; it says "Blocked &   logged"', 403),
+    ),
+    "a page that repeats secrets": (
+        answer(b"403 No", b"<script>x()</script><p>Denied /?key=1 Bearer <b>" + b"t" * 40 + b"</b><a href="),
+        Refused(f'403: No{OTHER}; it says "Denied ... Bearer ..."', 403),
+    ),
+    "a login portal": (
+        answer(b"302 Found", b"", b"Location: https://u:secret@node.portal.test/login?back=secret"),
+        Refused(f"302: Found{OTHER}; it redirects to https://node.portal.test", 302),
+    ),
     "a redirect": (
         answer(b"301 Moved Permanently", b"", b"Location: /"),
-        Refused("301: Moved Permanently", 301),
+        Refused(f"301: Moved Permanently{OTHER}", 301),
     ),
-    "200": (answer(b"200 OK", b"hello"), Refused("200: OK", 200)),
+    "200": (answer(b"200 OK", b"hello"), Refused(f'200: OK{OTHER}; it says "hello"', 200)),
     "in chunks": (
         b"HTTP/1.1 503 Busy\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n"
         b'8\r\n{"error"\r\n9\r\n:"later"}\r\n0\r\n\r\n',
@@ -154,7 +171,7 @@ CASES: dict[str, tuple[bytes, Outcome]] = {
         Refused("401: No", 401),
     ),
     "half a head": (b"HTTP/1.1 101 Swi", None),
-    "half a body": (b"HTTP/1.1 401 No\r\nContent-Length: 9\r\n\r\n{", None),
+    "half a body": (b"HTTP/1.1 401 No\r\nContent-Type: application/json\r\nContent-Length: 9\r\n\r\n{", None),
     "a body up to the end": (b"HTTP/1.1 401 No\r\nContent-Type: application/json\r\n\r\n{}", None),
     "an interim answer alone": (b"HTTP/1.1 103 Early Hints\r\n\r\n", None),
     "nothing": (b"", None),
@@ -222,7 +239,7 @@ class UpgradeTests(SynchronousTestCase):
         asked = upgrade()
         asked.receive_data(b"HTTP/1.1 500 No\r\n\r\n")
         self.assertIsNone(asked.receive_data(b"x" * (MAX_REFUSAL - 1)))
-        self.assertEqual(asked.receive_data(b"x" * 10_000_000), Refused("500: No", 500))
+        self.assertEqual(asked.receive_data(b"x" * 10_000_000), Refused(f'500: No{OTHER}; it says "..."', 500))
 
     @settings(derandomize=True, deadline=None, max_examples=100)
     @given(st.binary(max_size=100), st.integers(0, 100))

@@ -11,8 +11,10 @@ from __future__ import annotations
 import enum
 from collections.abc import Collection
 from math import inf
+from typing import NamedTuple
 
 from pico.config.text import format_duration
+from pico.tunnel.handshake import USUAL_KEEPALIVE
 from pico.wire.backoff import Backoff, ReconnectPolicy, is_permanent
 from pico.wire.jwt import lifetime_of
 
@@ -65,6 +67,25 @@ _GATHER = 0.1
 #: Seconds after which an agent that a node has refused for good asks again. The operator may have restored a backup.
 _AFTER_FINAL = 3600.0
 
+_DAY = 86_400.0
+
+
+class RefusalDelays(NamedTuple):
+    """The first and the longest delay between the attempts of an agent that is refused, in seconds."""
+
+    first: float = 0.0
+    longest: float = 0.0
+
+
+def refusal_delays(keepalive_interval: float, *, joined: bool) -> RefusalDelays:
+    """Return delays with which a refused agent uses less data than an idle agent does for its pings.
+
+    A connection with its TLS handshake costs as much as 30 to 45 pings. An attempt of an agent that has joined a fleet
+    takes four connections, because the agent also renews its token.
+    """
+    interval = max(keepalive_interval, USUAL_KEEPALIVE)
+    return RefusalDelays(min(12 * interval, _AFTER_FINAL), min((180 if joined else 60) * interval, _DAY))
+
 
 class State(enum.Enum):
     """The progress of connecting a tunnel. An earlier tunnel may still be serving in the meantime."""
@@ -105,8 +126,12 @@ class TunnelPlan:
     :ivar is_barred: whether :meth:`bar` was called.
     """
 
-    def __init__(self, policy: ReconnectPolicy) -> None:
+    def __init__(self, policy: ReconnectPolicy, refusals: RefusalDelays | None = None) -> None:
+        """:param refusals: prolongs the delays of ``policy``."""
         self._policy = policy
+        self._refusals = refusals or RefusalDelays()
+        #: When the current series of refusals began.
+        self._refused_since = inf
         self._search = Backoff(maximum=MAX_SEARCH_INTERVAL)
         #: The node ID of the serving tunnel (empty for a Piko server), and the time at which the tunnel was connected.
         self._node = ""
@@ -163,6 +188,7 @@ class TunnelPlan:
 
         :param others: the IDs of the nodes to which the endpoint's other tunnels lead.
         """
+        self._refused_since = inf
         shared = self._is_shared(node, others)
         if shared and self.serving is Serving.TUNNEL:
             self._enter(State.WAITING, now + self._search.next_delay(jitter))
@@ -185,6 +211,13 @@ class TunnelPlan:
         :return: the seconds until the next attempt.
         """
         delay = self._policy.after_refusal(status, retry_after, jitter)
+        if is_permanent(status) or status == 429:
+            # Waiting as long as the refusals have lasted doubles the delay. A limit may be reached only briefly.
+            self._refused_since = min(self._refused_since, now)
+            least = max(now - self._refused_since, 0.0 if status == 429 else self._refusals.first)
+            delay = max(delay, min(least, self._refusals.longest) * (1 + jitter / 4))
+        else:
+            self._refused_since = inf
         if self.serving is Serving.TUNNEL:
             delay = max(delay, self._search.next_delay(jitter))
         self._enter(State.WAITING, now + delay)
@@ -277,22 +310,29 @@ class TokenPlan:
 class RenewalPlan:
     """Decides when an agent that has joined a fleet asks for a new token.
 
-    Renewals that follow a failure or a refused token back off together. An agent with an endpoint that it may not serve
-    therefore asks every few minutes, until the operator permits the endpoint.
+    Renewals that follow a failure or a refused token back off together. If the replacement of a refused token is refused
+    too, it is renewed only at the next attempt to connect. An agent with an endpoint that it may not serve therefore
+    asks as rarely as :class:`TunnelPlan` dials.
 
     :ivar deadline: when the next renewal is due; infinite during a renewal, unless another has to follow.
     """
 
-    def __init__(self, now: float, jitter: float) -> None:
+    def __init__(self, now: float, jitter: float, after_final: float = 0.0) -> None:
+        """:param after_final: prolongs the delay after a node has refused a renewal for good."""
+        self._after_final = max(after_final, _AFTER_FINAL)
         self._backoff = Backoff(_RENEWAL_GAP, _MAX_RETRY)
         self._began = -inf
+        #: Whether a refusal is the reason for the next renewal, and whether one was the reason for the last renewal.
+        self._is_refused = self._follows_refusal = False
         #: The time before which a refused token causes no renewal.
         self._not_before = -inf
         self.deadline = now + _RENEWAL_GAP * jitter
 
     def token_refused(self, now: float) -> bool:
         """Record that a node has refused the token, and return whether the backoff allows a renewal now."""
-        self.deadline = min(self.deadline, max(now, self._not_before))
+        if now >= self._not_before or not self._follows_refusal:
+            self._is_refused = True
+            self.deadline = min(self.deadline, max(now, self._not_before))
         return now >= self.deadline
 
     def renew_now(self, now: float) -> None:
@@ -305,6 +345,7 @@ class RenewalPlan:
         if now > self._not_before + _MAX_RETRY:
             self._backoff.reset()
         self._began = now
+        self._is_refused, self._follows_refusal = False, self._is_refused
         self._not_before = self.deadline = inf
 
     def renewed(self, renew_after: float, now: float, jitter: float) -> None:
@@ -314,7 +355,7 @@ class RenewalPlan:
 
     def failed(self, status: int | None, retry_after: float, now: float, jitter: float) -> None:
         """Record that the renewal has failed; see :meth:`TunnelPlan.failed`."""
-        least = _AFTER_FINAL if is_permanent(status) else retry_after
+        least = self._after_final if is_permanent(status) else retry_after
         self._not_before = now + max(self._backoff.next_delay(jitter), least * (1 + jitter / 4))
         self.deadline = min(self.deadline, self._not_before)
 

@@ -35,6 +35,7 @@ from pico.base.names import NO_REQUESTS, REPLICA_HEADER, STANDBY, STANDBY_SUFFIX
 from pico.base.renamed import accept_former_attributes, accept_proxy_port
 from pico.config.addresses import NodeURL
 from pico.config.agent import Connect
+from pico.net.attempts import AddressOrder
 from pico.net.deadlines import Deadlines
 from pico.net.ports import Race
 from pico.net.turn import Turn
@@ -44,6 +45,7 @@ from pico.tunnel.handshake import (
     Accepted,
     DialError,
     ProxyAddress,
+    keepalive_lines,
     shown,
 )
 from pico.tunnel.session import TunnelSession, TunnelSettings
@@ -221,7 +223,7 @@ class Dialer:
         #: The tunnel paths to try, beginning with the path that the node recognized last.
         self._paths = PATHS
         self._offered = settings.offered
-        self._lines = machine_lines() if node is None else ()
+        self._lines = [*machine_lines(), *keepalive_lines(settings.tunnel.keepalive_interval)] if node is None else ()
 
     def for_replica(self, service: str, *, sticky: bool, standby: bool) -> Dialer:
         """Return a copy of this dialer for a sticky or standby listener.
@@ -345,9 +347,11 @@ def make_agent_token(
     if not connect.identity:
         return make_token(connect, file, clock=clock, time_of_day=time_of_day)
 
+    order = AddressOrder()
+
     async def send(node: Connect, path: str, body: bytes) -> bytes:
         [settings] = make_dial_settings(node, "", environment)
-        return await NodeClient(settings, reactor=reactor, clock=clock).post(path, body)
+        return await NodeClient(attrs.evolve(settings, order=order), reactor=reactor, clock=clock).post(path, body)
 
     reports = Reports(lambda text: _log.info("{text}", text=text), lambda text: _log.warn("{text}", text=text))
     member = Member(connect, send, clock.seconds, reports)

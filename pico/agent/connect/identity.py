@@ -36,7 +36,7 @@ _TLS_OF_LOGIN: Final = ("root_cas", "server_name", "pinned_keys", "insecure_skip
 
 
 class Identity(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The content of an agent's identity file. Before the first join, only ``next_key`` and ``next_invitation`` are
+    """The content of an agent's identity file. Before the first join, only the fields from ``next_key`` on are
     set.
 
     :ivar key: the agent's private Ed25519 key.
@@ -48,6 +48,8 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         not return with one of them.
     :ivar next_key: the key of a join that is in progress, so that the join can be repeated if its response is lost.
     :ivar next_invitation: the digest of the invitation for that join.
+    :ivar next_boot: the boot of the machine during which ``next_key`` was generated.
+    :ivar earlier_keys: the keys with which that join was attempted during other boots, perhaps of another machine.
     """
 
     id: str = ""
@@ -64,6 +66,8 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     invitations: tuple[str, ...] = ()
     next_key: bytes = b""
     next_invitation: str = ""
+    next_boot: str = ""
+    earlier_keys: tuple[bytes, ...] = ()
 
     def __repr__(self) -> str:
         return f"<identity {self.id}>"

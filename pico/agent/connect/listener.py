@@ -13,7 +13,16 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
-from pico.agent.connect.core import OVERLAP, PROTECTED, PROTECTED_GRACE, Placement, Serving, State, TunnelPlan
+from pico.agent.connect.core import (
+    OVERLAP,
+    PROTECTED,
+    PROTECTED_GRACE,
+    Placement,
+    RefusalDelays,
+    Serving,
+    State,
+    TunnelPlan,
+)
 from pico.agent.connect.dialer import Tunnel, TunnelDialer
 from pico.agent.connect.token import FleetToken
 from pico.base.names import GO_AWAY, SERVICE_DOWN
@@ -102,7 +111,7 @@ class ReconnectingTunnel:
     def __init__(self, listener: Listener, policy: ReconnectPolicy) -> None:
         self._listener = listener
         self._clock = listener._clock
-        self._plan = TunnelPlan(policy)
+        self._plan = TunnelPlan(policy, listener._refusals)
         self._link: _Link | None = None
         self._attempt: Deferred[Tunnel] | None = None
         #: The link of the attempt that is in progress.
@@ -334,12 +343,14 @@ class Listener:
         rng: random.Random | None = None,
         connections: int = 1,
         reconnect_policy: Callable[[], ReconnectPolicy] = lambda: ReconnectPolicy(Backoff()),
+        refusals: RefusalDelays | None = None,
     ) -> None:
         """:param on_stream: attaches a protocol to each stream that a node opens.
         :param watcher: receives the tunnels' events. A repeated refusal is reported only once until a tunnel connects.
         :param rng: adds jitter to reconnects.
         :param connections: number of tunnels.
         :param reconnect_policy: creates the reconnect policy for each tunnel.
+        :param refusals: lets the delays of that policy grow while nodes keep refusing the tunnels.
         """
         if connections < 1:
             raise ValueError(f"connections must be at least 1, not {connections}")
@@ -348,6 +359,7 @@ class Listener:
         self._dialer = dialer
         self._on_stream = on_stream
         self._refusal = ""
+        self._refusals = refusals
         self._rng = rng or random.Random()
         self._tokens = dialer.tokens()
         self._member = next((token.member for token in self._tokens if isinstance(token, FleetToken)), None)

@@ -3,6 +3,8 @@
 Invariants:
 
 - A key is on the disk before a node sees it, so a join whose response was lost can be repeated.
+- Copies of a disk that has not joined yet join as different agents: a key is generated only once a node has responded,
+  and a key from another boot is used only if the invitation accepts no new key.
 - An identity is replaced only after a join has succeeded, and the former identity is kept in another file.
 - A removed agent joins again only with an invitation that it never had as a member.
 - A new address or CA is adopted only after a renewal through it has succeeded.
@@ -25,9 +27,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec.structs import replace
 
 from pico import __version__
-from pico.agent.connect.core import SLOW_NODE_TIMEOUT, RenewalPlan
+from pico.agent.connect.core import SLOW_NODE_TIMEOUT, RenewalPlan, refusal_delays
 from pico.agent.connect.identity import KEY_SIZE, Identity, digest_of, identity_file, locate, read_identity, reason_of
-from pico.agent.connect.machine import host_name, system_name
+from pico.agent.connect.machine import boot_id, host_name, system_name
 from pico.base.state_files import write_private
 from pico.config.addresses import parse_node_url
 from pico.config.agent import Connect
@@ -57,7 +59,7 @@ Send = Callable[[Connect, str, bytes], Awaitable[bytes]]
 REVOKED: Final = 403
 GONE: Final = 410
 
-#: The number of invitations, and of addresses, that an identity remembers.
+#: The number of invitations, of addresses, and of earlier keys that an identity remembers.
 _REMEMBERED: Final = 16
 
 
@@ -102,7 +104,7 @@ class Member:
         self.identity = self._stored
         self.connect = locate(connect, self.identity.url, self.identity.ca) if self.identity.id else connect
         self.moves = 0
-        self.plan = RenewalPlan(now(), jitter())
+        self.plan = RenewalPlan(now(), jitter(), refusal_delays(connect.keepalive_interval, joined=True).longest)
         self.unsaved = ""
 
     def check_invitation(self) -> None:
@@ -189,8 +191,20 @@ class Member:
         if invitation is None:
             raise ConfigError(f"there is no identity in {self.connect.identity}; run pico join")
         ca = tuple(invitation.ca)
-        identity = Identity(key=self._next_key(invitation), database=invitation.database, url=invitation.url, ca=ca)
-        return await self._prove(identity, locate(self.connect, invitation.url, ca), invitation.secret)
+        identity = Identity(database=invitation.database, url=invitation.url, ca=ca)
+        connect = locate(self.connect, invitation.url, ca)
+        try:
+            return await self._prove(identity, connect, invitation.secret)
+        except DialError as refusal:
+            if refusal.status != REVOKED:
+                raise
+            for key in (self._file.content or identity).earlier_keys:
+                try:
+                    return await self._prove(replace(identity, key=key), connect, invitation.secret)
+                except DialError as error:
+                    if error.status != REVOKED:
+                        raise
+            raise
 
     def _next_key(self, invitation: Invitation) -> bytes:
         """Store and return the key for a join. All processes that join at the same time get the same key."""
@@ -200,11 +214,13 @@ class Member:
             stored = stored or Identity()
             if stored.key != self.identity.key and digest in stored.invitations:
                 keys.append(stored.key)  # Another process has just joined.
-            elif stored.next_invitation == digest and len(stored.next_key) == KEY_SIZE:
+                return None
+            pending = (*stored.earlier_keys, stored.next_key) if stored.next_invitation == digest else ()
+            if pending and stored.next_boot == boot_id() and len(stored.next_key) == KEY_SIZE:
                 keys.append(stored.next_key)
-            else:
-                return replace(stored, next_key=keys[0], next_invitation=digest)
-            return None
+                return None
+            earlier = tuple(key for key in pending if len(key) == KEY_SIZE)[:_REMEMBERED]
+            return replace(stored, next_key=keys[0], next_invitation=digest, next_boot=boot_id(), earlier_keys=earlier)
 
         try:
             self._file.update(change)
@@ -219,7 +235,7 @@ class Member:
 
         :param secret: the invitation's secret, to join.
         """
-        grant = await self._ask_any(identity, connect, secret)
+        identity, grant = await self._ask_any(identity, connect, secret)
         identity = self._granted(identity, grant, connect)
         if identity.id != self.identity.id:
             self._reports.info(f"joined {parse_node_url(connect.url[0]).text} as {identity.full_name}")
@@ -236,7 +252,7 @@ class Member:
         try:
             if parse_node_url(self.identity.url).secure and not parse_node_url(identity.url).is_private:
                 raise PicoError("it has no TLS")
-            grant = await self._ask_any(identity, connect)
+            _, grant = await self._ask_any(identity, connect)
         except PicoError as error:
             self._reports.warn(f"the fleet's new {what} does not work, so the agent keeps the old one: {error}")
             return
@@ -260,8 +276,11 @@ class Member:
 
     # The nodes
 
-    async def _ask_any(self, identity: Identity, connect: Connect, secret: str = "") -> Grant:
-        """Ask one node after the other, until a node grants a token or refuses for good."""
+    async def _ask_any(self, identity: Identity, connect: Connect, secret: str = "") -> tuple[Identity, Grant]:
+        """Ask one node after the other, until a node grants a token or refuses for good.
+
+        :return: the identity, with a new key if it had none, and the node's response.
+        """
         *first, last = connect.url
         for url in first:
             try:
@@ -272,9 +291,11 @@ class Member:
                     raise
         return await self._ask(identity, replace(connect, url=(last,)), secret)
 
-    async def _ask(self, identity: Identity, connect: Connect, secret: str) -> Grant:
-        key = Ed25519PrivateKey.from_private_bytes(identity.key)
+    async def _ask(self, identity: Identity, connect: Connect, secret: str) -> tuple[Identity, Grant]:
         challenge = _decode(await self._send(connect, CHALLENGE_PATH, b""), Challenge).challenge
+        if not identity.key and self._invitation is not None:
+            identity = replace(identity, key=self._next_key(self._invitation))
+        key = Ed25519PrivateKey.from_private_bytes(identity.key)
         proof = Proof(
             database=identity.database,
             key=encode(key.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)),
@@ -293,7 +314,7 @@ class Member:
         grant = _decode(body, Grant)
         if not (grant.id and grant.token and is_valid_header_value(grant.token)):
             raise DialError("the node's response has no valid token")
-        return grant
+        return identity, grant
 
     # The file
 
@@ -329,9 +350,8 @@ class Member:
                 return identity if joined or self._file.damage else None
             if stored.key == identity.key:
                 invitations = _latest(*stored.invitations, *identity.invitations)
-                return replace(
-                    identity, invitations=invitations, next_key=stored.next_key, next_invitation=stored.next_invitation
-                )
+                pending = ("next_key", "next_invitation", "next_boot", "earlier_keys")
+                return replace(identity, invitations=invitations, **{name: getattr(stored, name) for name in pending})
             if joined and stored.id:
                 write_private(self._file.path.with_name(f"{self._file.path.name}.former"), msgspec.json.encode(stored))
             return identity if joined else None

@@ -33,7 +33,8 @@ from pico.config.addresses import UPSTREAM_PORT, NodeURL, parse_node_url
 from pico.config.agent import NodeConnection
 from pico.config.sections import ClientTLS
 from pico.errors import ConfigError, PicoError, describe_error
-from pico.net.congestion import prefer_bbr
+from pico.net.attempts import AddressOrder, Attempt, check_segment_size
+from pico.net.congestion import prefer_bbr, rely_on_pings
 from pico.net.find_proxy import Proxy, find_proxy
 from pico.net.first_message import FirstReply
 from pico.net.http.transport import IStreamTransport, hand_over
@@ -47,9 +48,11 @@ from pico.net.websocket import WebSocketTransport
 from pico.tunnel.handshake import (
     NOT_IN_HEADER,
     OFFERED,
+    STALLED,
     Accepted,
     DialError,
     Refused,
+    Stalled,
     Upgrade,
     head_lines,
     is_valid_header_value,
@@ -89,6 +92,8 @@ class DialSettings:
     :ivar tls: an alternative to ``trust``: the result of :func:`twisted.internet.ssl.optionsForClientTLS`.
     :ivar access: whether the endpoints have access rules, or need their clients' addresses for another reason.
     :ivar unprotected: whether the endpoints allow every client although ``access`` is set.
+    :ivar segment_size: see :class:`pico.net.attempts.Attempt`.
+    :ivar order: is shared by all connections with these settings, and with copies of them.
     """
 
     url: NodeURL
@@ -104,6 +109,8 @@ class DialSettings:
     tls: IOpenSSLClientConnectionCreator | None = None
     access: bool = False
     unprotected: bool = False
+    segment_size: int = 0
+    order: AddressOrder = attrs.field(factory=AddressOrder, eq=False, repr=False)
 
     @property
     def offered(self) -> frozenset[str]:
@@ -131,6 +138,7 @@ def make_dial_settings(
     if not connect.url:
         raise ConfigError("connect.url is empty: set it to the URL of a node")
     urls = [parse_node_url(url, port) for url in connect.url]
+    check_segment_size(connect.max_segment_size)
     # To load all authorities takes long.
     needs_trust = connect.tls != ClientTLS() or any(url.secure for url in urls)
     trust = make_trust(connect.tls, "connect.tls") if needs_trust else None
@@ -146,6 +154,7 @@ def make_dial_settings(
             version=__version__,
             proxy=find_proxy(url, connect.proxy_url, environment),
             trust=trust,
+            segment_size=connect.max_segment_size,
         )
         for url in urls
     ]
@@ -171,15 +180,15 @@ class NodeClient:
         self._clock = clock
         self._random_bytes = random_bytes
         self._cache = HeaderCache(size=64)
-        self._endpoint = endpoint if endpoint is not None else self._make_endpoint()
+        self._endpoint = endpoint
 
-    def _make_endpoint(self) -> IStreamClientEndpoint:
+    def _make_endpoint(self, attempt: Attempt) -> IStreamClientEndpoint:
         settings, url, reactor, clock = self.settings, self.settings.url, self._reactor, self._clock
         endpoint: IStreamClientEndpoint
         if settings.proxy is None:
-            endpoint = make_client_endpoint(reactor, url.host, url.port, settings.timeout, self._random_bytes)
+            endpoint = make_client_endpoint(reactor, url.host, url.port, settings.timeout, self._random_bytes, attempt)
         else:
-            endpoint = ProxyEndpoint(settings.proxy, url.host, url.port, reactor, clock, settings.timeout)
+            endpoint = ProxyEndpoint(settings.proxy, url.host, url.port, reactor, clock, settings.timeout, attempt)
         if url.secure and settings.tls is not None:
             endpoint = wrapClientTLS(settings.tls, endpoint)
         elif url.secure:
@@ -193,14 +202,13 @@ class NodeClient:
         if url != settings.url or (settings.trust is not None and settings.trust.tls != connect.tls):
             proxy = find_proxy(url, connect.proxy_url, token.environment)
             self.settings = attrs.evolve(settings, url=url, proxy=proxy, trust=make_trust(connect.tls, "connect.tls"))
-            self._endpoint = self._make_endpoint()
 
     async def post(self, path: str, body: bytes) -> bytes:
         """Send a JSON request without a token, and return the body of the response.
 
         :raises DialError: see :class:`~pico.agent.connect.post.Post`.
         """
-        answer, transport = await self._exchange(Post(self.settings.url, path, body))
+        answer, transport = await self.exchange(Post(self.settings.url, path, body))
         transport.loseConnection()
         return answer.body
 
@@ -253,18 +261,37 @@ class NodeClient:
             raise error if isinstance(error, DialError) else DialError(str(error)) from None
         return text
 
-    async def _exchange(self, request: NodeRequest[_T]) -> tuple[_T, IStreamTransport]:
-        """Connect, send a request, and return its result and the transport, which must be handed over or closed."""
+    async def exchange(self, request: NodeRequest[_T]) -> tuple[_T, IStreamTransport]:
+        """Connect, send a request, and return its result and the transport, which must be handed over or closed.
+
+        :raises DialError: the node refuses, or does not respond.
+        """
+        attempt = Attempt(self.settings.order, self.settings.segment_size)
+        outcome: _T | Refused = STALLED
+        try:
+            outcome, transport = await self._exchange(request, attempt)
+        finally:
+            attempt.end(reached_node=not isinstance(outcome, Refused) or outcome.is_from_node)
+        if isinstance(outcome, Refused):
+            transport.loseConnection()
+            raise outcome.error(self.settings.url)
+        return outcome, transport
+
+    async def _exchange(self, request: NodeRequest[_T], attempt: Attempt) -> tuple[_T | Refused, IStreamTransport]:
         settings, clock = self.settings, self._clock
         deadline = clock.seconds() + settings.timeout
         reply: FirstReply[_T | Refused] = FirstReply(request, request.request)
-        connecting = self._endpoint.connect(SingleProtocolFactory(cast(IProtocol, reply)))
+        endpoint = self._endpoint if self._endpoint is not None else self._make_endpoint(attempt)
+        connecting = endpoint.connect(SingleProtocolFactory(cast(IProtocol, reply)))
         try:
             await connecting.addTimeout(settings.timeout, clock)
         except (CancelledError, ConnectingCancelledError):
             raise CancelledError from None
         except Exception as error:
-            raise DialError(f"cannot connect to {settings.url.text}: {self._explain(error)}") from error
+            reason = f"cannot connect to {settings.url.text}: {self._explain(error)}"
+            if attempt.address and isinstance(error, ConnectTimeout | DeferredTimeout):
+                raise Stalled(reason, attempt.address) from error
+            raise DialError(reason) from error
         reply.received.addTimeout(max(0.0, deadline - clock.seconds()), clock)
         try:
             outcome = await reply.received
@@ -276,16 +303,13 @@ class NodeClient:
             raise
         except Exception as error:
             outcome = Refused(self._with_tls_advice(error))
-        if isinstance(outcome, Refused):
-            reply.transport.loseConnection()
-            raise outcome.error(settings.url)
         return outcome, reply.transport
 
     async def _try(
         self, upgrade: Upgrade, start: Callable[[Accepted, ByteStream], tuple[_T, WebSocketTransport]]
     ) -> _T:
         settings = self.settings
-        outcome, transport = await self._exchange(upgrade)
+        outcome, transport = await self.exchange(upgrade)
         masks = no_masks if settings.url.is_private else self._random_bytes
         try:
             result, carrier = start(outcome, ByteStream(Side.CLIENT, masks=masks))
@@ -294,6 +318,7 @@ class NodeClient:
             raise
         if settings.tunnel.bbr:
             prefer_bbr(socket_of(transport))
+        rely_on_pings(socket_of(transport), settings.tunnel.keepalive_interval)
         hand_over(transport, carrier)
         return result
 

@@ -9,7 +9,7 @@ import attrs
 from pico import __version__
 from pico.config.addresses import NodeURL
 from pico.net.http.headers import header_value
-from pico.tunnel.handshake import Refused, error_message, shown
+from pico.tunnel.handshake import STALLED, Refused, describe_page, error_message, shown
 from pico.wire.backoff import is_permanent, retry_after
 from pico.wire.events import Failed
 from pico.wire.fleet import MAX_SIZE
@@ -69,7 +69,7 @@ class Post:
 
     def give_up(self) -> Refused:
         """Return the result when the request times out."""
-        return Refused("it did not respond in time")
+        return STALLED
 
     def take_leftover(self) -> bytes:
         return b""
@@ -81,16 +81,25 @@ class Post:
             elif isinstance(event, Data):
                 self._body += event.data
                 if len(self._body) > MAX_SIZE:
+                    if self._head is not None and not self._is_json:
+                        return self._refused(self._head)
                     return Refused("its response is too large")
             elif isinstance(event, Failed):
                 return Refused(f"its response is not valid: {event.error.reason}")
             elif isinstance(event, EndOfMessage) and self._head is not None:
-                return Answered(self._body) if self._head.status == 200 else self._refused(self._head)
+                is_answer = self._head.status == 200 and self._is_json
+                return Answered(self._body) if is_answer else self._refused(self._head)
         return None
+
+    @property
+    def _is_json(self) -> bool:
+        return self._body.startswith(b"{")
 
     def _refused(self, head: ResponseHead) -> Refused:
         error, status = error_message(self._body, with_detail=True), head.status
         message = f"{status}: {error or shown(head.reason.decode('latin-1')) or 'refused'}"
+        if not error:
+            message += f"; {describe_page(head, self._body)}"
         if status == 404:
             message += "; this is not a node's port for agents, or the node is too old for invitations"
         if is_permanent(status) and not (error and status in _REFUSALS):

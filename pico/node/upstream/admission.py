@@ -26,6 +26,7 @@ from pico.errors import RemoteProtocolError
 from pico.net.http.headers import header_value
 from pico.node.cluster.replicas import replica_name
 from pico.node.interfaces import Identity
+from pico.tunnel.handshake import KEEPALIVE_HEADER, USUAL_KEEPALIVE
 from pico.wire.http1.events import RequestHead
 
 #: An agent's version is truncated to this many characters.
@@ -140,6 +141,17 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
 def may_get_port(identity: Identity) -> bool:
     """Return whether an agent's token entitles it to public ports. No client of such a port could have a token."""
     return identity.ports and not (identity.member is not None and identity.member.private)
+
+
+def keepalive_for(head: RequestHead, usual: float, longest: float) -> float:
+    """Return the seconds of silence after which to ping an agent. An agent that names its interval pings first.
+
+    :param usual: the interval for all other agents; 0 for never.
+    """
+    asked = header_value(head.headers, KEEPALIVE_HEADER)
+    if not (usual and asked.isdigit()):
+        return usual
+    return max(usual, min(int(asked[:9]) + USUAL_KEEPALIVE, longest))
 
 
 def _offered(head: RequestHead) -> set[str]:

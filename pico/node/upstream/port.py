@@ -40,7 +40,7 @@ from pico.base.names import (
 from pico.config.server import AdminMetrics
 from pico.errors import RemoteProtocolError
 from pico.net.addresses import format_address, format_host_port
-from pico.net.congestion import prefer_bbr
+from pico.net.congestion import prefer_bbr, rely_on_pings
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.http.headers import header_value
 from pico.net.http.responses import Response, error_response
@@ -53,7 +53,15 @@ from pico.node.fair_table import FairTable
 from pico.node.interfaces import Identity, ITunnels, IVerifier, TunnelStatus
 from pico.node.tokens.audit import log_connection, log_disconnection, log_refusal
 from pico.node.tokens.authorized_connections import AuthorizedConnections
-from pico.node.upstream.admission import Agent, TenantTunnels, TunnelLimits, endpoint_of, may_get_port, read_agent
+from pico.node.upstream.admission import (
+    Agent,
+    TenantTunnels,
+    TunnelLimits,
+    endpoint_of,
+    keepalive_for,
+    may_get_port,
+    read_agent,
+)
 from pico.node.upstream.metrics import Traffic
 from pico.node.upstream.rebalancer import Rebalancer, close_idle
 from pico.node.upstream.registry import Registry
@@ -93,6 +101,7 @@ class UpstreamPortSettings:
     """The settings of the upstream port.
 
     :ivar node_id: this node's ID, which is sent to agents.
+    :ivar max_keepalive_interval: the longest interval between pings that an agent may ask for, in seconds.
     :ivar max_tunnels: the maximum number of tunnels. Further tunnels are refused with status 503.
     :ivar max_connections: the maximum number of TCP connections, including tunnels. At the limit, a connection that has
         no tunnel is closed.
@@ -111,6 +120,13 @@ class UpstreamPortSettings:
     end_with_token: bool = True
     tenants: Mapping[TenantId, TunnelLimits] = attrs.field(factory=dict)
     tenant_defaults: TunnelLimits = attrs.field(factory=TunnelLimits)
+    max_keepalive_interval: float = 300.0
+
+    def tunnel_for(self, head: RequestHead) -> TunnelSettings:
+        """Return the settings of the tunnel that an agent requests."""
+        usual = self.tunnel.keepalive_interval
+        interval = keepalive_for(head, usual, self.max_keepalive_interval)
+        return self.tunnel if interval == usual else attrs.evolve(self.tunnel, keepalive_interval=interval)
 
 
 class _Stage(enum.Enum):
@@ -329,7 +345,7 @@ class UpstreamPort(Application):
             more = (b"Retry-After: 1",) if step == self._stage.value else refusal_lines(error.code)
             self._refuse(server, error_response(error.code, error.reason, error.detail, lines=more), step)
             return None
-        upstream = self._accept(server, agent, key, lines, access)
+        upstream = self._accept(server, agent, key, lines, access, self._settings.tunnel_for(head))
         log_connection(endpoint, upstream.address, identity)
         if upstream in self._upstreams:
             limits = self._settings.tenants.get(key.tenant) or self._settings
@@ -440,6 +456,7 @@ class UpstreamPort(Application):
         key: EndpointKey,
         lines: Sequence[bytes],
         access: Sequence[bytes],
+        settings: TunnelSettings,
     ) -> TunnelUpstream:
         """Send the 101 response to an agent, and register its tunnel.
 
@@ -458,7 +475,7 @@ class UpstreamPort(Application):
             Role.SERVER,
             clock=self._clock,
             turn=self._turn,
-            settings=self._settings.tunnel,
+            settings=settings,
             on_stream=None,
             on_going_away=lambda: self._agent_leaves(upstream),
             on_closed=lambda reason: self._closed(upstream, server, reason),
@@ -482,8 +499,9 @@ class UpstreamPort(Application):
         self.on_tunnel(upstream)
         if self._rebalancer is not None:
             self._rebalancer.added(upstream)
-        if self._settings.tunnel.bbr:
+        if settings.bbr:
             prefer_bbr(socket_of(server.transport))
+        rely_on_pings(socket_of(server.transport), settings.keepalive_interval)
         carrier = WebSocketTransport(session, ByteStream(Side.SERVER))
         if agent.is_piko:
             # Piko's agents exit after an orderly end, and reconnect after a reset.

@@ -12,8 +12,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from urllib.parse import quote
 
-import attrs
-
 from pico.agent.connect.dialer import PATHS
 from pico.agent.connect.node_client import DialSettings
 from pico.agent.unix import unix_socket
@@ -22,6 +20,7 @@ from pico.config.agent import Connect, ListenerConfig
 from pico.config.sections import ClientTLS
 from pico.errors import ConfigError
 from pico.net.addresses import format_host_port
+from pico.net.attempts import check_segment_size
 from pico.net.blocking_tls import advice_for, default_context, describe_tls_error, make_context, settings_of
 from pico.net.find_proxy import find_proxy
 from pico.net.tls_advice import UNKNOWN_ISSUER, handshake_advice
@@ -29,17 +28,12 @@ from pico.net.tls_endpoint import issuer_of, make_trust
 from pico.node.gossip.seeds import parse_seed
 from pico.tools.doctor.finding import Finding, fail, ok, reason_of, warn
 from pico.tools.doctor.machine import compare_clocks
-from pico.tunnel.handshake import error_message, shown
-from pico.wire.websocket.handshake import make_key
+from pico.tools.doctor.probe import Reply, check_stall, probe
+from pico.tunnel.handshake import NOT_A_NODE, STALLED, DialError, shown
 
 #: The maximum number of addresses to try for one hostname, and for all entries of ``cluster.join`` together.
 _MAX_ADDRESSES = 4
 _MAX_SEEDS = 8
-
-#: A WebSocket version that does not exist (RFC 6455 section 11.6).
-_NO_VERSION = "255"
-
-_MAX_BODY = 1024
 
 _WRONG_PORT = "connect.url must be the upstream port (8001 by default), not the proxy or admin port"
 
@@ -130,6 +124,10 @@ def _start_tls(
         issuer = find_issuer() if error.verify_code in UNKNOWN_ISSUER else ""
         text = f"the certificate of {where}{issuer} is not trusted: {error.verify_message.rstrip('.')}"
         raise ConnectError(fail(subject, text, advice_for(error, settings_of(tls), setting))) from None
+    except TimeoutError:
+        connection.close()
+        advice = "check that the port has TLS, and that no packet filter on the way drops the handshake"
+        raise ConnectError(fail(subject, f"{where} does not respond to the TLS handshake", advice)) from None
     except OSError as error:
         connection.close()
         reason = describe_tls_error(error) if isinstance(error, ssl.SSLError) else reason_of(error)
@@ -235,6 +233,7 @@ def nodes_of(connect: Connect) -> list[DialSettings]:
     :raises pico.errors.ConfigError: the node's URL, the token or the tenant is invalid.
     """
     trust = make_trust(connect.tls, "connect.tls")
+    check_segment_size(connect.max_segment_size)
     return [
         DialSettings(
             url,
@@ -242,6 +241,7 @@ def nodes_of(connect: Connect) -> list[DialSettings]:
             tenant_id=connect.tenant_id,
             proxy=find_proxy(url, connect.proxy_url, os.environ),
             trust=trust,
+            segment_size=connect.max_segment_size,
         )
         for url in map(parse_node_url, connect.url)
     ]
@@ -250,6 +250,9 @@ def nodes_of(connect: Connect) -> list[DialSettings]:
 def check_node(settings: DialSettings, limit: float) -> Iterator[Finding]:
     """Check that a node accepts connections, including the outbound proxy and the TLS handshake if they apply."""
     url, proxy = settings.url, settings.proxy
+    if found := check_stall(settings, limit):
+        yield from found
+        return
     try:
         with closing(_connect_to_node(settings, limit)) as connection:
             peer = connection.getpeername()[0]
@@ -260,19 +263,6 @@ def check_node(settings: DialSettings, limit: float) -> Iterator[Finding]:
             f" through the proxy {proxy.address}" if proxy is not None else f" at {peer}" if peer != url.host else ""
         )
         yield ok("node", f"{url.text} accepts connections{where}")
-
-
-@attrs.frozen
-class Reply:
-    """A node's answer to the request for a tunnel.
-
-    :ivar version: the supported WebSocket versions; empty if the answer does not name them.
-    """
-
-    status: int
-    error: str = ""
-    version: str = ""
-    date: str = ""
 
 
 def check_endpoint(
@@ -287,25 +277,33 @@ def check_endpoint(
     reply = Reply(404)
     for path in PATHS:
         try:
-            reply = _request_tunnel(settings, path + quote(endpoint, safe=""), limit)
-        except ConnectError as error:
-            yield error.finding
-            return
-        except (OSError, http.client.HTTPException) as error:
-            reason = (error.reason or "") if isinstance(error, ssl.SSLError) else ""
-            if "_ALERT_" in reason:
-                # With TLS 1.3, the node checks the client's certificate after the client's handshake.
-                text = f"the node refuses the TLS connection: {reason.lower().replace('_', ' ')}"
-                advice = handshake_advice(text, settings.trust.tls if settings.trust else ClientTLS(), "connect.tls")
-                yield fail(subject, text, advice or "look for the cause in the node's log")
-                return
-            text = "timed out" if isinstance(error, TimeoutError) else "closed the connection or did not send HTTP"
-            yield fail(subject, f"{settings.url.text} {text}", _WRONG_PORT)
+            reply = probe(settings, path + quote(endpoint, safe=""), limit)
+        except DialError as error:
+            yield _explain_failure(settings, subject, str(error), limit)
             return
         if reply.status != 404:
             break
     yield judge_reply(reply, subject, token=bool(settings.token))
     yield from compare_clocks(clock(), reply.date)
+
+
+def _explain_failure(settings: DialSettings, subject: str, reason: str, limit: float) -> Finding:
+    """Report why the agent's own code got no response."""
+    if reason.startswith("cannot connect"):
+        try:
+            _connect_to_node(settings, limit).close()
+        except ConnectError as error:
+            return error.finding
+    if "alert" in reason:
+        # With TLS 1.3, the node checks the client's certificate after the client's handshake.
+        text, _, advice = reason.rpartition("TLS: ")[2].partition("; ")
+        advice = advice or "look for the cause in the node's log"
+        return fail(subject, f"the node refuses the TLS connection: {text}", advice)
+    if reason.startswith("cannot connect"):
+        text, _, advice = reason.partition("; ")
+        return fail(subject, text, advice or "ask the network's administrator whether a filter inspects TLS")
+    text = "timed out" if reason.endswith(STALLED.reason) else "closed the connection or did not send HTTP"
+    return fail(subject, f"{settings.url.text} {text}", _WRONG_PORT)
 
 
 def judge_reply(reply: Reply, subject: str, *, token: bool) -> Finding:
@@ -322,6 +320,9 @@ def judge_reply(reply: Reply, subject: str, *, token: bool) -> Finding:
             'and Connection "upgrade"'
         )
         return fail(subject, "a proxy in front of the node removes the Upgrade header", advice)
+    if NOT_A_NODE in reply.error and reply.status not in (401, 407, 502, 504):
+        advice = "log in to the portal, or ask the network's administrator to allow the node; otherwise, " + _WRONG_PORT
+        return fail(subject, status, advice)
     if reply.status in (401, 403):
         advice = (
             "use a token that the node accepts for this endpoint"
@@ -341,32 +342,6 @@ def judge_reply(reply: Reply, subject: str, *, token: bool) -> Finding:
         return warn(subject, "another program answers at this URL, not a node", _WRONG_PORT)
     problem = status.partition("; set connect.url")[0]  # as the advice says
     return fail(subject, f"this port does not accept agents: {problem}", _WRONG_PORT)
-
-
-def _request_tunnel(settings: DialSettings, path: str, limit: float) -> Reply:
-    url = settings.url
-    connection = http.client.HTTPConnection(url.host, url.port, timeout=limit)
-    connection.sock = _connect_to_node(settings, limit)
-    with closing(connection):
-        connection.putrequest("GET", url.target(path).decode("ascii"), skip_host=True, skip_accept_encoding=True)
-        connection.putheader("Host", url.authority.decode("ascii"))
-        connection.putheader("Connection", "Upgrade")
-        connection.putheader("Upgrade", "websocket")
-        connection.putheader("Sec-WebSocket-Key", make_key(bytes(16)).decode("ascii"))
-        connection.putheader("Sec-WebSocket-Version", _NO_VERSION)
-        if settings.token:
-            connection.putheader("Authorization", f"Bearer {settings.token}")
-        if settings.tenant_id:
-            connection.putheader("x-piko-tenant-id", settings.tenant_id)
-        connection.endheaders()
-        response = connection.getresponse()
-        body = response.read(_MAX_BODY) if response.status != 101 else b""
-        return Reply(
-            response.status,
-            error_message(body, with_detail=True) or shown(response.reason),
-            response.getheader("Sec-WebSocket-Version", ""),
-            response.getheader("Date", ""),
-        )
 
 
 def look_up(host: str, port: int) -> Sequence[str]:

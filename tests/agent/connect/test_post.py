@@ -8,6 +8,7 @@ from pico.agent.connect.post import Answered, Post
 from pico.config.addresses import parse_node_url
 from pico.tunnel.handshake import Refused
 from pico.wire.fleet import MAX_SIZE
+from tests.tunnel.test_handshake import OTHER
 
 _ERROR = b'{"error": "no", "detail": "a\\u001b[2Jreason"}'
 
@@ -30,8 +31,9 @@ class PostTests(SynchronousTestCase):
             (response(200, b"{}"), Answered(b"{}")),
             (response(410, _ERROR), Refused("410: no: a [2Jreason", 410)),
             (response(503, _ERROR, b"Retry-After: 7"), Refused("503: no: a [2Jreason", 503, 7.0)),
-            (response(403, b"<h1>Blocked</h1>"), Refused("403: Text")),
-            (response(302, b""), Refused("302: Text")),
+            (response(403, b"<h1>Blocked</h1>"), Refused(f'403: Text{OTHER}; it says "Blocked"')),
+            (response(200, b"<title>Log in</title>"), Refused(f'200: Text{OTHER}; it says "Log in"')),
+            (response(302, b""), Refused(f"302: Text{OTHER}")),
         ):
             for cut in range(len(data)):
                 post = self.post()

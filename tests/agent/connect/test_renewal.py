@@ -30,18 +30,22 @@ class RenewalPlanTests(SynchronousTestCase):
     def test_refused_token_is_renewed_at_once(self):
         self.assertTrue(renewed_at(0.0).token_refused(60.0))
 
-    def test_failures_and_refusals_of_new_tokens_back_off_to_five_minutes(self):
-        for is_granted in (False, True):
-            plan, times = RenewalPlan(0.0, 0.0), []
-            for _ in range(12):
-                times.append(now := plan.deadline)
-                plan.begin(now)
-                if is_granted:
-                    plan.renewed(DAY, now, 1.0)
-                else:
-                    plan.failed(None, 0.0, now, 1.0)
-                self.assertFalse(plan.token_refused(now))
-            self.assertEqual([b - a for a, b in pairwise(times)], [2, 4, 8, 16, 32, 64, 128, 256, 300, 300, 300])
+    def test_refused_replacement_of_a_refused_token_is_not_renewed_before_the_next_attempt(self):
+        plan = renewed_at(0.0)
+        self.assertEqual((plan.token_refused(0.5), plan.deadline), (False, 2.0))
+        plan.begin(2.0)
+        plan.renewed(DAY, 2.0, 1.0)
+        self.assertEqual((plan.token_refused(2.5), plan.deadline), (False, 2.0 + DAY))
+        self.assertTrue(plan.token_refused(62.5))
+
+    def test_failures_back_off_to_five_minutes(self):
+        plan, times = RenewalPlan(0.0, 0.0), []
+        for _ in range(12):
+            times.append(now := plan.deadline)
+            plan.begin(now)
+            plan.failed(None, 0.0, now, 1.0)
+            self.assertFalse(plan.token_refused(now))
+        self.assertEqual([b - a for a, b in pairwise(times)], [2, 4, 8, 16, 32, 64, 128, 256, 300, 300, 300])
 
     def test_node_can_ask_for_a_delay_and_a_final_refusal_is_checked_once_an_hour(self):
         for status, retry_after, deadline in ((503, 30.0, 30.0), (410, 0.0, 3600.0)):

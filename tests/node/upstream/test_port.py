@@ -344,6 +344,24 @@ class TimeoutTests(PortTestCase):
         self.network.advance(1000)
         self.assertIsNone(peer.lost)
 
+    def test_node_follows_a_longer_interval_of_the_agent_within_its_bound(self) -> None:
+        for usual, bound, asked, closed_after in (
+            (10, 300, b"120", 133),
+            (10, 60, b"120", 68),
+            (10, 300, b"9" * 50, 308),
+            (10, 0, b"120", 18),
+            (10, 300, b"1", 18),
+            (10, 300, b"0", 18),
+            (10, 300, b"nan", 18),
+        ):
+            keepalive = TunnelSettings(keepalive_interval=usual, keepalive_timeout=8)
+            self.replace_port(attrs.evolve(DEFAULTS, tunnel=keepalive, max_keepalive_interval=bound))
+            dead = self.tunnel(b"x-pico-keepalive: " + asked)
+            self.network.advance(closed_after - 0.2)
+            self.assertIsNone(dead.lost)
+            self.network.advance(1.0)
+            self.assertIsNotNone(dead.lost)
+
     def test_tunnel_of_a_dead_agent_is_closed(self) -> None:
         keepalive = TunnelSettings(keepalive_interval=30, keepalive_timeout=10)
         self.replace_port(attrs.evolve(DEFAULTS, tunnel=keepalive))

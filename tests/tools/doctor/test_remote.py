@@ -7,7 +7,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.agent import ListenerConfig
 from pico.tools.doctor.finding import Finding, Level
-from pico.tools.doctor.remote import Reply, check_seeds, check_service, judge_reply
+from pico.tools.doctor.probe import Reply
+from pico.tools.doctor.remote import check_seeds, check_service, judge_reply
+from pico.tunnel.handshake import NOT_A_NODE
 
 OK, WARN, FAIL = Level.OK, Level.WARN, Level.FAIL
 
@@ -87,6 +89,7 @@ class NodeTests(SynchronousTestCase):
             (Reply(502, "Bad Gateway"), False, FAIL, "no node is available at this URL: 502", "load balancer"),
             (Reply(502, "no available upstreams: …"), False, FAIL, "does not accept agents: 502", "8001"),
             (Reply(200, "OK"), False, FAIL, "does not accept agents: 200 OK", "8001"),
+            (Reply(403, f'No; {NOT_A_NODE}; it says "Blocked"'), True, FAIL, 'it says "Blocked"', "administrator"),
             (Reply(101), False, WARN, "not a node", "8001"),
         ):
             finding = judge_reply(reply, "endpoint e", token=token)

@@ -1,0 +1,88 @@
+"""Which key an agent joins with, on the machine that first tried and on copies of its disk."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import msgspec
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from pico.agent.connect.identity import Identity
+from pico.agent.connect.member import Member
+from pico.config.agent import Connect
+from pico.tunnel.handshake import DialError
+from pico.wire.fleet import CHALLENGE_PATH, Grant, Invitation, Proof
+
+INVITATION = Invitation("https://fleet.example.com", "database", "secret").format()
+
+
+class Fleet:
+    """Answers like a node with one invitation.
+
+    :ivar fault: ``offline``, ``busy``, or ``lost`` to lose the response to a join.
+    """
+
+    def __init__(self, uses):
+        self.fault, self.keys, self._uses = "", [], uses
+
+    async def send(self, connect, path, body):
+        if self.fault == "offline":
+            raise DialError("no route to host")
+        if path == CHALLENGE_PATH:
+            return b'{"challenge": "c"}'
+        if self.fault == "busy":
+            raise DialError("503: database unavailable", 503)
+        key = msgspec.json.decode(body, type=Proof).key
+        if key not in self.keys:
+            if len(self.keys) == self._uses:
+                raise DialError("403: invitation used", 403)
+            self.keys.append(key)
+        if self.fault == "lost":
+            raise DialError("it did not respond in time")
+        return msgspec.json.encode(Grant(id=key, tenant="", name="n", endpoints=[], token="t", renew_after=60))
+
+
+class JoiningTests(SynchronousTestCase):
+    def setUp(self):
+        self.disk = Path(self.mktemp()).absolute()
+        self.disk.mkdir()
+
+    def join(self, fleet, disk, fault=""):
+        fleet.fault = fault
+        connect = Connect(invitation=INVITATION, identity=str(disk / "identity.json"), follows_fleet=True)
+        member = Member(connect, fleet.send, lambda: 0.0)
+        self.successResultOf(Deferred.fromCoroutine(member.refresh()))
+        return member.identity.id
+
+    def reboot(self):
+        file = self.disk / "identity.json"
+        stored = msgspec.json.decode(file.read_bytes(), type=Identity)
+        file.write_bytes(msgspec.json.encode(msgspec.structs.replace(stored, next_boot="earlier")))
+
+    def join_copies(self, fleet):
+        return {self.join(fleet, shutil.copytree(self.disk, Path(f"{self.disk}-{number}"))) for number in range(3)}
+
+    def test_containers_of_an_image_that_ran_without_a_network_are_different_agents(self):
+        fleet = Fleet(uses=3)
+        self.assertEqual(self.join(fleet, self.disk, "offline"), "")
+        self.assertEqual(len(self.join_copies(fleet) - {""}), 3)
+
+    def test_machines_with_an_image_whose_join_had_begun_are_different_agents(self):
+        fleet = Fleet(uses=3)
+        self.assertEqual(self.join(fleet, self.disk, "busy"), "")
+        self.reboot()
+        self.assertEqual(len(self.join_copies(fleet) - {""}), 3)
+
+    def test_lost_response_costs_no_second_use(self):
+        fleet = Fleet(uses=3)
+        self.join(fleet, self.disk, "lost")
+        self.assertEqual([self.join(fleet, self.disk)], fleet.keys)
+
+    def test_invitation_with_one_use_survives_a_lost_response_and_reboots(self):
+        fleet = Fleet(uses=1)
+        for fault in ("lost", "busy", "busy"):
+            self.join(fleet, self.disk, fault)
+            self.reboot()
+        self.assertEqual([self.join(fleet, self.disk)], fleet.keys)
