@@ -170,11 +170,15 @@ class EndpointRow:
 
 @attrs.frozen
 class Problem:
-    """A problem that the dashboard shows to the operator, with advice on what to do about it."""
+    """A problem that the dashboard shows to the operator, with advice on what to do about it.
+
+    :ivar link: the text and the path of a link, which the dashboard shows instead of the advice.
+    """
 
     what: str
     advice: str
     urgent: bool = True
+    link: tuple[str, str] | None = None
 
     def __str__(self) -> str:
         return f"{self.what}; {self.advice}"

@@ -83,7 +83,7 @@ class Selection:
 class Frame:
     """The inputs of the dashboard page that do not depend on the cluster's state.
 
-    :ivar title: the name of the cluster, or else of the node.
+    :ivar title: the name of the cluster; empty if it has none.
     :ivar url_of: the URL of an endpoint by its name; empty if it has none.
     :ivar signed_in: whether a cookie holds the token.
     """
@@ -99,7 +99,7 @@ def document(frame: Frame, parts: Mapping[str, str], last: str) -> str:
     :param last: the ID of the state that the page shows, from which its event stream continues.
     """
     return _html(
-        frame.title,
+        frame.title or "Overview",
         f'{_SYMBOLS}{parts["top"]}{parts["strip"]}<main data-last="{escape(last)}">{parts["state"]}'
         f'<div class="cluster">{parts["side"]}{parts["list"]}</div></main>',
         script=True,
@@ -108,8 +108,12 @@ def document(frame: Frame, parts: Mapping[str, str], last: str) -> str:
 
 def agents_document(title: str, cluster: str, main: str, *, signed_in: bool) -> str:
     """Render a page about the fleet's agents, which has no live updates."""
-    header = f'<header class="bar">{_MARK}<p><strong>{escape(cluster)}</strong></p>{_navigation("Agents")}'
+    header = f'<header class="bar">{_MARK}{_name(cluster)}{_navigation("Agents")}'
     return _html(title, f'{_SYMBOLS}{header}<p class="end"></p>{_SIGN_OUT * signed_in}</header><main>{main}</main>')
+
+
+def _name(cluster: str) -> str:
+    return f'<p class="name">{escape(cluster)}</p>' if cluster else ""
 
 
 def _navigation(current: str) -> str:
@@ -125,7 +129,7 @@ def sign_in(title: str, problem: str = "") -> str:
     hint = escape(problem) or "The browser keeps it in a cookie until you close it."
     return _html(
         "Sign in",
-        f"""<header class="bar">{_MARK}<p><strong>{escape(title)}</strong></p></header>
+        f"""<header class="bar">{_MARK}{_name(title)}</header>
 <main><form class="first" method="post" action="/dashboard"><h1>Sign in</h1>
 <label for="token">Token with the right <code>status</code></label>
 <input id="token" name="token" type="password" autocomplete="off" required autofocus aria-describedby="help">
@@ -176,7 +180,7 @@ def parts(overview: Overview, frame: Frame, selection: Selection) -> Mapping[str
 def _top(overview: Overview, frame: Frame, *, needs: bool) -> str:
     mark = _MARK.replace('"mark"', '"mark needs"') if needs else _MARK
     return (
-        f'<header id="top" class="bar">{mark}<p><strong>{escape(frame.title)}</strong></p>{_navigation("Overview")}'
+        f'<header id="top" class="bar">{mark}{_name(frame.title)}{_navigation("Overview")}'
         f'<p class="dim end wide">answered by {escape(overview.node)} at {_clock(overview.now)} UTC</p>'
         f"{_SIGN_OUT * frame.signed_in}</header>"
     )
@@ -203,7 +207,7 @@ def _state(overview: Overview, found: Sequence[Problem]) -> str:
     items = "".join(
         f'<li{"" if each.urgent else " class=soon"}><span class="{"bad" if each.urgent else "warn"}">'
         f"{icon('fail' if each.urgent else 'warn')}</span> <strong>{escape(_capital(each.what))}</strong> "
-        f"<span>{escape(_capital(each.advice))}</span></li>"
+        f"<span>{_advice(each)}</span></li>"
         for each in found
     )
     return (
@@ -211,6 +215,13 @@ def _state(overview: Overview, found: Sequence[Problem]) -> str:
         f'{headline}</h1><dl class="totals">{listed}</dl></section>'
         f"{f'<ul class=todo>{items}</ul>' if items else ''}</div>"
     )
+
+
+def _advice(problem: Problem) -> str:
+    if problem.link is None:
+        return escape(_capital(problem.advice))
+    text, path = problem.link
+    return f'<a href="{escape(path)}">{escape(text)}</a>'
 
 
 def _agent_total(served: Sequence[EndpointRow]) -> Mapping[str, str]:
@@ -241,7 +252,8 @@ def _strip(overview: Overview) -> str:
     strokes = _strokes(overview.requests, overview.errors, width=width, step=4, bottom=48, height=42)
     times = "".join(f"<span>{minutes * fifths // 5} min ago</span>" for fifths in range(5, 0, -1))
     return (
-        f'<div id="strip" class="chart"><p class="scale" aria-hidden="true"><span>{peak}</span><span>0</span></p>'
+        f'<div id="strip" class="chart"><p class="caption">Requests per second, failed ones in red</p>'
+        f'<p class="scale" aria-hidden="true"><span>{peak}</span><span>0</span></p>'
         f'<svg class="peaks" viewBox="0 0 {width} 48" preserveAspectRatio="none" role="img" aria-label="{label}">'
         f'<path class="rule" d="M0 6H{width}"/>{strokes}</svg><p class="axis" aria-hidden="true">{times}</p></div>'
     )

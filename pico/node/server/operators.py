@@ -100,7 +100,7 @@ class Operators(Part):
         gossip = GossipView(membership, clock=node.clock, forget=config.cluster.node_expiry) if membership else None
         sessions = DashboardSessions(
             self._access.check,
-            config.domain or config.cluster.name or "Cluster",
+            config.domain or config.cluster.name,
             secrets=[hmac.digest(key, _COOKIES, "sha256") for key in cluster.credentials.keys] if trusted else [],
             secure=config.admin.tls.enabled,
         )
