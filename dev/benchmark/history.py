@@ -25,6 +25,7 @@ from dev.benchmark.programs import Bench
 from pico.config.fleet import parse_database
 from pico.node.fleet.database.connection import make_connection
 from pico.node.fleet.database.schema import TABLES
+from pico.node.fleet.database.transaction import Mode
 from pico.node.fleet.history.absences import AgentState
 from pico.node.fleet.membership.records import AgentRecord, to_column
 from pico.tools.bench.comparison import QUICK
@@ -77,9 +78,9 @@ def _fill(url: str, count: int) -> None:
     address = parse_database(url)
     assert address is not None
     connection = make_connection(address, time.time)
-    with connection.transaction(create=True) as transaction:
+    with connection.transaction(Mode.CHANGE, create=True) as transaction:
         rows = [list(map(to_column, astuple(_record(number, transaction.now)))) for number in range(count)]
-        transaction.execute_many(f"INSERT INTO agents VALUES ({', '.join('?' * len(rows[0]))})", rows)
+        transaction.insert("agents", ", ".join(TABLES["agents"]), rows)
         transaction.execute(
             """INSERT INTO presence (agent, joined, tenant, name, online, since, address, serves,
             host, system, version, state)
@@ -88,7 +89,7 @@ def _fill(url: str, count: int) -> None:
             msgspec.json.encode(AgentState(True, transaction.now, transaction.now)).decode(),
         )
         if url.startswith("postgresql"):
-            transaction.execute("ANALYZE")  # as its autovacuum would within a minute
+            connection.execute("ANALYZE")  # as its autovacuum would within a minute
     connection.close()
 
 

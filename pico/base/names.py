@@ -141,6 +141,15 @@ PASSWORD_HEADER = b"x-pico-password"
 TENANT_HEADERS = (b"x-pico-tenant-id", b"x-piko-tenant-id")
 
 
+#: The rule that :func:`is_tenant` checks, for error messages.
+TENANT_RULE = f"at most {MAX_NAME} bytes of printable text, without a slash"
+
+
+def is_tenant(text: str) -> bool:
+    """Return whether a text can be the name of a tenant, in a token, a setting or the API."""
+    return text.isprintable() and "/" not in text and len(text.encode()) <= MAX_NAME
+
+
 def tenant_header(header: Callable[[bytes], bytes]) -> bytes:
     """Return the unverified tenant name in a request's headers, or an empty value.
 

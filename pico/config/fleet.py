@@ -1,9 +1,10 @@
 """The ``database`` and ``fleet`` sections of a node's configuration."""
 
 # No postponed annotations: msgspec would have to compile hundreds of them whenever a command starts.
+import re
 from pathlib import PurePath
 from typing import Annotated
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
 import msgspec
 
@@ -78,8 +79,11 @@ def parse_database(url: str, state_dir: str = "") -> DatabaseAddress | None:
     try:
         # A misplaced delimiter would make a part of the password appear in errors as a host or port.
         is_clear = url.count("@") == min(urlsplit(url).netloc.count("@"), 1)
+        is_clear &= "\0" not in unquote(url, errors="strict") and not re.search("%(?![0-9A-Fa-f]{2})", url)
     except ValueError:
         is_clear = False
     if not is_clear:
-        raise ValueError("the user and the password must be percent-encoded, such as %40 for @ and %2F for /")
+        raise ValueError(
+            "the user and the password must be percent-encoded, such as %40 for @, %2F for / and %25 for %"
+        )
     return DatabaseAddress(url=url)

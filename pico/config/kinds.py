@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from ipaddress import ip_network
 from typing import Annotated
 
-from pico.base.names import MAX_NAME, PROTOCOLS
+from pico.base.names import MAX_NAME, PROTOCOLS, TENANT_RULE, is_tenant
 from pico.config.addresses import (
     is_ip,
     parse_address,
@@ -177,11 +177,10 @@ def _parse_token(text: str) -> str:
 
 
 def _parse_tenant(text: str) -> str:
-    """Read the name of a tenant, which agents send in a header."""
-    if not text.isascii() or not text.isprintable() or text != text.strip() or "/" in text or not text:
-        raise ValueError(f"{quoted(text)} is not a valid tenant; must be visible ASCII without a slash")
-    if len(text) > MAX_NAME:
-        raise ValueError(f"{quoted(text)} is too long; must be at most {MAX_NAME} characters")
+    if not text or not is_tenant(text):
+        raise ValueError(f"{quoted(text)} is not a valid tenant; must be {TENANT_RULE}")
+    if text != text.strip():
+        raise ValueError(f"{quoted(text)} is not a valid tenant; remove the spaces around it")
     return text
 
 
@@ -522,7 +521,7 @@ class Kind(enum.Enum):
     DOMAINS = "*.DOMAIN, HOST=ENDPOINT", _each(_parse_domain)
     PUBLIC_URL = "URL such as https://*.example.com", _optional(_as_written(parse_public_url))
     SEEDS = "hosts, with or without ports", _parse_seeds
-    TENANT = "visible ASCII without a slash", _parse_tenant
+    TENANT = "name without a slash", _parse_tenant
     PORT = "port, or range such as 20000-20099", parse_port
     LOCAL = "port, or host:port", _as_written(parse_local)
     INSPECTOR = "port, host:port or none", _parse_inspector

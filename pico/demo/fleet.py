@@ -9,6 +9,7 @@ from typing import Final
 
 from pico.config.fleet import DatabaseAddress
 from pico.node.fleet.database.connection import make_connection
+from pico.node.fleet.database.transaction import Mode
 from pico.node.fleet.membership.invitations import InvitationRecord, add_invitation, hash_of
 from pico.wire.fleet import Invitation
 
@@ -43,7 +44,7 @@ def write_invitations(directory: Path, url: str) -> None:
     ``pico fleet invite`` would refuse, because the demo's nodes also accept agents without a token.
     """
     connection = make_connection(DatabaseAddress(path=str(directory / "fleet.db")), time.time)
-    with connection.transaction(create=True) as transaction:
+    with connection.transaction(Mode.CHANGE, create=True) as transaction:
         for number, (name, customer) in enumerate(MEMBERS.items(), 1):
             secret = secrets.token_urlsafe(24)
             record = InvitationRecord(

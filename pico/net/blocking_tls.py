@@ -125,6 +125,12 @@ def load_system_authorities(context: ssl.SSLContext) -> None:
         context.load_verify_locations(bundle)
 
 
+def system_bundle() -> str:
+    """Return the system's file of CAs, for a library that has its own OpenSSL; empty if there is no such file."""
+    chosen = os.environ.get("SSL_CERT_FILE", "")
+    return next(filter(os.path.isfile, (chosen, *_BUNDLES, ssl.get_default_verify_paths().cafile or "")), "")
+
+
 def overlooked_bundle(platform: str = sys.platform) -> str:
     """Return a file of CAs that Python would not load by itself; else ``""``.
 

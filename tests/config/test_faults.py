@@ -207,7 +207,8 @@ listeners:
             ("upstream: {tenants: [{auth: {issuer: x}}]}", "upstream.tenants[0]: missing id (f:1)"),
             (
                 "tenants: [{id: a/b}]",
-                "tenants[0].id: 'a/b' is not a valid tenant; must be visible ASCII without a slash (f:1)",
+                "tenants[0].id: 'a/b' is not a valid tenant; must be at most 255 bytes of printable text, without a "
+                "slash (f:1)",
             ),
             ("tenants: [{id: a}, {id: b}, {id: a}]", "tenants[2].id: 'a' belongs to tenants[0] (f:1)"),
             ("tenants: [{id: a, keys: x}]", "tenants[0].keys: unknown key (f:1)"),

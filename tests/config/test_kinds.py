@@ -165,7 +165,7 @@ class ParseTests(SynchronousTestCase):
             (Kind.DOMAINS, "10.0.0.1=e", "'10.0.0.1' is not a domain"),
             (Kind.DOMAINS, "a.*.example=e", "'a.*.example' is not a domain"),
             (Kind.DOMAINS, "a.example=", "is not a valid endpoint name"),
-            (Kind.TENANT, "ü", "visible ASCII without a slash"),
+            (Kind.TENANT, "ü" * 128, "at most 255 bytes of printable text"),
             (Kind.TENANT, "a" * 256, "at most 255"),
             (Kind.ENDPOINT, "", "is not a valid endpoint name"),
             (Kind.ENDPOINT, "a/b", "is not a valid endpoint name"),

@@ -35,22 +35,22 @@ class PostgreSQL:
         self._initdb, self._postgres, self._is_ready = map(_program, ("initdb", "postgres", "pg_isready"))
         self.port = free_port()
         self.url = f"postgresql://pico:{PASSWORD}@127.0.0.1:{self.port}/postgres"
-        self._directory = Path(tempfile.mkdtemp(prefix="pico-postgres-"))
+        self.directory = Path(tempfile.mkdtemp(prefix="pico-postgres-"))
         self._process: subprocess.Popen[bytes] | None = None
         # The server refuses to run as root.
         user = pwd.getpwnam("nobody") if os.geteuid() == 0 else pwd.getpwuid(os.geteuid())
-        os.chown(self._directory, user.pw_uid, -1)
-        self._options = {"user": user.pw_uid, "cwd": self._directory, "stdout": subprocess.DEVNULL}
+        os.chown(self.directory, user.pw_uid, -1)
+        self._options = {"user": user.pw_uid, "cwd": self.directory, "stdout": subprocess.DEVNULL}
 
     def start(self) -> None:
         """Start the server, with the data that it had before."""
-        if not (self._directory / "data").exists():
-            (self._directory / "password").write_text(PASSWORD)
-            (self._directory / "password").chmod(0o644)
+        if not (self.directory / "data").exists():
+            (self.directory / "password").write_text(PASSWORD)
+            (self.directory / "password").chmod(0o644)
             options = ["--username=pico", "--pwfile=password", "--auth=password", "--encoding=UTF8", "--no-locale"]
             subprocess.run([self._initdb, *options, "--no-sync", "data"], check=True, **self._options)
         options = ["-p", str(self.port), "-h", "127.0.0.1", "-k", "", "-F", "-B", "16MB"]
-        with (self._directory / "log").open("ab") as log:
+        with (self.directory / "log").open("ab") as log:
             self._process = subprocess.Popen([self._postgres, "-D", "data", *options], stderr=log, **self._options)
         ready = [self._is_ready, "--quiet", "--host=127.0.0.1", f"--port={self.port}", "--username=pico"]
         eventually(lambda: subprocess.run(ready, check=False).returncode == 0, "PostgreSQL to accept connections")
@@ -91,4 +91,4 @@ class PostgreSQL:
 
     def close(self) -> None:
         self.stop()
-        shutil.rmtree(self._directory, ignore_errors=True)
+        shutil.rmtree(self.directory, ignore_errors=True)

@@ -112,8 +112,9 @@ def status(url: AdminURL, output: str) -> None:
 def accept(url: AdminURL, output: str) -> None:
     """Let agents join and renew their tokens again, after an older backup was restored.
 
-    All open invitations are withdrawn, and the removals that the nodes remember are applied again. Agents that joined
-    after the backup need a new invitation. Compare "pico fleet list" with your own records first.
+    All open invitations are withdrawn, and the removals and restrictions that the nodes remember are applied again.
+    Agents that joined after the backup need a new invitation. Compare "pico fleet list" with your own records
+    first.
 
     \b
     Example:
@@ -126,3 +127,6 @@ def accept(url: AdminURL, output: str) -> None:
     click.echo(f"accepted the database; changes that it lacks: {done.lost_changes}")
     click.echo(f"invitations withdrawn: {done.withdrawn_invitations}")
     click.echo(printable(f"agents removed again: {', '.join(done.removed_agents) or 'none'}"))
+    if done.restricted_agents:
+        names = ", ".join(done.restricted_agents)
+        click.echo(printable(f"agents restricted again: {names}; check their endpoints with 'pico fleet show'"))

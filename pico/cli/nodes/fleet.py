@@ -13,7 +13,7 @@ from pico.cli.nodes.fleet_list import list_agents, show
 from pico.cli.nodes.fleet_reports import events, notify, usage
 from pico.cli.options import warn
 from pico.config.text import format_duration
-from pico.node.fleet.api.inviting import Invitation, InvitationPage, NewInvitation
+from pico.node.fleet.api.inviting import CreatedInvitation, Invitation, InvitationPage
 from pico.node.fleet.api.listing import Agent
 from pico.node.fleet.api.management import Removal
 from pico.node.fleet.membership.records import full_name
@@ -56,6 +56,7 @@ def _agent_flags(command: Decorated) -> Decorated:
         "endpoints",
         metavar="NAME",
         multiple=True,
+        callback=lambda ctx, param, values: [name.strip() for value in values for name in value.split(",")],
         help='Endpoint that the agent may serve, or a pattern such as "*" or "{name}-api", in which {name} is the '
         "agent's name; the flag can be repeated.",
     )
@@ -78,6 +79,7 @@ _agent_argument = argument("agent", explanation="The agent, as NAME or TENANT/NA
 @argument("name", required=False, explanation="Name of the agent. [default: its hostname with a random suffix]")
 @_tenant_flag
 @_agent_flags
+@option("--private", is_flag=True, help="Let only clients with a token reach the agent's endpoints.")
 @option("--ports", is_flag=True, help="Let the agent get public TCP and UDP ports.")
 @option(
     "--uses",
@@ -104,6 +106,7 @@ def invite(
     tenant: str,
     endpoints: Sequence[str],
     labels: dict[str, str],
+    private: bool,
     ports: bool,
     uses: int,
     expires: float,
@@ -129,7 +132,8 @@ def invite(
     tenant, name = split_name(name, tenant) if name is not None else (tenant, None)
     wanted = {"name": name, "tenant": tenant, "endpoints": endpoints, "labels": labels, "ports": ports, "uses": uses}
     terms = {"expires_in": int(expires), "ephemeral": ephemeral, "replace": replace, "url": address}
-    made = call(url, "POST", route("fleet", "invitations"), NewInvitation, {**wanted, **terms})
+    terms |= {"private": True} if private else {}  # Nodes of 0.2.0 refuse the field.
+    made = call(url, "POST", route("fleet", "invitations"), CreatedInvitation, {**wanted, **terms})
     if output == "json":
         print_json(made)
         return
@@ -177,7 +181,11 @@ def _invitation_row(each: Invitation) -> list[str]:
     name = each.name if each.name and each.uses == 1 else f"{each.name or 'HOST'}-*"
     labels = ", ".join(f"{label}={value}" for label, value in each.labels.items())
     used, expires = f"{each.used} of {each.uses}", f"{each.expires:%Y-%m-%dT%H:%M:%SZ}"
-    return [each.id, full_name(each.tenant, name), each.state, used, expires, ", ".join(each.endpoints), labels]
+    return [each.id, full_name(each.tenant, name), each.state, used, expires, _endpoints(each), labels]
+
+
+def _endpoints(invitation: Invitation) -> str:
+    return ", ".join(invitation.endpoints) + " (private)" * invitation.private
 
 
 @fleet.command("withdraw", cls=AdminCommand)
@@ -207,6 +215,7 @@ def withdraw(invitation: str, url: AdminURL, output: str) -> None:
 @_tenant_flag
 @_agent_flags
 @option("--remove-label", "unwanted", metavar="NAME", multiple=True, help="Label to remove; the flag can be repeated.")
+@option("--private/--public", default=None, help="Whether clients need a token to reach it. [default: no change]")
 @option("--ports/--no-ports", default=None, help="Whether the agent may get public ports. [default: no change]")
 @output_flag(["text", "json"], "Output format.")
 def change(
@@ -215,14 +224,15 @@ def change(
     endpoints: Sequence[str],
     labels: dict[str, str],
     unwanted: Sequence[str],
+    private: bool | None,
     ports: bool | None,
     url: AdminURL,
     output: str,
 ) -> None:
-    """Change an agent's endpoints or labels, without a new invitation.
+    """Change an agent's endpoints, labels or rights, without a new invitation.
 
-    --endpoint replaces all of the agent's endpoints, and tunnels that are no longer allowed close within seconds.
-    --label leaves the other labels as they are.
+    --endpoint replaces all of the agent's endpoints, and --label leaves the other labels as they are. A running
+    agent follows each change within seconds.
 
     \b
     Example:
@@ -231,15 +241,15 @@ def change(
     tenant, name = split_name(agent, tenant)
     path = route("fleet", "agents", name, tenant=tenant)
     fields = {"endpoints": endpoints or None, "labels": {**dict.fromkeys(unwanted), **labels} or None, "ports": ports}
-    body = {field: value for field, value in fields.items() if value is not None}
+    body = {field: value for field, value in {**fields, "private": private}.items() if value is not None}
     if not body:
-        raise click.UsageError("name what to change, with --endpoint, --label, --remove-label, --ports or --no-ports")
+        raise click.UsageError("name what to change, for example with --endpoint, --label, --private or --no-ports")
     changed = call(url, "PATCH", path, Agent, body)
     if output == "json":
         print_json(changed)
         return
     shown = ", ".join(f"{label}={value}" for label, value in changed.labels.items()) or "none"
-    public = ", also on public ports" if changed.ports else ""
+    public = ", only for clients with a token" if changed.private else ", also on public ports" * changed.ports
     click.echo(printable(f"{full_name(changed.tenant, name)} may serve {_scope(changed)}{public}; labels: {shown}"))
 
 
@@ -249,6 +259,8 @@ def change(
 @output_flag(["text", "json"], "Output format.")
 def remove(agent: str, tenant: str, url: AdminURL, output: str) -> None:
     """Remove an agent for good, and close its tunnels on all nodes. This works while the database is down, too.
+
+    Open invitations for the agent's name are withdrawn, even if no agent has joined with that name.
 
     \b
     Example:
@@ -260,7 +272,10 @@ def remove(agent: str, tenant: str, url: AdminURL, output: str) -> None:
         print_json(removal)
     else:
         confirmed = f"; confirmed by {', '.join(removal.confirmed)}" if removal.confirmed else ""
-        click.echo(printable(f"removed {full_name(removal.tenant, name)}{confirmed}"))
+        who = full_name(removal.tenant, name)
+        click.echo(printable(f"no agent has joined as {who}" if removal.id == "" else f"removed {who}{confirmed}"))
+        if removal.withdrawn_invitations:
+            click.echo(printable(f"invitations withdrawn: {', '.join(removal.withdrawn_invitations)}"))
     warn(printable(f"node {each.node} did not confirm: {each.reason}") for each in removal.unconfirmed)
     if removal.id is None:
         warn(

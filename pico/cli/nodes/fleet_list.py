@@ -101,6 +101,7 @@ def show(agent: str, tenant: str, url: AdminURL, output: str) -> None:
         "version": found.version,
         "joined": f"{found.joined:%Y-%m-%dT%H:%M:%SZ}",
         "may serve": ", ".join(found.endpoints) + ", also on public ports" * found.ports,
+        "private": "yes, so only clients with a token reach its endpoints" * found.private,
         "labels": ", ".join(f"{name}={value}" for name, value in found.labels.items()),
         "id": found.id,
     }

@@ -113,7 +113,7 @@ def usage(month: str, tenant: str, endpoint: str, url: AdminURL, output: str) ->
     Example:
       pico fleet usage --month 2026-12 -o csv
     """
-    if not re.match(MONTH, month):
+    if not re.fullmatch(MONTH, month):
         raise click.UsageError(f"--month: {month!r} is not a month; write it like 2026-12")
     found: list[Usage] = []
     after: str | None = ""
@@ -125,12 +125,22 @@ def usage(month: str, tenant: str, endpoint: str, url: AdminURL, output: str) ->
     if output == "json":
         print_json({"usage": found})
     elif output == "csv":
-        click.echo(as_csv(found), nl=False)
+        click.echo(as_csv(Usage, found), nl=False)
     elif not found:
         click.echo(f"no usage in {month or 'this month'}")
     else:
         amounts = ("REQUESTS", "CONNECTIONS", "FROM CLIENTS", "TO CLIENTS")
-        click.echo(table(("DAY", "TENANT", "ENDPOINT", *amounts), map(_usage_row, found), right=amounts).rstrip())
+        rows = map(_usage_row, [*found, *_totals(found)])
+        click.echo(table(("DAY", "TENANT", "ENDPOINT", *amounts), rows, right=amounts).rstrip())
+
+
+def _totals(rows: Sequence[Usage]) -> list[Usage]:
+    """Return the sum of each tenant's rows."""
+    sums: dict[str, list[int]] = {}
+    for row in rows:
+        amounts = (row.requests, row.connections, row.bytes_in, row.bytes_out)
+        sums[row.tenant] = [a + b for a, b in zip(sums.get(row.tenant, [0] * 4), amounts, strict=True)]
+    return [Usage("total", tenant, "", *sums[tenant]) for tenant in sorted(sums)]
 
 
 def _usage_row(each: Usage) -> list[str]:
@@ -138,16 +148,18 @@ def _usage_row(each: Usage) -> list[str]:
     return [each.day, each.tenant, each.endpoint, f"{each.requests:,}", f"{each.connections:,}", *sizes]
 
 
-def as_csv(rows: Sequence[Usage]) -> str:
-    """Format usage as CSV. An apostrophe precedes each name that a spreadsheet could take for a formula."""
+def as_csv(kind: type[msgspec.Struct], rows: Sequence[msgspec.Struct]) -> str:
+    """Format rows as CSV. An apostrophe precedes each text that a spreadsheet could take for a formula, also after a
+    semicolon, at which spreadsheets in many countries split a line.
+    """
 
     def cell(value: object) -> object:
         if not isinstance(value, str):
             return value
-        return printable(value if not value or value[0].isalnum() or value[0] == "_" else f"'{value}")
+        return re.sub(r"(^|;)(?=\W)", r"\1'", printable(value))
 
     text = io.StringIO()
     writer = csv.writer(text, lineterminator="\n")
-    writer.writerow(Usage.__struct_fields__)
+    writer.writerow(kind.__struct_fields__)
     writer.writerows(map(cell, msgspec.structs.astuple(row)) for row in rows)
     return text.getvalue()

@@ -29,7 +29,7 @@ from pico.node.fleet.api.listing import (
     select_page,
     summarize,
 )
-from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.events import Event
 from pico.node.fleet.history.sentences import describe_event, describe_state, format_bytes
 from pico.node.fleet.history.usage import Usage, day_of, select_usage
@@ -57,13 +57,10 @@ _Renderer = Callable[[PageRequest], Coroutine[Any, Any, tuple[str, str]]]
 class AgentPages:
     """Reads the database, and renders the pages."""
 
-    def __init__(
-        self, ledger: Ledger, prepare: Callable[[], Awaitable[None]], offline_after: Callable[[], float]
-    ) -> None:
+    def __init__(self, ledger: Ledger, prepare: Callable[[], Awaitable[None]]) -> None:
         """:param prepare: see :class:`pico.node.fleet.api.listing.Listing`."""
         self._ledger = ledger
         self._prepare = prepare
-        self._offline_after = offline_after
 
     def handlers(self, cluster: str) -> Mapping[str, Handler]:
         """Return the handlers by path.
@@ -91,36 +88,33 @@ class AgentPages:
         """Return the problems of a tenant's agents, or of all agents if ``tenant`` is empty."""
         if not self._ledger.is_used:
             return []
-        offline_after, unknown = self._offline_after(), "the state of the agents is unknown"
+        unknown = "the state of the agents is unknown"
         if self._ledger.health is Health.UNREACHABLE:
             # The node's own problems, which tenants do not see, say more.
             return [Problem(unknown, "the database is unavailable", urgent=False)] if tenant else []
         try:
-            summary = await self._ledger.run(
-                lambda transaction: summarize(transaction, tenant, offline_after), timeout=_TIMEOUT, read_only=True
-            )
+            summary = await self._ledger.read(tenant, summarize, timeout=_TIMEOUT)
         except RemoteProtocolError:
             return [Problem(unknown, "the database has not responded", urgent=False)]
         return _problems(summary)
 
     async def _list(self, request: PageRequest) -> tuple[str, str]:
         search, after = _argument(request, "q"), _argument(request, "after")
-        wanted, offline_after = AgentFilter(search=search, after=after, limit=PAGE_SIZE), self._offline_after()
+        wanted = AgentFilter(search=search, after=after, limit=PAGE_SIZE)
 
         def select(transaction: Transaction) -> tuple[AgentPage, Summary, float]:
-            page = select_page(transaction, request.tenant, wanted)
-            return page, summarize(transaction, request.tenant, offline_after), transaction.now
+            return select_page(transaction, wanted), summarize(transaction), transaction.now
 
         await self._prepare()
-        return "Agents", _list(*await self._ledger.run(select, read_only=True), wanted)
+        return "Agents", _list(*await self._ledger.read(request.tenant, select), wanted)
 
     async def _agent(self, request: PageRequest) -> tuple[str, str]:
         def select(transaction: Transaction) -> tuple[AgentDetails, list[Usage], float]:
-            agent = get_details(transaction, request.tenant, _argument(request, "id"))
+            agent = get_details(transaction, _argument(request, "id"))
             return agent, _usage_of(transaction, agent), transaction.now
 
         await self._prepare()
-        agent, usage, now = await self._ledger.run(select, read_only=True)
+        agent, usage, now = await self._ledger.read(request.tenant, select)
         return full_name(agent.tenant, agent.name), _agent(agent, usage, now)
 
 
@@ -214,6 +208,7 @@ def _agent(agent: AgentDetails, usage: Sequence[Usage], now: float) -> str:
         "Version": agent.version,
         "Joined": f"{agent.joined:%Y-%m-%d}" if agent.joined is not None else "",
         "May serve": ", ".join(agent.endpoints),
+        "Reachable by": "clients with a token" * agent.private,
         "Labels": _labels(agent),
     }
     listed = "".join(f"<div><dt>{name}</dt><dd>{escape(value)}</dd></div>" for name, value in facts.items() if value)

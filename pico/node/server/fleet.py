@@ -66,7 +66,6 @@ class Fleet(Part):
             removals,
             is_default=not config.database.url,
             state_dir=config.state_dir,
-            saver=node.saver,
             deadlines=node.deadlines,
             time_of_day=node.time_of_day,
         )
@@ -77,19 +76,23 @@ class Fleet(Part):
         self._joining.is_ready = lambda: cluster.joined
         agents.port.fleet = Site(self._joining, node.deadlines, kept_body=MAX_SIZE)
         self.callers = Callers(config.state_dir, verifiers.status, verifiers.fleet, node.time_of_day)
-        handlers = Inviting(ledger, self._terms_of), Management(ledger, removals, facts.order)
+        handlers = Inviting(ledger, tokens, self._terms_of), Management(ledger, removals, facts.order)
         self.api = API(self.callers, [route for each in handlers for route in each.routes])
         self.use_verifiers(verifiers)
-        self._watch("pico_database_up", Health.UNREACHABLE, "0 while the node cannot use the fleet's database, else 1.")
+        self._watch(
+            "pico_database_up",
+            {Health.UNREACHABLE, Health.FAILING},
+            "0 while the node cannot use the fleet's database, or some of its work there keeps failing, else 1.",
+        )
         self._watch(
             "pico_database_complete",
-            Health.RESTORED,
+            {Health.RESTORED},
             "0 if the fleet's database has lost changes and no operator has accepted that yet, else 1.",
         )
 
-    def _watch(self, name: str, bad: Health, description: str) -> None:
+    def _watch(self, name: str, bad: set[Health], description: str) -> None:
         def samples() -> Samples:
-            return [] if self.ledger.health is Health.UNUSED else [((), float(self.ledger.health is not bad))]
+            return [] if self.ledger.health is Health.UNUSED else [((), float(self.ledger.health not in bad))]
 
         self._node.metrics.gauges(name, f"{description} Only nodes with a fleet have this metric.", [], samples)
 
@@ -98,7 +101,7 @@ class Fleet(Part):
             others = [entry for entry in self._node.table.entries if entry.serves and not entry.udp_port]
             self.ledger.use_others({entry.peer.id: entry.properties.get(NodeProperty.DATABASE, "") for entry in others})
 
-    def _terms_of(self, tenant: str, endpoints: Sequence[str], url: str) -> Terms:
+    def _terms_of(self, tenant: str, endpoints: Sequence[str], url: str, private: bool) -> Terms:
         config, destination = self._config, self._joining.destination
         if not (config.upstream.auth.required or any(each.auth.required for each in config.tenants)):
             detail = "any agent can connect to this node without an invitation; set domain or upstream.auth"
@@ -114,7 +117,7 @@ class Fleet(Part):
         if not url:
             detail = "this node does not know the address at which agents reach it; add --url, or set fleet.url"
             raise RemoteProtocolError(409, "unknown address", detail)
-        return Terms(url, destination.ca, *_reach_of(config, tenant, endpoints))
+        return Terms(url, destination.ca, *_reach_of(config, tenant, endpoints, private))
 
     def _own_url(self) -> str:
         config, bound = self._config, self._agents.listener.host
@@ -171,9 +174,11 @@ def load_destination(settings: FleetSettings) -> Destination:
     return Destination(url, certificates)
 
 
-def _reach_of(config: ServerConfig, tenant: str, endpoints: Sequence[str]) -> tuple[Reach, str]:
+def _reach_of(config: ServerConfig, tenant: str, endpoints: Sequence[str], private: bool) -> tuple[Reach, str]:
     """Say who can reach endpoints of a tenant, as far as the node's settings decide that."""
-    if config.proxy.auth.for_everyone:
+    if private and not config.proxy.auth.can_verify:
+        return "nobody", "No one can reach them until proxy.auth has a key that verifies the clients' tokens."
+    if private or config.proxy.auth.for_everyone:
         return "token", f"Only clients with a token{f' of the tenant {tenant}' if tenant else ''} can reach them."
     if tenant and not any(each.id == tenant and each.domains for each in config.tenants):
         return "nobody", f"No one can reach them until you set proxy.auth, or give the tenant {tenant} a domain."

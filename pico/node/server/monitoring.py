@@ -18,7 +18,7 @@ from pico.net.waiters import background
 from pico.node.admin.agent_pages import AgentPages
 from pico.node.fleet.api.listing import Listing
 from pico.node.fleet.api.reports import Reports
-from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
 from pico.node.fleet.history import usage
 from pico.node.fleet.history.delivery import Courier, give_up_old_deliveries
 from pico.node.fleet.history.events import forget_old_events, record_failed_renewal, record_membership
@@ -82,7 +82,7 @@ class Monitoring(Part):
         listing = Listing(ledger, self._prepare)
         reports = Reports(ledger, self._prepare, self._couriers.values(), node.time_of_day)
         fleet.api.routes += [*listing.routes, *reports.routes]
-        self.pages = AgentPages(ledger, self._prepare, lambda: self._presence.offline_after)
+        self.pages = AgentPages(ledger, self._prepare)
         node.metrics.gauges(
             "pico_notify_failing_receivers",
             "Receivers to which this node could not deliver an event. Only nodes with receivers have this metric.",
@@ -122,14 +122,14 @@ class Monitoring(Part):
 
     def _write_due(self) -> None:
         self._write_in(min(HEARTBEAT, self._presence.offline_after / 2))
-        if self._ledger.is_used and not self._writing.locked:
+        if self._ledger.keeps_records and not self._writing.locked:
             background(self._locked_write(), _log, "writing to the database")
 
     def _usage_due(self) -> None:
         self._usage_timer.set(usage.INTERVAL)
         was_behind = self._usage.is_behind
         self._usage.add(self._collect_usage())
-        if was_behind and self._ledger.is_used:
+        if was_behind:
             self._usage.spool()
         self._write_due()
 
@@ -137,17 +137,18 @@ class Monitoring(Part):
         return self._writing.run(lambda: Deferred.fromCoroutine(self._write(is_last)))
 
     async def _write(self, is_last: bool) -> None:
-        # The ledger reports the database's problems, and the next call makes up for this one.
+        # The ledger reports each failure, and the next call makes up for it. One failure does not stop the other steps.
         with suppress(RemoteProtocolError):
             await self._usage.write()
         with suppress(RemoteProtocolError):
             while await self._presence.report(is_last=is_last):
                 pass
-            if self._is_running:
-                await self._record_failed_renewals()
-                for courier in self._couriers.values():
-                    courier.wake()
-                await self._tidy()
+        if self._is_running and self._ledger.health is not Health.UNREACHABLE:
+            for courier in self._couriers.values():
+                courier.wake()
+            for step in (self._record_failed_renewals, self._tidy):
+                with suppress(RemoteProtocolError):
+                    await step()
 
     async def _record_failed_renewals(self) -> None:
         issued = self._certificates.issued
@@ -156,16 +157,15 @@ class Monitoring(Part):
         self._failed_renewals &= failed.keys()
         for name, expires in sorted(failed.keys() - self._failed_renewals):
             problem = failed[name, expires]
-            await self._ledger.run(partial(record_failed_renewal, name=name, expires=expires, problem=problem))
+            await self._ledger.record(partial(record_failed_renewal, name=name, expires=expires, problem=problem))
             self._failed_renewals.add((name, expires))
 
     async def _tidy(self) -> None:
         now = self._node.clock.seconds()
         if now >= self._next_tidy:
-            self._next_tidy = now + _TIDY_INTERVAL
-            has_more, given_up = await self._ledger.run(_delete_old_rows)
-            if has_more:
-                self._next_tidy = now
+            self._next_tidy = now + _TIDY_INTERVAL / 60
+            has_more, given_up = await self._ledger.record(_delete_old_rows)
+            self._next_tidy = now if has_more else now + _TIDY_INTERVAL
             if given_up:
                 _log.warn(
                     "gave up {count} deliveries of events after three days; 'pico fleet events' still lists the events",
@@ -194,7 +194,7 @@ class Monitoring(Part):
             if self._node.config.cluster.join:
                 detail = "the nodes of a cluster need a common database; set database.url on every node"
                 raise RemoteProtocolError(409, "no shared database", detail)
-            await self._ledger.change(lambda transaction: None, create=True)
+            await self._ledger.change(ALL_TENANTS, lambda transaction: None, create=True)
 
     # Part
 
@@ -202,6 +202,7 @@ class Monitoring(Part):
         self._is_running = True
         self._usage_timer.set(usage.INTERVAL)
         self._write_in(_BATCHING)
+        self._usage.forget_old_files()
         self._start_notifying()
 
     def _start_notifying(self) -> None:
@@ -232,7 +233,7 @@ class Monitoring(Part):
         self._usage_timer.cancel()
         for courier in self._couriers.values():
             courier.stop()
-        if self._ledger.is_used:
+        if self._ledger.keeps_records:
             self._usage.add(self._collect_usage())
             self._usage.spool()
             with suppress(TimedOut):
@@ -247,7 +248,6 @@ def _fire(result: object, deferred: Deferred[None]) -> object:
 
 def _delete_old_rows(transaction: Transaction) -> tuple[bool, int]:
     """Return whether more rows are old, and the number of deliveries that were given up."""
-    transaction.lock()
     forget_former_agents(transaction)
     usage.forget_old_usage(transaction)
     return forget_old_events(transaction), give_up_old_deliveries(transaction)

@@ -37,6 +37,7 @@ from pico.node.ssh.interfaces import SSHUser
 from pico.node.ssh.messages import number, string
 from pico.node.ssh.stream import ChannelStream
 from pico.tunnel.endpoint import explain_whole_host, readable_name
+from pico.tunnel.handshake import is_valid_header_value
 
 #: Seconds that requests in flight have to finish when an SSH client leaves or the node shuts down.
 GRACE_PERIOD: Final = 30.0
@@ -208,7 +209,11 @@ class AgentMaker:
         """
         config = AgentConfig(
             listeners=(listener,),
-            connect=Connect(token=user.token, tenant_id=user.tenant, keepalive_interval=0.0),
+            connect=Connect(
+                token=user.token,
+                tenant_id=user.tenant if is_valid_header_value(user.tenant) else "",
+                keepalive_interval=0.0,
+            ),
             access_key=self._key_of(user) if listener.access else "",
             grace_period=GRACE_PERIOD,
         )

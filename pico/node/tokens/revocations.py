@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from statistics import median_low
 from typing import Final, NamedTuple
 
-from pico.base.names import MAX_NAME
+from pico.base.names import MAX_NAME, TENANT_RULE, is_tenant
 from pico.node.facts import FactKey, FactKind, Facts
 
 #: The maximum number of revoked subjects of one tenant, and of all tenants together.
@@ -36,8 +36,8 @@ class Subject(NamedTuple):
         """The reason why this subject cannot be revoked; empty if it can."""
         if not (self.name.strip() and _is_valid_name(self.name)):
             return f"the subject must have 1 to {MAX_NAME} bytes of printable text; list others in revoked_tokens"
-        if "/" in self.tenant or not _is_valid_name(self.tenant):
-            return f"the tenant must have at most {MAX_NAME} bytes of printable text, without a slash"
+        if not is_tenant(self.tenant):
+            return f"the tenant must have {TENANT_RULE}"
         return ""
 
 

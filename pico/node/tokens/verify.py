@@ -16,7 +16,7 @@ import msgspec
 from jwt import get_algorithm_by_name
 
 from pico.base.log.text import expression_of
-from pico.base.names import DEFAULT_TENANT, MAX_NAME, TenantId
+from pico.base.names import DEFAULT_TENANT, TENANT_RULE, TenantId, is_tenant
 from pico.config.text import format_duration
 from pico.errors import RemoteProtocolError, TokenExpired
 from pico.node.tokens.keys import ED25519_ALGORITHMS, Key
@@ -276,10 +276,8 @@ def _without_root(url: str) -> str:
 
 
 def _check_tenant(tenant: str, policy: Policy) -> None:
-    if len(tenant.encode()) > MAX_NAME or "/" in tenant or not (tenant.isprintable() or not tenant):
-        raise RemoteProtocolError(
-            401, "invalid token", f"pico.tenant must be at most {MAX_NAME} printable characters without a slash"
-        )
+    if not is_tenant(tenant):
+        raise RemoteProtocolError(401, "invalid token", f"pico.tenant must be {TENANT_RULE}")
     if tenant and policy.tenant is not None and tenant != policy.tenant:
         detail = f"pico.tenant is {tenant!r}, but the key is that of {policy.tenant!r}; remove the claim"
         raise RemoteProtocolError(401, "unknown tenant", detail)

@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 import json
-import os
 import random
-from pathlib import Path
 
 from msgspec.structs import replace
 from twisted.internet.protocol import Protocol, ServerFactory
-from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.assembly import Observers, Runtime, make_agent
 from pico.config import notify
 from pico.config.agent import AgentConfig, Connect, ListenerConfig
-from pico.config.fleet import DatabaseSettings
-from tests.node.fleet.support import Fleet, admin_token, json_of
+from tests.node.fleet.support import Fleet, FleetTestCase, admin_token, json_of
 from tests.node.server.clusters import KEY
 from tests.node.server.machines import Process
 from tests.node.server.support import UPSTREAM, Service
@@ -27,6 +23,7 @@ class Receiver(ServerFactory):
     """A webhook.
 
     :ivar respond: returns the status for an event; ``None`` for no response.
+    :ivar headers: further lines for each response.
     :ivar attempts: the events of all requests.
     """
 
@@ -34,6 +31,7 @@ class Receiver(ServerFactory):
 
     def __init__(self, host):
         self.respond = lambda event: 204
+        self.headers = b""
         self.attempts = []
         self._accepted = {}
         host.listenTCP(80, self)
@@ -53,7 +51,9 @@ class Receiver(ServerFactory):
         self.attempts.append(event)
         status = self.respond(event)
         if status is not None:
-            transport.write(b"HTTP/1.1 %d X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n" % status)
+            transport.write(
+                b"HTTP/1.1 %d X\r\nContent-Length: 0\r\nConnection: close\r\n%b\r\n" % (status, self.headers)
+            )
             transport.loseConnection()
         if status == 204:
             self._accepted.setdefault(event["id"], event)
@@ -98,17 +98,15 @@ class Appliance:
 
 
 class WatchedFleet(Fleet):
-    """A fleet with a receiver, whose nodes notice silent agents. Each node has its own link to the database."""
+    """A fleet with a receiver, whose nodes notice silent agents."""
 
-    def __init__(self, directory, names="a", seed=0, **settings):
-        super().__init__(directory, names, **{"secret_keys": (KEY.decode(),), **settings})
-        self.rng = random.Random(seed)
+    def __init__(self, directory, *arguments, **settings):
+        super().__init__(directory, *arguments, **{"secret_keys": (KEY.decode(),), **settings})
+        self.rng = random.Random(0)
         self.receiver = Receiver(self.host("receiver"))
 
     def configure(self, name, names, **settings):
-        self.connect_database(name)
-        database = DatabaseSettings(url=f"sqlite://{self.directory}/database-{name}/fleet.db")
-        settings = {"database": database, "notify": (notify.Receiver(url="http://receiver/"),), **settings}
+        settings = {"notify": (notify.Receiver(url="http://receiver/"),), **settings}
         config = super().configure(name, names, **settings)
         others = tuple(each for each in names if each != name)
         return replace(
@@ -127,15 +125,12 @@ class WatchedFleet(Fleet):
             machine.reload(cluster=replace(cluster, secret_keys=(KEY.decode()[::-1], KEY.decode())))
 
     def connect_database(self, *nodes):
-        self._link(nodes, "working")
+        for node in nodes:
+            self.store.set_link(node, works=True)
 
     def disconnect_database(self, *nodes):
-        self._link(nodes, "broken")
-
-    def _link(self, nodes, target):
         for node in nodes:
-            (self.directory / f"database-{node}").unlink(missing_ok=True)
-            (self.directory / f"database-{node}").symlink_to(target)
+            self.store.set_link(node, works=False)
 
     def ask(self, path, method="GET", *, node="a", tenant=""):
         """Send a request with all rights, for all tenants or for one."""
@@ -161,8 +156,7 @@ class WatchedFleet(Fleet):
         return [(each["name"], each["state"]) for each in self.call(f"/fleet/agents{query}", **options)["agents"]]
 
 
-class HistoryTestCase(SynchronousTestCase):
+class HistoryTestCase(FleetTestCase):
     def start(self, names="a", **settings):
-        self.patch(os, "fsync", lambda descriptor: None)  # No test cuts the power, and syncing is slow.
-        self.fleet = WatchedFleet(Path(self.mktemp()).absolute(), names, **settings)
+        self.fleet = self.make_fleet(names, WatchedFleet, **settings)
         return self.fleet

@@ -24,10 +24,11 @@ from pico.node.fleet.database.backup import copy_database
 from pico.node.fleet.membership.ledger import CHECK_INTERVAL
 from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH, TOKEN_PATH, Invitation, encode, signed_text
 from tests.log_events import keep_log_events
+from tests.node.fleet.databases import Interleaving, SQLiteFile
 from tests.node.server.clusters import KEY
 from tests.node.server.machines import Machine
 from tests.node.server.support import ADMIN, GOSSIP, UPGRADE, UPSTREAM, Client, Network, Service, request_bytes
-from tests.node.tokens.support import SECRET, sign
+from tests.node.tokens.support import NOW, SECRET, sign
 
 DAY = 86_400
 
@@ -66,19 +67,21 @@ class Device:
 
 
 class Fleet(Network):
-    """Nodes that require tokens from agents and operators. Several nodes share one SQLite file.
+    """Nodes that require tokens from agents and operators, and share a database.
 
     :ivar machines: by name. Requests go to the node "a" unless they name another node.
+    :ivar store: the database, such as a :class:`.SQLiteFile`.
     """
 
-    def __init__(self, directory: Path, names: str = "a", **settings: object) -> None:
+    def __init__(self, directory: Path, names: str = "a", store=None, interleaving=None, **settings: object) -> None:
         """:param settings: replace sections of each node's configuration, or ``secret_keys`` of ``cluster``."""
         super().__init__()
-        self.directory = directory
-        (directory / "working").mkdir(parents=True)
-        (directory / "broken/fleet.db").mkdir(parents=True)
-        (directory / "database").symlink_to("working")
-        self.database = DatabaseAddress(path=str(directory / "working/fleet.db"))
+        self.directory, self.interleaving = directory, interleaving
+        self.store = store or SQLiteFile(directory)
+        self.store.time_of_day = lambda: NOW + self.clock.seconds()
+        self.database = self.store.address
+        if interleaving is not None:
+            interleaving.fleet = self
         self.machines = {name: Machine(self, name, self.configure(name, names, **settings)) for name in names}
         for machine in self.machines.values():
             machine.start()
@@ -93,7 +96,7 @@ class Fleet(Network):
             upstream=Upstream(auth=TunnelAuth(hmac_secret_key=SECRET), keepalive_interval=0),
             admin=Admin(auth=AdminAuth(hmac_secret_key=SECRET), allow_control_from=("0.0.0.0/0",)),
             proxy=Proxy(wait_for_upstream=0),
-            database=DatabaseSettings(url=f"sqlite://{self.directory}/database/fleet.db"),
+            database=DatabaseSettings(url="" if "database" in settings else self.store.url_for(name)),
             fleet=FleetSettings(url=f"http://a:{UPSTREAM}"),
             state_dir=str(self.directory / name),
             grace_period=5,
@@ -173,8 +176,8 @@ class Fleet(Network):
     # The database and time
 
     def set_database(self, *, works: bool) -> None:
-        (self.directory / "database").unlink()
-        (self.directory / "database").symlink_to("working" if works else "broken")
+        for node in self.machines:
+            self.store.set_link(node, works=works)
         self.advance(CHECK_INTERVAL + 1)
 
     def back_up(self, name: str = "backup") -> DatabaseAddress:
@@ -202,10 +205,21 @@ class Fleet(Network):
 
 
 class FleetTestCase(SynchronousTestCase):
-    def make_fleet(self, names: str = "a", **settings: object) -> Fleet:
+    #: Whether transactions take time and overlap. Otherwise each runs at once.
+    interleaves = False
+
+    def make_store(self, directory, interleaving):
+        return SQLiteFile(directory)
+
+    def make_fleet(self, names: str = "a", kind: type[Fleet] = Fleet, seed: int = 0, **settings: object) -> Fleet:
         self.log = keep_log_events(self)
         self.patch(os, "fsync", lambda descriptor: None)  # No test cuts the power, and syncing is slow.
-        return Fleet(Path(self.mktemp()).absolute(), names, **settings)
+        directory = Path(self.mktemp()).absolute()
+        directory.mkdir()
+        interleaving = Interleaving(self, seed) if self.interleaves else None
+        fleet = kind(directory, names, self.make_store(directory, interleaving), interleaving, **settings)
+        fleet.rng = random.Random(seed)
+        return fleet
 
     def assert_refused(self, response: Client, status: int, error: str) -> None:
         self.assertEqual((response.status, json_of(response).get("error")), (status, error), response.body)

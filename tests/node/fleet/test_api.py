@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from urllib.parse import quote
+
 from pico.config.auth import ClientAuth
 from pico.config.fleet import FleetSettings
 from pico.config.proxy import Proxy
 from pico.config.server import Admin, Upstream
-from pico.node.fleet.api.callers import OPERATOR_KEY, key_file, operator_token, read_or_create
-from tests.node.fleet.support import FleetTestCase, admin_token, json_of
+from pico.node.fleet.api.callers import OPERATOR_KEY, operator_token
+from pico.node.fleet.membership.tokens import key_file, read_or_create
+from tests.node.fleet.support import Device, FleetTestCase, admin_token, json_of
 from tests.node.server.support import ADMIN
 from tests.node.tokens.support import NOW, SECRET, sign
 
@@ -50,7 +53,9 @@ class CallerTests(FleetTestCase):
         for tenant, is_named in (("", True), ("acme", False)):
             for method, path, body in (("POST", INVITATIONS, ALL), ("GET", "/fleet/agents", None)):
                 response = fleet.api(method, path, body, token=admin_token("fleet", endpoints=("*",), tenant=tenant))
-                self.assertEqual((response.status, b"fleet.db" in response.body), (503, is_named), (tenant, path))
+                self.assertEqual(
+                    (response.status, b"cannot use the database" in response.body), (503, is_named), (tenant, path)
+                )
 
     def test_token_bounds_what_it_can_invite_change_and_remove(self):
         fleet, token = self.make_fleet(), admin_token("fleet", endpoints=("shop-*",), tenant="acme")
@@ -110,6 +115,54 @@ class InputTests(FleetTestCase):
             self.assert_refused(fleet.api("GET", f"{INVITATIONS}?{query}"), 400, "invalid request")
         self.assertEqual([fleet.api("PUT", INVITATIONS).status, fleet.api("GET", "/fleet/x").status], [405, 404])
         self.assertEqual(json_of(fleet.api("GET", INVITATIONS))["invitations"], [])
+
+    def test_errors_name_the_field_and_its_rule_in_words(self):
+        fleet = self.make_fleet()
+        for change, detail in [
+            ({"endpoints": ["a", "a,b"]}, "endpoints[1]: must be up to 100 letters, digits"),
+            ({"name": "A"}, "name: must be up to 63 lowercase letters"),
+            ({"tenant": "a/b"}, "tenant: must be at most 255 bytes of printable text"),
+            ({"tenant": "ü" * 128}, "tenant: must be at most 255 bytes of printable text"),
+            ({"labels": {"a b": ""}}, "labels: each name must be a letter or digit"),
+            ({"url": "x"}, "url: must be an address such as"),
+        ]:
+            self.assertIn(detail, json_of(fleet.api("POST", INVITATIONS, {**ALL, **change}))["detail"])
+
+    def test_every_tenant_that_a_token_can_name_can_be_managed(self):
+        fleet = self.make_fleet()
+        for tenant in ("Acme Corp", "ada+shop@example.com", " Łódź? ", "50%'--"):
+            token = admin_token("fleet", endpoints=("*",), tenant=tenant)
+            made = fleet.api("POST", INVITATIONS, {**ALL, "name": "hq"}, token=token)
+            self.assertEqual(fleet.join(Device(json_of(made)["invitation"])).status, 200)
+            for method, path in (("GET", "usage"), ("GET", "agents/hq"), ("DELETE", "agents/hq")):
+                self.assertEqual(fleet.api(method, f"/fleet/{path}?tenant={quote(tenant)}").status, 200, tenant)
+
+    def test_repeated_request_with_an_idempotency_key_returns_the_same_invitation(self):
+        fleet, terms = self.make_fleet("ab"), {**ALL, "name": "hq"}
+        backup = fleet.back_up()
+
+        def invite(key="order-7", node="a", **changes):
+            return fleet.api("POST", INVITATIONS, {**terms, **changes}, f"Idempotency-Key: {key}", node=node)
+
+        first = json_of(invite())["invitation"]
+        self.assertEqual(fleet.join(Device(first)).status, 200)
+        again = json_of(invite(node="b"))
+        self.assertEqual((again["invitation"], again["state"]), (first, "used"))
+        self.assert_refused(invite(ports=True), 409, "idempotency key reused")
+        self.assert_refused(invite("x" * 256), 400, "invalid request")
+        self.assertNotEqual(json_of(invite(tenant="acme"))["invitation"], first)
+        fleet.advance(1)
+        fleet.restore(backup)
+        fleet.api("POST", "/fleet/database/accept")
+        self.assertEqual(invite().status, 201)
+        self.assert_refused(fleet.join(Device(first)), 403, "unknown invitation")
+
+    def test_invitation_warns_if_its_name_gives_it_another_agents_endpoint(self):
+        fleet, endpoints = self.make_fleet(), ["{name}", "{name}-api"]
+        fleet.member("plant", endpoints=endpoints)
+        for name, warns in (("plant-api", True), ("plant-2", False)):
+            made = json_of(fleet.api("POST", INVITATIONS, {"name": name, "endpoints": endpoints}))
+            self.assertEqual("the agent plant may serve plant-api too" in made["explanation"], warns)
 
     def test_pages_hold_each_invitation_once(self):
         fleet, names, after = self.make_fleet(), [], ""

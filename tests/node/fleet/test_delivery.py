@@ -2,26 +2,23 @@
 
 from __future__ import annotations
 
-import sqlite3
 from contextlib import closing
+from email.utils import formatdate
 
 from pico.config.notify import Receiver as Settings
 from pico.node.fleet.database.connection import make_connection
-from pico.node.fleet.history.delivery import RETRY_PERIOD, TIMEOUT
+from pico.node.fleet.database.transaction import Mode
+from pico.node.fleet.history.delivery import GONE_PAUSE, RETRY_PERIOD, TIMEOUT
 from pico.node.fleet.history.events import RETENTION, record_failed_renewal
 from tests.log_events import keep_log_events
 from tests.node.fleet.history import JOINED, HistoryTestCase, Receiver
+from tests.node.fleet.support import Device
 from tests.node.tokens.support import NOW
 
 REMOVED = "agent.removed"
 
 
 class DeliveryTests(HistoryTestCase):
-    def change(self, *statements):
-        with closing(sqlite3.connect(self.fleet.database.path)) as database, database:
-            for statement in statements:
-                database.execute(statement)
-
     def test_failed_delivery_holds_back_only_its_agent_and_survives_a_crash(self):
         fleet = self.start()
         fleet.receiver.respond = lambda event: 500 if event["data"]["name"] == "x" else 204
@@ -41,6 +38,41 @@ class DeliveryTests(HistoryTestCase):
         self.assertEqual(fleet.receiver.types("x"), [JOINED, REMOVED])
         self.assertIn(attempts[0], fleet.receiver.events)
         self.assertEqual(fleet.call("/status/cluster/problems"), [])
+
+    def test_receiver_that_asks_for_a_pause_or_is_gone_gets_no_event_from_any_node_meanwhile(self):
+        in_ten_minutes = formatdate(NOW + 620, usegmt=True).encode()
+        for status, retry_after, pause in [(429, b"300", 300), (503, in_ten_minutes, 600), (410, b"", GONE_PAUSE)]:
+            fleet = self.start("ab")
+            fleet.receiver.respond = lambda event, status=status: status
+            fleet.receiver.headers = b"Retry-After: %b\r\n" % retry_after
+            fleet.device("x")
+            fleet.advance(5)
+            fleet.device("y")
+            fleet.receiver.respond = lambda event: 204
+            for _ in range(5):
+                fleet.skip(pause / 5 - 6)
+            self.assertEqual(len(fleet.receiver.attempts), 1, status)
+            fleet.advance(60)
+            self.assertEqual([fleet.receiver.types(name)[:1] for name in "xy"], [[JOINED]] * 2, status)
+
+    def test_unreachable_receiver_is_tried_less_and_less_often_however_many_events_wait(self):
+        fleet = self.start(notify=(Settings(url="http://receiver/", format="ntfy"),))
+        invitation, connections = fleet.invite(uses=20), []
+        fleet.receiver.buildProtocol = connections.append
+        for _ in range(20):
+            fleet.join(Device(invitation))
+        fleet.advance(300)
+        self.assertIn(len(connections), range(4, 8))
+
+    def test_successful_test_ends_a_pause(self):
+        fleet = self.start()
+        fleet.receiver.respond = lambda event: 410
+        fleet.device("x")
+        fleet.advance(10)
+        fleet.receiver.respond = lambda event: 204
+        fleet.call("/fleet/notify/test", "POST")
+        fleet.advance(10)
+        self.assertEqual(fleet.receiver.types("x"), [JOINED])
 
     def test_each_event_is_sent_once_by_a_cluster(self):
         fleet = self.start("abc")
@@ -83,8 +115,8 @@ class DeliveryTests(HistoryTestCase):
         for name in "xy":
             fleet.device(name)
         first = fleet.call("/fleet/events")["events"][0]["cursor"]
-        self.change(
-            f"UPDATE deliveries SET queued = queued - {RETRY_PERIOD} + 3600 * (event > {first})",
+        fleet.store.execute(
+            f"UPDATE deliveries SET queued = queued - {RETRY_PERIOD} + CASE WHEN event > {first} THEN 3600 ELSE 0 END",
             f"UPDATE events SET recorded = recorded - {RETENTION} WHERE number = {first}",
         )
         fleet.advance(400)
@@ -98,7 +130,7 @@ class DeliveryTests(HistoryTestCase):
         fleet = self.start()
         with closing(make_connection(fleet.database, lambda: NOW)) as connection:
             for expires in ("2027-02-01", "2027-02-01", "2027-04-01"):
-                with connection.transaction() as transaction:
+                with connection.transaction(Mode.RECORD) as transaction:
                     record_failed_renewal(transaction, "example.com", expires, "refused")
         events = fleet.call("/fleet/events")["events"]
         self.assertEqual([event["data"]["expires"] for event in events], ["2027-02-01", "2027-04-01"])

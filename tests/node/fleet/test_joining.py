@@ -140,14 +140,13 @@ class GuardTests(FleetTestCase):
             self.fleet.post(JOIN_PATH, self.device.proof(challenge, joins=True)), 401, "invalid challenge"
         )
 
-    def test_address_that_guesses_cannot_join_for_a_while_but_can_renew(self):
+    def test_address_that_guesses_is_told_to_wait_but_its_neighbours_join_and_renew(self):
         member, _ = self.fleet.member("other")
         text = self.device.invitation.format()
         statuses = [self.fleet.join(Device(text), secret=str(guess)).status for guess in range(2 * MAX_GUESSES)]
         self.assertEqual((statuses[0], statuses[-1]), (403, 429))
         self.assertLessEqual(statuses.count(403), MAX_GUESSES + 2)
         self.assertEqual(self.fleet.renew(member).status, 200)
-        self.fleet.skip(60)
         self.assertEqual(self.fleet.join(self.device).status, 200)
 
     def test_one_key_cannot_ask_without_end(self):

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import sqlite3
-from contextlib import closing
-
 from pico.config.agent import HealthConfig, ListenerConfig
 from pico.node.fleet.database.schema import TABLES
 from pico.node.fleet.history.absences import DAMPING_BURST, DAMPING_INTERVAL
@@ -97,8 +94,7 @@ class PresenceTests(HistoryTestCase):
         fleet.advance(60)
 
         def rows():
-            with closing(sqlite3.connect(fleet.database.path)) as database:
-                return {name: database.execute(f"SELECT * FROM {name}").fetchall() for name in TABLES}
+            return {name: fleet.store.execute(f"SELECT * FROM {name}") for name in TABLES}
 
         before = rows()
         tokens = (fleet.directory / "x.json").read_text()

@@ -6,7 +6,8 @@ import shutil
 from pathlib import Path
 
 from pico.config.fleet import DatabaseSettings, FleetSettings
-from pico.node.fleet.membership.ledger import CHECK_INTERVAL, MARK_FILE
+from pico.node.fleet.membership.ledger import CHECK_INTERVAL
+from pico.node.fleet.membership.mark import MARK_FILE
 from tests.node.fleet.support import DAY, Device, FleetTestCase, admin_token, json_of
 
 
@@ -70,6 +71,20 @@ class RemovalTests(FleetTestCase):
         self.fleet.advance(CHECK_INTERVAL + 2)
         self.assert_gone()
 
+    def test_removal_withdraws_the_invitations_for_the_name_even_if_nobody_has_joined(self):
+        fleet = self.fleet
+        for name, joins, works in [("a", True, True), ("b", False, True), ("c", True, False), ("d", False, False)]:
+            spare, other_tenant = Device(fleet.invite(name)), Device(fleet.invite(name, tenant="acme"))
+            if joins:
+                fleet.member(name)
+            fleet.set_database(works=works)
+            self.assertEqual(fleet.api("DELETE", f"/fleet/agents/{name}").status, 200)
+            fleet.set_database(works=True)
+            self.assert_refused(fleet.join(spare), 403, "invitation withdrawn")
+            later = Device(fleet.invite(name))
+            fleet.restart()
+            self.assertEqual([fleet.join(each).status for each in (other_tenant, later)], [200, 200])
+
     def test_token_with_bounds_cannot_remove_without_the_database(self):
         self.fleet.set_database(works=False)
         response = self.fleet.api("DELETE", "/fleet/agents/hq", token=admin_token("fleet", endpoints=("x",)))
@@ -114,7 +129,7 @@ class RestoreTests(FleetTestCase):
         self.assertIn("pico database accept", json_of(self.fleet.api("GET", "/fleet/database"))["problem"])
         self.assertEqual(self.fleet.tunnel(self.kept_token).status, 101)
         accepted = json_of(self.fleet.api("POST", "/fleet/database/accept"))
-        self.assertEqual(accepted, {"lost_changes": 2, "withdrawn_invitations": 1, "removed_agents": ["removed"]})
+        self.assertEqual(list(accepted.values()), [2, 1, ["removed"], []])
         self.assertEqual(self.fleet.renew(self.kept, node="b").status, 200)
         self.assert_refused(self.fleet.renew(self.removed), 410, "agent removed")
         self.assert_refused(self.fleet.join(Device(self.invitation)), 403, "invitation withdrawn")
@@ -131,6 +146,45 @@ class RestoreTests(FleetTestCase):
             self.fleet.advance(0.5)
             self.assertEqual(self.fleet.get(node="b").status, 200)
         self.assertEqual((bool(tunnel.lost), self.fleet.tunnel(token).status), (True, 401))
+
+    def test_whatever_was_taken_away_stays_away_after_a_restore_a_year_later(self):
+        fleet, many = self.fleet, [f"{number}-{'x' * 90}" for number in range(4)]
+        changes = {
+            "narrowed": ({"endpoints": ["web", "billing"]}, [{"endpoints": ["web"]}], ["web"]),
+            "patterns": ({"endpoints": ["a-*", "db"]}, [{"endpoints": ["*"]}, {"endpoints": ["a-1"]}], ["a-1"]),
+            "widened": ({"endpoints": ["web"]}, [{"endpoints": ["*"]}], ["web"]),
+            "long": ({"endpoints": many}, [{"endpoints": many[1:]}], many[1:3]),
+            "closed": ({"ports": True}, [{"ports": False}, {"private": True}], ["*"]),
+        }
+        for name, (terms, _, _) in changes.items():
+            fleet.member(name, **terms)
+        backup = fleet.back_up()
+        fleet.member("kept", replace=True)
+        for name, (_, steps, _) in changes.items():
+            for step in steps:
+                self.assertEqual(fleet.api("PATCH", f"/fleet/agents/{name}", step).status, 200)
+        fleet.skip(365 * DAY)
+        fleet.restart()
+        fleet.restore(backup)
+        accepted = json_of(fleet.api("POST", "/fleet/database/accept"))
+        self.assertEqual(accepted["removed_agents"], ["kept"])
+        self.assertEqual(sorted(accepted["restricted_agents"]), ["closed", "long", "narrowed", "patterns"])
+        for name, (_, _, endpoints) in changes.items():
+            agent = json_of(fleet.api("GET", f"/fleet/agents/{name}"))
+            self.assertEqual(
+                (agent["endpoints"], agent["ports"], agent["private"]), (endpoints, False, name == "closed")
+            )
+        self.assert_refused(fleet.renew(self.kept), 410, "agent removed")
+
+    def test_node_that_has_not_heard_of_a_change_notices_that_the_copy_command_has_undone_it(self):
+        invitation, backup = self.fleet.invite("unheard"), self.fleet.back_up()
+        self.fleet.set_link(works=False)
+        self.fleet.store.set_link("b", works=False)
+        self.assertEqual(self.fleet.join(Device(invitation)).status, 200)
+        self.fleet.restore(backup)
+        self.fleet.restore(backup)
+        self.fleet.store.set_link("b", works=True)
+        self.assert_refused(self.fleet.join(Device(invitation), node="b"), 503, "database restored")
 
     def test_node_with_a_damaged_count_learns_it_from_another_node(self):
         (self.fleet.directory / "b" / MARK_FILE).write_text("{")
@@ -174,6 +228,10 @@ class RestoreTests(FleetTestCase):
     def test_current_backup_needs_no_acceptance(self):
         self.fleet.restore(self.fleet.back_up())
         self.assertEqual(self.fleet.renew(self.kept).status, 200)
+
+
+class DeletedFileTests(FleetTestCase):
+    setUp, assert_distrusted = RestoreTests.setUp, RestoreTests.assert_distrusted
 
     def test_deleted_database_is_not_replaced_by_an_empty_one(self):
         for path in self.fleet.directory.glob("working/*"):

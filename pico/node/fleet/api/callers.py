@@ -13,7 +13,7 @@ from typing import Final
 
 import attrs
 
-from pico.base.names import DEFAULT_TENANT, authorization_of
+from pico.base.names import DEFAULT_TENANT, TENANT_RULE, authorization_of, is_tenant
 from pico.config.addresses import is_local
 from pico.errors import RemoteProtocolError
 from pico.net.pages.routes import REBOUND, is_rebound
@@ -63,6 +63,8 @@ class Caller:
 
     def tenant_for(self, named: str) -> str:
         """Return the tenant that a request is about, which by default is the token's tenant."""
+        if not is_tenant(named):
+            raise RemoteProtocolError(409, "invalid tenant", f"tenant: must be {TENANT_RULE}")
         if self.tenant and named not in ("", self.tenant):
             raise RemoteProtocolError(403, "not permitted", f"the token is only for the tenant {self.tenant!r}")
         return named or self.tenant

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import hmac
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from hashlib import sha256
+from itertools import permutations
 from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
@@ -11,8 +14,8 @@ import msgspec
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import Caller
 from pico.node.fleet.api.listing import get_agent
-from pico.node.fleet.api.routes import AgentName, Arguments, Limit, Route, TenantName
-from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.api.routes import AgentName, Arguments, Limit, Route, TenantName, matching
+from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.invitations import (
     NAME,
     InvitationRecord,
@@ -23,21 +26,28 @@ from pico.node.fleet.membership.invitations import (
     hash_of,
     random_text,
     select_invitations,
+    withdraw_invitations,
 )
 from pico.node.fleet.membership.ledger import Ledger
-from pico.node.fleet.membership.records import Time, find_agent, full_name, time_of
+from pico.node.fleet.membership.records import Time, find_agent, full_name, stored_as, time_of
+from pico.node.fleet.membership.tokens import MemberTokens
 from pico.wire.fleet import Invitation as InvitationText
+from pico.wire.fleet import encode
+
+_ENDPOINT_RULE: Final = "up to 100 letters, digits and the characters _ . - *, and may contain {name}"
 
 #: The bounds keep a token below the size that nodes accept.
 EndpointList = Annotated[
-    list[Annotated[str, msgspec.Meta(pattern=r"^([A-Za-z0-9_.*-]|\{name\}){1,100}\Z", max_length=100)]],
+    list[Annotated[str, matching(r"([A-Za-z0-9_.*-]|\{name\}){1,100}", _ENDPOINT_RULE, max_length=100)]],
     msgspec.Meta(
         min_length=1,
         max_length=20,
         description="Names and patterns of endpoints. `*` matches any text, and `{name}` is the agent's name.",
     ),
 ]
-LabelName = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}\Z")]
+LabelName = Annotated[
+    str, matching("[A-Za-z0-9][A-Za-z0-9_.-]{0,62}", "a letter or digit, and up to 62 more of these or of _ . -")
+]
 LabelValue = Annotated[str, msgspec.Meta(max_length=255)]
 MAX_LABELS: Final = 20
 
@@ -72,20 +82,22 @@ class InvitationRequest(Arguments, frozen=True):
     tenant: TenantName = ""
     labels: Annotated[dict[LabelName, LabelValue], msgspec.Meta(max_length=MAX_LABELS)] = {}
     ports: Annotated[bool, msgspec.Meta(description="Whether the agent may get public TCP and UDP ports.")] = False
+    private: Annotated[bool, msgspec.Meta(description="Whether only clients with a token reach the agent.")] = False
     uses: Annotated[int, msgspec.Meta(ge=1, le=1_000_000, description="How many agents may join.")] = 1
     expires_in: Annotated[int, msgspec.Meta(ge=1, le=_MAX_LIFETIME, description="In seconds.")] = DEFAULT_LIFETIME
     ephemeral: Annotated[bool, msgspec.Meta(description="Whether to forget an agent after a day offline.")] = False
     replace: Annotated[bool, msgspec.Meta(description="Whether to replace the agent that has this name.")] = False
     url: Annotated[
         str,
-        msgspec.Meta(
-            pattern=r"^(https?://([A-Za-z0-9.-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{1,5})?(/[A-Za-z0-9_.~/-]{0,99})?)?\Z",
+        matching(
+            r"(https?://([A-Za-z0-9.-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{1,5})?(/[A-Za-z0-9_.~/-]{0,99})?)?",
+            "an address such as https://pico.example.com",
             description="The address at which the agent reaches the nodes, if they do not know it.",
         ),
     ] = ""
 
 
-class Invitation(msgspec.Struct):
+class Invitation(msgspec.Struct, kw_only=True):
     """An invitation, without its secret."""
 
     id: str
@@ -101,9 +113,10 @@ class Invitation(msgspec.Struct):
     used: int
     created: Time
     expires: Time
+    private: bool = False
 
 
-class NewInvitation(Invitation):
+class CreatedInvitation(Invitation, kw_only=True):
     """An invitation that has just been created."""
 
     invitation: Annotated[str, msgspec.Meta(description="The argument of `pico join`. It cannot be shown again.")]
@@ -121,32 +134,47 @@ class InvitationPage(msgspec.Struct):
 
 class InvitationFilter(Arguments, frozen=True):
     tenant: TenantName = ""
-    after: Annotated[str, msgspec.Meta(pattern=r"^[a-z0-9]{0,32}\Z")] = ""
+    after: Annotated[str, matching("[a-z0-9]{0,32}", "the field next of the previous page")] = ""
     limit: Limit = 100
 
 
 class InvitationID(Arguments, frozen=True):
-    id: Annotated[str, msgspec.Meta(pattern=r"^[a-z0-9]{1,32}\Z")]
+    id: Annotated[str, matching("[a-z0-9]{1,32}", "the ID of an invitation")]
+
+
+class Retry(Arguments, frozen=True):
+    idempotency_key: Annotated[
+        str,
+        matching(
+            "[ -~]{0,255}",
+            "up to 255 characters of printable ASCII",
+            description="A request that is repeated with the same key returns the first request's invitation.",
+        ),
+    ] = ""
 
 
 class Inviting:
     """Handles the API routes that create, list and withdraw invitations."""
 
-    def __init__(self, ledger: Ledger, terms_of: Callable[[str, Sequence[str], str], Terms]) -> None:
-        """:param terms_of: takes an invitation's tenant, endpoints and URL. It raises :class:`RemoteProtocolError` if
-        the node's settings do not allow the invitation.
+    def __init__(
+        self, ledger: Ledger, tokens: MemberTokens, terms_of: Callable[[str, Sequence[str], str, bool], Terms]
+    ) -> None:
+        """:param terms_of: takes an invitation's tenant, endpoints, URL and whether it is private. It raises
+        :class:`RemoteProtocolError` if the node's settings do not allow the invitation.
         """
         self._ledger = ledger
+        self._tokens = tokens
         self._terms_of = terms_of
+        key = {"idempotency_key": "Idempotency-Key"}
         self.routes = [
-            Route("POST", "/fleet/invitations", self.invite, NewInvitation, body=InvitationRequest, status=201),
+            Route("POST", "/fleet/invitations", self.invite, CreatedInvitation, Retry, InvitationRequest, 201, key),
             Route("GET", "/fleet/invitations", self.list_invitations, InvitationPage, InvitationFilter),
             Route("DELETE", "/fleet/invitations/{id}", self.withdraw, Invitation, InvitationID),
         ]
 
-    async def invite(self, caller: Caller, _: Arguments, wanted: InvitationRequest) -> NewInvitation:
+    async def invite(self, caller: Caller, retry: Retry, wanted: InvitationRequest) -> CreatedInvitation:
         """Create an invitation."""
-        tenant, name, secret = caller.tenant_for(wanted.tenant), wanted.name or "", secrets.token_urlsafe(24)
+        tenant, name = caller.tenant_for(wanted.tenant), wanted.name or ""
         is_named = bool(name) and wanted.uses == 1
         for pattern in wanted.endpoints:
             check_pattern(pattern)
@@ -154,55 +182,45 @@ class Inviting:
         caller.check(widest, wanted.ports)
         if wanted.replace and not is_named:
             raise RemoteProtocolError(409, "nothing to replace", "replacing needs the agent's name, and a single use")
-        terms = self._terms_of(tenant, widest, wanted.url)
+        self._terms_of(tenant, widest, wanted.url, wanted.private)
         self._ledger.check_shared()
+        key = retry.idempotency_key
+        invitation_id = sha256(f"{tenant}/{key}".encode()).hexdigest()[:20] if key else random_text(12)
+        # The database has only the hash of a secret, so a secret that must be shown again is derived. It depends on the
+        # time of creation, so that a key cannot revive an invitation that was used, and then deleted or lost.
+        request = msgspec.json.encode(msgspec.structs.replace(wanted, tenant=tenant), order="sorted").decode()
+        seeds = self._tokens.derive_secrets(f"{invitation_id} {request}") if key else [secrets.token_hex(32)]
 
-        def add(transaction: Transaction) -> tuple[Invitation, str]:
-            replaced = get_agent(transaction, tenant, name) if wanted.replace else None
-            if replaced is not None:
-                caller.check(replaced.endpoints, replaced.ports)
-            elif is_named and find_agent(transaction, tenant, name) is not None:
-                detail = f"{full_name(tenant, name)} has joined already; choose another name, or use --replace"
-                raise RemoteProtocolError(409, "name taken", detail)
-            record = InvitationRecord(
-                id=random_text(12),
-                hash=hash_of(secret),
-                tenant=tenant,
-                name=name,
-                endpoints=wanted.endpoints,
-                labels=wanted.labels or (replaced.labels if replaced is not None else {}),
-                ports=wanted.ports,
-                ephemeral=wanted.ephemeral,
-                replaces=replaced.id if replaced is not None else "",
-                uses=wanted.uses,
-                used=0,
-                created=transaction.now,
-                expires=transaction.now + wanted.expires_in,
-            )
-            add_invitation(transaction, record)
-            return _describe(record, transaction.now), transaction.id
+        def add(transaction: Transaction) -> tuple[Invitation, str, str, list[str]]:
+            found = select_invitations(transaction, "id = ?", invitation_id)
+            record = found[0] if found else _add(transaction, caller, wanted, invitation_id, seeds[0])
+            for secret in (_secret(seed, record.created) for seed in seeds):
+                if stored_as(hash_of(secret), private=record.private) == record.hash:
+                    overlaps = list(_overlaps(transaction, record)) if is_named else []
+                    return _describe(record, transaction.now), transaction.id, secret, overlaps
+            detail = f"the invitation {record.id} was created with this Idempotency-Key by another request"
+            raise RemoteProtocolError(409, "idempotency key reused", f"{detail}; use a new key")
 
-        invitation, database = await self._ledger.change(add, create=True)
-        return NewInvitation(
+        invitation, database, secret, overlaps = await self._ledger.change(tenant, add, create=True)
+        terms = self._terms_of(tenant, widest, wanted.url, invitation.private)
+        return CreatedInvitation(
             **msgspec.structs.asdict(invitation),
             invitation=InvitationText(terms.url, database, secret, terms.ca).format(),
             url=terms.url,
             reachable_by=terms.reach,
-            explanation=terms.explanation,
+            explanation=" ".join([terms.explanation, *overlaps[:1]]),
         )
 
     async def list_invitations(self, caller: Caller, wanted: InvitationFilter) -> InvitationPage:
         """List the invitations, without their secrets."""
         tenant = caller.tenant_for(wanted.tenant)
         self._ledger.check_shared()
-        condition, values = ("tenant = ? AND ", [tenant]) if tenant else ("", [])
 
         def select(transaction: Transaction) -> list[Invitation]:
-            page = f"{condition}id > ? ORDER BY id LIMIT ?"
-            found = select_invitations(transaction, page, *values, wanted.after, wanted.limit + 1)
+            found = select_invitations(transaction, "id > ? ORDER BY id LIMIT ?", wanted.after, wanted.limit + 1)
             return [_describe(each, transaction.now) for each in found]
 
-        found = await self._ledger.run(select, read_only=True) if self._ledger.is_used else []
+        found = await self._ledger.read(tenant, select) if self._ledger.is_used else []
         return InvitationPage(found[: wanted.limit], found[-2].id if len(found) > wanted.limit else None)
 
     async def withdraw(self, caller: Caller, named: InvitationID) -> Invitation:
@@ -213,18 +231,67 @@ class Inviting:
             raise missing
 
         def withdraw(transaction: Transaction) -> Invitation:
-            transaction.lock()
             record = next(iter(select_invitations(transaction, "id = ?", named.id)), None)
-            if record is None or caller.tenant not in ("", record.tenant):
+            if record is None:
                 raise missing
-            caller.check(_widest(record.endpoints, record.name, record.uses), record.ports)
-            if record.state(transaction.now) == "open":
-                transaction.execute("UPDATE invitations SET withdrawn = ? WHERE id = ?", transaction.now, record.id)
-                transaction.count_change()
+            check_invitation(caller, record)
+            if withdraw_invitations(transaction, "id = ?", record.id):
                 record = msgspec.structs.replace(record, withdrawn=transaction.now)
             return _describe(record, transaction.now)
 
-        return await self._ledger.change(withdraw)
+        return await self._ledger.change(caller.tenant, withdraw)
+
+
+def _add(
+    transaction: Transaction, caller: Caller, wanted: InvitationRequest, invitation_id: str, seed: str
+) -> InvitationRecord:
+    tenant, name = transaction.tenant, wanted.name or ""
+    replaced = get_agent(transaction, tenant, name) if wanted.replace else None
+    if replaced is not None:
+        caller.check(replaced.endpoints, replaced.ports)
+    elif name and wanted.uses == 1 and find_agent(transaction, tenant, name) is not None:
+        detail = f"{full_name(tenant, name)} has joined already; choose another name, or use --replace"
+        raise RemoteProtocolError(409, "name taken", detail)
+    private = wanted.private or (replaced is not None and replaced.private)
+    record = InvitationRecord(
+        id=invitation_id,
+        hash=stored_as(hash_of(_secret(seed, transaction.now)), private=private),
+        tenant=tenant,
+        name=name,
+        endpoints=wanted.endpoints,
+        labels=wanted.labels or (replaced.labels if replaced is not None else {}),
+        ports=wanted.ports,
+        ephemeral=wanted.ephemeral,
+        replaces=replaced.id if replaced is not None else "",
+        uses=wanted.uses,
+        used=0,
+        created=transaction.now,
+        expires=transaction.now + wanted.expires_in,
+    )
+    add_invitation(transaction, record)
+    return record
+
+
+def _secret(seed: str, created: float) -> str:
+    return encode(hmac.digest(seed.encode(), f"{created:.3f}".encode(), "sha256"))[:32]
+
+
+def _overlaps(transaction: Transaction, record: InvitationRecord) -> Iterator[str]:
+    """Warn of the agents that have one of a named invitation's endpoints, as ``plant`` has ``plant-api`` if the
+    patterns are ``{name}`` and ``{name}-api``.
+    """
+    patterns = [each for each in record.endpoints if NAME in each]
+    for own, other in permutations(patterns, 2):
+        endpoint, (before, _, after) = own.replace(NAME, record.name), other.partition(NAME)
+        name = endpoint.removeprefix(before).removesuffix(after)
+        agent = find_agent(transaction, record.tenant, name) if other.replace(NAME, name) == endpoint else None
+        if agent is not None and name != record.name and endpoint in agent.endpoints:
+            yield f"Warning: the agent {agent.full_name} may serve {endpoint} too, so the two would share its clients."
+
+
+def check_invitation(caller: Caller, record: InvitationRecord) -> None:
+    """Refuse a request about an invitation that has permissions which the caller lacks."""
+    caller.check(_widest(record.endpoints, record.name, record.uses), record.ports)
 
 
 def _widest(endpoints: Sequence[str], name: str, uses: int) -> list[str]:
@@ -242,6 +309,7 @@ def _describe(record: InvitationRecord, now: float) -> Invitation:
         endpoints=record.endpoints,
         labels=record.labels,
         ports=record.ports,
+        private=record.private,
         ephemeral=record.ephemeral,
         replace=bool(record.replaces),
         uses=record.uses,

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import unicodedata
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from typing import Annotated, Any, Final, Literal, NamedTuple
+from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
 
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import Caller
-from pico.node.fleet.api.routes import AgentName, Arguments, Limit, Route, TenantName
-from pico.node.fleet.database.connection import Row, Transaction
+from pico.node.fleet.api.routes import AgentName, Arguments, Limit, PlainText, Route, TenantName
+from pico.node.fleet.database.transaction import Row, Transaction
 from pico.node.fleet.history.events import Event, select_events
 from pico.node.fleet.history.presence import open_tunnels
 from pico.node.fleet.membership.ledger import Ledger
@@ -20,12 +21,10 @@ from pico.node.fleet.membership.records import (
     find_agent,
     from_columns,
     full_name,
+    is_private,
     time_of,
     to_column,
 )
-
-#: Text without control characters, which PostgreSQL cannot store and no name contains.
-PlainText = Annotated[str, msgspec.Meta(pattern=r"^[^\x00-\x1f]*\Z", max_length=1000)]
 
 #: The number of events that are shown with an agent.
 _RECENT_EVENTS: Final = 50
@@ -35,9 +34,9 @@ _NAMED: Final = 3
 
 #: The joined agents and the connected guests, with the columns of :class:`ListedAgent`.
 _LISTED: Final = """(
-    SELECT agent AS id, presence.tenant, presence.name, coalesce(endpoints, '[]'), coalesce(labels, '{}'),
+    SELECT agent AS id, presence.tenant, presence.name, coalesce(endpoints, '[]'), coalesce(labels, '{}') AS labels,
         coalesce(ports, 0), coalesce(ephemeral, 0) AS ephemeral, presence.host, presence.system, presence.version,
-        agents.joined, online, since, address, serves, machines
+        coalesce(key, ''), agents.joined, online, since, address, serves, machines
     FROM presence LEFT JOIN agents ON agents.id = agent
     WHERE removed IS NULL AND (agents.id IS NOT NULL OR (presence.joined = 0 AND online = 1))
 ) AS listed"""
@@ -46,7 +45,7 @@ _LISTED: Final = """(
 _Condition = tuple[str, *tuple[object, ...]]
 
 
-class _Described(msgspec.Struct):
+class _Described(msgspec.Struct, kw_only=True):
     id: Annotated[str, msgspec.Meta(description="The subject of the agent's tokens, which is never reused.")]
     tenant: str
     name: str
@@ -57,15 +56,18 @@ class _Described(msgspec.Struct):
     host: str
     system: str
     version: str
+    private: Annotated[bool, msgspec.Meta(description="Whether only clients with a token can reach the endpoints.")] = (
+        False
+    )
 
 
-class Agent(_Described):
+class Agent(_Described, kw_only=True):
     """An agent that has joined the fleet."""
 
     joined: Time
 
 
-class ListedAgent(_Described):
+class ListedAgent(_Described, kw_only=True):
     """An agent and its state."""
 
     joined: Annotated[
@@ -95,7 +97,7 @@ class Tunnel(msgspec.Struct):
     rtt_ms: Annotated[float | None, msgspec.Meta(description="The round-trip time soon after the tunnel opened.")]
 
 
-class AgentDetails(ListedAgent):
+class AgentDetails(ListedAgent, kw_only=True):
     """An agent, its tunnels to all nodes, and its most recent events, the newest first."""
 
     tunnels: list[Tunnel]
@@ -129,7 +131,8 @@ class NamedAgent(Arguments, frozen=True):
 class Summary(NamedTuple):
     """The joined agents that need attention.
 
-    :ivar offline: the number of agents that are offline, except for ephemeral agents. ``names`` has the most recent.
+    :ivar offline: the number of agents that have been online and are offline now, except for ephemeral agents.
+        ``names`` has the most recent.
     :ivar copied: some of the agents that are connected from several machines.
     """
 
@@ -152,17 +155,17 @@ def get_agent(transaction: Transaction, tenant: str, name: str) -> AgentRecord:
     return agent
 
 
-def _listed(row: Row) -> ListedAgent:
+def _listed(transaction: Transaction, row: Row) -> ListedAgent:
     *described, joined, online, since, address, serves, machines = row
-    names = _Described.__struct_fields__
-    fields: dict[str, Any] = dict(zip(names, from_columns(names, tuple(described)), strict=True))
+    fields = from_columns(transaction, "agent", _Described.__struct_fields__, tuple(described))
+    fields["private"] = is_private(fields["private"])
     return ListedAgent(
         **fields,
         joined=None if joined is None else time_of(joined),
         state="online" if online else "offline",
         since=None if since is None else time_of(since),
         address=address,
-        serves=msgspec.json.decode(serves),
+        serves=transaction.decode(serves, list[str], f"the presence of the agent {row[0]}"),
         machines=machines,
     )
 
@@ -172,31 +175,23 @@ def _join(operator: str, conditions: Sequence[_Condition]) -> _Condition:
 
 
 def _conditions(tenant: str, wanted: AgentFilter) -> Iterator[_Condition]:
-    own: list[_Condition] = [("tenant = ?", tenant)] if tenant else []
-
-    def among(*sources: tuple[str, Sequence[_Condition]]) -> _Condition:
-        """Scan each table once, and keep the database from looking up each match, which would take much longer."""
-        selects = [_join(" WHERE ", [(f"SELECT {table}",), _join(" AND ", [*own, *each])]) for table, each in sources]
-        query, *values = _join(" UNION ALL ", selects)
-        return f"id || '' IN ({query})", *values
-
-    yield from own
+    """Yield conditions that each concern one row, so that a page costs only the rows up to its end."""
     if wanted.state:
         yield "online = ?", int(wanted.state == "online")
     if wanted.version:
-        yield among(("agent FROM presence", [("version = ?", wanted.version)]))
-    if wanted.label:
-        yield among(("id FROM agents", list(map(_has_label, wanted.label))))
-    if wanted.search:
-        pattern = "%" + wanted.search.replace("!", "!!").replace("%", "!%").replace("_", "!_") + "%"
-        texts, like = "tenant || '/' || name || ' ' || host || ' ' || address || serves", "LIKE lower(?) ESCAPE '!'"
-        yield among(
-            ("agent FROM presence", [(f"lower({texts}) {like}", pattern)]),
-            ("id FROM agents", [(f"""lower(replace(labels, '":"', '=')) {like}""", pattern)]),
-        )
-    online, last_tenant, last_id, last_name = [*wanted.after.split("/", 3), "", "", ""][:4]
+        yield "version = ?", wanted.version
+    yield from map(_has_label, wanted.label)
+    if search := wanted.search.strip():
+        texts = """tenant || '/' || name || ' ' || host || ' ' || address || serves || replace(labels, '":"', '=')"""
+        forms = {unicodedata.normalize(form, search) for form in ("NFC", "NFD")}
+        patterns = ["%" + each.replace("!", "!!").replace("%", "!%").replace("_", "!_") + "%" for each in forms]
+        yield "(" + " OR ".join([f"lower({texts}) LIKE lower(?) ESCAPE '!'"] * len(patterns)) + ")", *patterns
     if wanted.after:
-        yield "(online, tenant, name, id) > (?, ?, ?, ?)", int(online == "1"), last_tenant, last_name, last_id
+        online, last_tenant, last_id, last_name = [*wanted.after.split("/", 3), "", "", ""][:4]
+        last = {"online": int(online == "1"), "tenant": last_tenant, "name": last_name, "id": last_id}
+        # An index can continue at the cursor only if the comparison leaves out the columns that have a fixed value.
+        columns = [name for name in last if not {"online": wanted.state, "tenant": tenant}.get(name)]
+        yield f"({', '.join(columns)}) > ({', '.join('?' * len(columns))})", *(last[name] for name in columns)
 
 
 def _has_label(label: str) -> _Condition:
@@ -206,24 +201,21 @@ def _has_label(label: str) -> _Condition:
     return "replace(labels, ?, '') <> labels", text if has_value else text[:-1]
 
 
-def select_page(transaction: Transaction, tenant: str, wanted: AgentFilter) -> AgentPage:
-    """Return a page of the agents of a tenant, or of all tenants if ``tenant`` is empty."""
-    condition, *values = _join(" AND ", [("1 = 1",), *_conditions(tenant, wanted)])
+def select_page(transaction: Transaction, wanted: AgentFilter) -> AgentPage:
+    condition, *values = _join(" AND ", [("1 = 1",), *_conditions(transaction.tenant, wanted)])
+    transaction.prefer_index_order()
     query = f"SELECT * FROM {_LISTED} WHERE {condition} ORDER BY online, tenant, name, id LIMIT ?"
     rows = transaction.execute(query, *values, wanted.limit + 1)
-    page = list(map(_listed, rows[: wanted.limit]))
+    page = [_listed(transaction, row) for row in rows[: wanted.limit]]
     if len(rows) == len(page):
         return AgentPage(page, None)
     last = page[-1]
     return AgentPage(page, f"{int(last.state == 'online')}/{last.tenant}/{last.id}/{last.name}")
 
 
-def get_details(transaction: Transaction, tenant: str, agent_id: str) -> AgentDetails:
-    """Return everything that is known about an agent, or refuse the request with 404.
-
-    :param tenant: the tenant to which the agent must belong; empty for any.
-    """
-    rows = transaction.execute(f"SELECT * FROM {_LISTED} WHERE id = ? AND ? IN ('', tenant)", agent_id, tenant)
+def get_details(transaction: Transaction, agent_id: str) -> AgentDetails:
+    """Return everything that is known about an agent, or refuse the request with 404."""
+    rows = transaction.execute(f"SELECT * FROM {_LISTED} WHERE id = ?", agent_id)
     if not rows:
         raise RemoteProtocolError(404, "no such agent", "it was removed, or it had not joined and has disconnected")
     tunnels = [
@@ -231,22 +223,17 @@ def get_details(transaction: Transaction, tenant: str, agent_id: str) -> AgentDe
         for each in open_tunnels(transaction, agent_id)
     ]
     events = select_events(transaction, f"agent = ? ORDER BY number DESC LIMIT {_RECENT_EVENTS}", agent_id)
-    return AgentDetails(**msgspec.structs.asdict(_listed(rows[0])), tunnels=tunnels, events=events)
+    return AgentDetails(**msgspec.structs.asdict(_listed(transaction, rows[0])), tunnels=tunnels, events=events)
 
 
-def summarize(transaction: Transaction, tenant: str, offline_after: float) -> Summary:
-    """Find the agents that need attention. An agent that has just joined gets ``offline_after`` seconds to connect."""
-    own, *values = ("tenant = ?", tenant) if tenant else ("1 = 1",)
+def summarize(transaction: Transaction) -> Summary:
+    """Find the agents that need attention. An agent that has never connected is still being installed."""
     offline = transaction.execute(
         f"""SELECT tenant, name, count(*) OVER () FROM {_LISTED}
-        WHERE online = 0 AND ephemeral = 0 AND (since IS NOT NULL OR joined < ?) AND {own}
-        ORDER BY coalesce(since, joined) DESC LIMIT {_NAMED}""",
-        *(transaction.now - offline_after, *values),
+        WHERE online = 0 AND ephemeral = 0 AND since IS NOT NULL ORDER BY since DESC LIMIT {_NAMED}"""
     )
     copied = transaction.execute(
-        f"""SELECT tenant, name FROM presence WHERE machines > 1 AND joined = 1 AND {own}
-        ORDER BY tenant, name LIMIT {_NAMED}""",
-        *values,
+        f"SELECT tenant, name FROM presence WHERE machines > 1 AND joined = 1 ORDER BY tenant, name LIMIT {_NAMED}"
     )
     names = tuple(full_name(each[0], each[1]) for each in offline)
     return Summary(offline[0][2] if offline else 0, names, tuple(full_name(*each) for each in copied))
@@ -268,14 +255,14 @@ class Listing:
         """List the agents that have joined, and all others that are connected."""
         tenant = caller.tenant_for(wanted.tenant)
         await self._prepare()
-        return await self._ledger.run(lambda transaction: select_page(transaction, tenant, wanted), read_only=True)
+        return await self._ledger.read(tenant, lambda transaction: select_page(transaction, wanted))
 
     async def show_agent(self, caller: Caller, named: NamedAgent) -> AgentDetails:
         """Show an agent that has joined, with its tunnels and recent events."""
         tenant = caller.tenant_for(named.tenant)
 
         def select(transaction: Transaction) -> AgentDetails:
-            return get_details(transaction, tenant, get_agent(transaction, tenant, named.name).id)
+            return get_details(transaction, get_agent(transaction, tenant, named.name).id)
 
         await self._prepare()
-        return await self._ledger.run(select, read_only=True)
+        return await self._ledger.read(tenant, select)

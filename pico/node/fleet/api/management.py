@@ -11,16 +11,15 @@ from msgspec import UNSET, UnsetType
 from pico.errors import RemoteProtocolError
 from pico.node.facts import FactKey, Period
 from pico.node.fleet.api.callers import Caller
-from pico.node.fleet.api.inviting import MAX_LABELS, EndpointList, LabelName, LabelValue
+from pico.node.fleet.api.inviting import MAX_LABELS, EndpointList, LabelName, LabelValue, check_invitation
 from pico.node.fleet.api.listing import Agent, NamedAgent, describe_agent, get_agent
 from pico.node.fleet.api.routes import Arguments, Route
-from pico.node.fleet.database.connection import Transaction
 from pico.node.fleet.database.runner import TIMEOUT
-from pico.node.fleet.membership.invitations import NAME, check_pattern
+from pico.node.fleet.database.transaction import Transaction
+from pico.node.fleet.membership.invitations import NAME, InvitationRecord, check_pattern, withdraw_name
 from pico.node.fleet.membership.ledger import Health, Ledger
-from pico.node.fleet.membership.records import AgentRecord, remove_agent, update_agent
+from pico.node.fleet.membership.records import AgentRecord, find_agent, remove_agent, stored_as, update_agent
 from pico.node.fleet.membership.removals import Removals, fact_of
-from pico.node.tokens.verify import Endpoints
 
 #: Seconds for which a removal waits for the database, before the nodes enforce it on their own.
 REMOVAL_TIMEOUT: Final = 0.75
@@ -32,6 +31,7 @@ class AgentChange(Arguments, frozen=True):
     endpoints: EndpointList | UnsetType = UNSET
     labels: Annotated[dict[LabelName, LabelValue | None], msgspec.Meta(max_length=2 * MAX_LABELS)] = {}
     ports: bool | UnsetType = UNSET
+    private: bool | UnsetType = UNSET
 
 
 class Unconfirmed(msgspec.Struct):
@@ -50,11 +50,12 @@ class Removal(msgspec.Struct):
         str | None,
         msgspec.Meta(
             description="`null` if the database was not available. The nodes then refuse whichever agent has this "
-            "name, and record the removal later."
+            "name, and record the removal later. Empty if the name had only invitations."
         ),
     ]
     confirmed: Annotated[list[str], msgspec.Meta(description="The nodes that have stored the removal.")]
     unconfirmed: list[Unconfirmed]
+    withdrawn_invitations: Annotated[list[str], msgspec.Meta(description="The open invitations for the name.")] = []
 
 
 class DatabaseStatus(msgspec.Struct):
@@ -70,6 +71,9 @@ class Acceptance(msgspec.Struct):
     lost_changes: Annotated[int, msgspec.Meta(description="The joins, removals and other changes that it lacks.")]
     withdrawn_invitations: int
     removed_agents: Annotated[list[str], msgspec.Meta(description="Those whose removal the nodes still remembered.")]
+    restricted_agents: Annotated[
+        list[str], msgspec.Meta(description="Those that have lost an endpoint or a right again, or are private again.")
+    ] = []
 
 
 class Management:
@@ -90,7 +94,7 @@ class Management:
         ]
 
     async def change_agent(self, caller: Caller, named: NamedAgent, change: AgentChange) -> Agent:
-        """Change an agent's endpoints, labels or right to public ports."""
+        """Change an agent's endpoints, its labels, its right to public ports, or whether it is private."""
         tenant = caller.tenant_for(named.tenant)
         fields = {name: value for name, value in msgspec.structs.asdict(change).items() if value is not UNSET}
         if change.endpoints is not UNSET:
@@ -103,28 +107,27 @@ class Management:
             self._removals.check_room(tenant)
 
         def update(transaction: Transaction) -> tuple[AgentRecord, bool]:
-            transaction.lock()
             agent = get_agent(transaction, tenant, named.name)
             caller.check(agent.endpoints, agent.ports)
             labels = {name: value for name, value in {**agent.labels, **change.labels}.items() if value is not None}
             if len(labels) > MAX_LABELS:
                 raise RemoteProtocolError(409, "too many labels", f"an agent can have at most {MAX_LABELS} labels")
-            fields["labels"] = labels
-            changed = msgspec.structs.replace(agent, **fields)
-            if changed == agent:
+            columns = {**fields, "labels": labels}
+            columns["key"] = stored_as(agent.key or "", private=columns.pop("private", agent.private))
+            changed = msgspec.structs.replace(agent, **columns)
+            if changed.permissions != agent.permissions:
+                columns |= {"revision": transaction.count_change(), "restricted": transaction.now}
+            elif changed == agent and not transaction.problems:
                 return agent, False
-            revision = transaction.count_change()
-            if Caller(tenant, Endpoints(changed.endpoints), changed.ports).covers(agent.endpoints, agent.ports):
-                return update_agent(transaction, agent, **fields), False
-            return update_agent(transaction, agent, **fields, revision=revision, restricted=transaction.now), True
+            return update_agent(transaction, agent, **columns), "revision" in columns
 
-        agent, is_restricted = await self._ledger.change(update)
-        if is_restricted:
+        agent, needs_new_token = await self._ledger.change(tenant, update)
+        if needs_new_token:
             await self._order(*fact_of(agent))
         return describe_agent(agent)
 
     async def remove_agent(self, caller: Caller, named: NamedAgent) -> Removal:
-        """Remove an agent for good, and close its tunnels on all nodes.
+        """Remove an agent for good, close its tunnels on all nodes, and withdraw the invitations for its name.
 
         Without the database, an agent cannot be checked against a token's bounds, so only an unbounded token works.
         """
@@ -132,21 +135,28 @@ class Management:
         self._check_fleet(shared=False)
         key, period = self._removals.plan(tenant, named.name)
 
-        def remove(transaction: Transaction) -> AgentRecord:
-            transaction.lock()
+        def remove(transaction: Transaction) -> tuple[AgentRecord | None, list[InvitationRecord]]:
+            withdrawn = withdraw_name(transaction, tenant, named.name)
+            if withdrawn and find_agent(transaction, tenant, named.name) is None:
+                for invitation in withdrawn:
+                    check_invitation(caller, invitation)
+                return None, withdrawn
             agent = get_agent(transaction, tenant, named.name)
             caller.check(agent.endpoints, agent.ports)
-            return remove_agent(transaction, agent, period.recorded, self._ledger.notify)
+            return remove_agent(transaction, agent, period.recorded, self._ledger.notify), withdrawn
 
-        agent: AgentRecord | None = None
+        timeout = REMOVAL_TIMEOUT if is_unbounded else TIMEOUT
         try:
-            agent = await self._ledger.change(remove, timeout=REMOVAL_TIMEOUT if is_unbounded else TIMEOUT)
+            agent, withdrawn = await self._ledger.change(tenant, remove, timeout=timeout)
         except RemoteProtocolError as error:
             if error.code != 503:
                 raise
             if not is_unbounded:
                 detail = "until it is back, removing needs a token for the endpoint * with the rights fleet and ports"
                 raise RemoteProtocolError(503, error.reason, detail) from None
+            agent, withdrawn = None, []
+        if withdrawn and agent is None:
+            return Removal(tenant, named.name, "", [], [], [each.id for each in withdrawn])
         problems = await self._order(key, period.merge(fact_of(agent)[1]) if agent is not None else period)
         if agent is None and all(problems.values()):
             detail = "neither the database nor a node could store it, so it ends when the nodes restart; try again"
@@ -157,6 +167,7 @@ class Management:
             agent.id if agent is not None else None,
             [node for node, problem in problems.items() if not problem],
             [Unconfirmed(node, problem) for node, problem in problems.items() if problem],
+            [each.id for each in withdrawn],
         )
 
     def _check_fleet(self, *, shared: bool = True) -> None:
@@ -176,8 +187,6 @@ class Management:
         if caller.tenant or not caller.covers(["*"], ports=True):
             detail = "this needs a token without a tenant, for the endpoint * and with the rights fleet and ports"
             raise RemoteProtocolError(403, "not permitted", detail)
-        if not self._ledger.mark.changes:
+        if not (self._ledger.mark.changes or self._ledger.health is Health.RESTORED):
             raise RemoteProtocolError(409, "nothing to accept", "the nodes remember no changes of the fleet")
-        accepted = await self._ledger.accept()
-        await self._order(*self._removals.plan_renewal(self._ledger.mark.changes))
-        return Acceptance(*accepted)
+        return Acceptance(*await self._ledger.accept())

@@ -10,9 +10,8 @@ from twisted.internet.defer import Deferred, gatherResults
 
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import Caller
-from pico.node.fleet.api.listing import PlainText
-from pico.node.fleet.api.routes import Arguments, Limit, Route, TenantName
-from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.api.routes import Arguments, Limit, PlainText, Route, TenantName, matching
+from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.delivery import Courier
 from pico.node.fleet.history.events import Event, EventData, last_event, make_id, select_events
 from pico.node.fleet.history.sentences import TEST
@@ -21,7 +20,7 @@ from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import time_of
 
 #: The pattern of a month, which may be empty.
-MONTH: Final = r"^([0-9]{4}-(0[1-9]|1[0-2]))?\Z"
+MONTH: Final = "([0-9]{4}-(0[1-9]|1[0-2]))?"
 
 
 class EventFilter(Arguments, frozen=True):
@@ -41,7 +40,7 @@ class EventPage(msgspec.Struct):
 
 
 class UsageFilter(Arguments, frozen=True):
-    month: Annotated[str, msgspec.Meta(pattern=MONTH, description="By default, the current month.")] = ""
+    month: Annotated[str, matching(MONTH, "a month such as 2026-12", description="By default, the current month.")] = ""
     tenant: TenantName = ""
     endpoint: PlainText = ""
     after: PlainText = ""
@@ -94,9 +93,9 @@ class Reports:
 
     async def list_events(self, caller: Caller, wanted: EventFilter) -> EventPage:
         """Read the events from a cursor."""
-        equal = {"tenant": caller.tenant_for(wanted.tenant), "agent": wanted.agent_id}
-        condition = "".join(f"{name} = ? AND " for name, value in equal.items() if value) + "number > ? ORDER BY number"
-        values = [*filter(None, equal.values()), wanted.after]
+        tenant = caller.tenant_for(wanted.tenant)
+        condition = "agent = ? AND " * bool(wanted.agent_id) + "number > ? ORDER BY number"
+        values = [*filter(None, [wanted.agent_id]), wanted.after]
 
         def select(transaction: Transaction) -> EventPage:
             if wanted.newest:
@@ -108,22 +107,21 @@ class Reports:
             return EventPage(found, last_event(transaction), more=False)
 
         await self._prepare()
-        return await self._ledger.run(select, read_only=True)
+        return await self._ledger.read(tenant, select)
 
     async def list_usage(self, caller: Caller, wanted: UsageFilter) -> UsagePage:
         """List a month's usage by day, tenant and endpoint."""
-        equal = {"tenant": caller.tenant_for(wanted.tenant), "endpoint": wanted.endpoint}
-        condition = "".join(f"{name} = ? AND " for name, value in equal.items() if value)
-        condition += "day <= ? AND (day, tenant, endpoint) > (?, ?, ?)"
+        tenant = caller.tenant_for(wanted.tenant)
+        condition = "endpoint = ? AND " * bool(wanted.endpoint) + "day <= ? AND (day, tenant, endpoint) > (?, ?, ?)"
 
         def select(transaction: Transaction) -> list[Usage]:
             month = wanted.month or day_of(transaction.now)[:7]
             after = max([*wanted.after.split("/", 2), "", ""][:3], [f"{month}-00", "", ""])
-            values = [*filter(None, equal.values()), f"{month}-31", *after]
+            values = [*filter(None, [wanted.endpoint]), f"{month}-31", *after]
             return select_usage(transaction, condition, *values, limit=wanted.limit + 1)
 
         await self._prepare()
-        found = await self._ledger.run(select, read_only=True)
+        found = await self._ledger.read(tenant, select)
         if len(found) <= wanted.limit:
             return UsagePage(found, None)
         return UsagePage(found[:-1], f"{found[-2].day}/{found[-2].tenant}/{found[-2].endpoint}")
@@ -133,7 +131,7 @@ class Reports:
         if caller.tenant:
             raise RemoteProtocolError(403, "not permitted", "this concerns all tenants; get a token without a tenant")
         couriers, event = list(self._couriers), Event(make_id(), 0, TEST, time_of(self._time_of_day()), EventData())
-        sending = [Deferred.fromCoroutine(courier.send(event)) for courier in couriers]
+        sending = [Deferred.fromCoroutine(courier.test(event)) for courier in couriers]
         results = zip(couriers, await gatherResults(sending, consumeErrors=True), strict=True)
         return ReceiverTests(
             [ReceiverTest(each.destination.name, each.destination.format, why) for each, why in results]

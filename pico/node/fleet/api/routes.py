@@ -6,7 +6,7 @@ The types in the table validate each request and describe it, so the API and its
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Annotated, Any, Final
 from urllib.parse import parse_qsl, unquote
 
@@ -15,6 +15,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 
 from pico import __version__
+from pico.base.names import MAX_NAME, TENANT_RULE
 from pico.errors import RemoteProtocolError
 from pico.net.http.responses import Response
 from pico.net.pages.routes import MAX_FORM, json_page
@@ -25,12 +26,27 @@ from pico.node.fleet.membership.ledger import DatabaseProblem
 PREFIX: Final = "/fleet"
 DESCRIPTION: Final = f"{PREFIX}/openapi.json"
 
-# The patterns end in \Z, because Python's $ would accept a final line break.
+#: What each pattern of :func:`matching` allows, by the pattern as it appears in the errors of msgspec.
+_RULES: Final[dict[str, str]] = {}
+
+
+def matching(pattern: str, rule: str, **constraints: Any) -> msgspec.Meta:
+    """Return the constraint that a text matches a pattern. Errors give the rule, which says the same in words."""
+    pattern = rf"^{pattern}\Z"  # Python's $ would accept a final line break.
+    _RULES[repr(pattern)] = rule
+    return msgspec.Meta(pattern=pattern, **constraints)
+
+
 AgentName = Annotated[
     str,
-    msgspec.Meta(pattern=r"^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\Z", description="The agent's name, a DNS label."),
+    matching(
+        "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?",
+        "up to 63 lowercase letters, digits and inner hyphens",
+        description="The agent's name, a DNS label.",
+    ),
 ]
-TenantName = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9_.@-]{0,63}\Z")]
+TenantName = Annotated[str, matching(r"[^/\x00-\x1f]*", TENANT_RULE, max_length=MAX_NAME)]
+PlainText = Annotated[str, matching(r"[^\x00-\x1f]*", "text without control characters", max_length=1000)]
 Limit = Annotated[int, msgspec.Meta(ge=1, le=1000, description="The maximum number of items in the response.")]
 
 _ERRORS: Final = {
@@ -65,6 +81,7 @@ class Route:
         the operation, and the first paragraph of its docstring is the summary.
     :ivar result: the type that ``handle`` returns.
     :ivar arguments: the type of the parameters in the path and the query string.
+    :ivar headers: the fields of ``arguments`` that come from headers instead, with the names of these headers.
     """
 
     method: str
@@ -74,6 +91,7 @@ class Route:
     arguments: type[Arguments] = Arguments
     body: type[Arguments] | None = None
     status: int = 200
+    headers: Mapping[str, str] = attrs.field(factory=dict)
 
     def match(self, path: str) -> dict[str, str] | None:
         """Return the parameters in a path, or ``None`` if the path is not this route's."""
@@ -121,10 +139,13 @@ def _parse(route: Route, request: PageRequest) -> list[Arguments]:
         raise RemoteProtocolError(413, "body too large", f"it must have fewer than {MAX_FORM} bytes")
     query = request.target.decode("ascii", "replace").partition("?")[2]
     pairs = [*parse_qsl(query, keep_blank_values=True), *(route.match(request.path) or {}).items()]
+    headers = [(name, request.header(header.lower())) for name, header in route.headers.items()]
     lists = {field.name for field in msgspec.inspect.type_info(route.arguments).fields if _is_list(field.type)}  # type: ignore[attr-defined]  # of a struct
     values: dict[str, object] = {name: [value for key, value in pairs if key == name] for name in lists}
     try:
-        for name, value in pairs:
+        if route.headers.keys() & dict(pairs):
+            raise ValueError(f"send {' and '.join(route.headers.values())} as a header")
+        for name, value in [*pairs, *headers]:
             if name in values and name not in lists:
                 raise ValueError(f"the parameter {name[:100]!r} is repeated")
             values.setdefault(name, value)
@@ -136,9 +157,18 @@ def _parse(route: Route, request: PageRequest) -> list[Arguments]:
         elif request.body.strip():
             raise ValueError("this route takes no body")
     except (ValueError, RecursionError) as error:
-        detail = f"{str(error)[:300]}; {DESCRIPTION} describes the route".replace("\\\\Z", "$")
-        raise RemoteProtocolError(400, "invalid request", detail) from None
+        raise RemoteProtocolError(400, "invalid request", _explain(str(error), route)) from None
     return parsed
+
+
+def _explain(error: str, route: Route) -> str:
+    """Turn an error of msgspec into a sentence that begins with the field, and shows no regular expression."""
+    problem, _, path = error.partition(" - at `")
+    field = path.removeprefix("key` in `").strip("`$.").replace("[...]", "")
+    rule = _RULES.get(problem.partition(" matching regex ")[2])
+    text = f"{'each name ' * path.startswith('key')}must be {rule}" if rule else problem
+    where = f"{route.headers.get(field, field)}: " if field else ""
+    return f"{where}{text}"[:300] + ("" if rule else f"; {DESCRIPTION} describes the route")
 
 
 def _read_number(text: str) -> float:
@@ -176,7 +206,9 @@ def describe(routes: Sequence[Route]) -> object:
         "paths": paths,
         "components": {"schemas": components, "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}}},
     }
-    return msgspec.Raw(msgspec.json.encode(description).replace(b'\\\\Z"', b'$"'))
+    text = msgspec.json.encode(description).replace(b'\\\\Z"', b'$"')
+    # Without a format, generated clients for Go, Java and C# have 32 bits.
+    return msgspec.Raw(text.replace(b'"type":"integer"', b'"type":"integer","format":"int64"'))
 
 
 def _parameters(route: Route) -> list[object]:
@@ -184,6 +216,8 @@ def _parameters(route: Route) -> list[object]:
     return [
         {"name": name, "in": "path", "required": True, "schema": schema}
         if f"{{{name}}}" in route.path
+        else {"name": route.headers[name], "in": "header", "schema": schema}
+        if name in route.headers
         else {"name": name, "in": "query", "schema": schema}
         for name, schema in components[route.arguments.__name__]["properties"].items()
     ]

@@ -10,8 +10,9 @@ from typing import Final
 
 from pico.config.fleet import DatabaseAddress
 from pico.errors import PicoError
-from pico.node.fleet.database.connection import Connection, DatabaseUnavailable, Row, make_connection
-from pico.node.fleet.database.schema import MIGRATIONS, TABLES
+from pico.node.fleet.database.connection import Connection, make_connection
+from pico.node.fleet.database.schema import MIGRATIONS, TABLES, columns_of
+from pico.node.fleet.database.transaction import DatabaseUnavailable, Mode, Row
 
 _BATCH: Final = 1000
 
@@ -25,30 +26,36 @@ def copy_database(source: DatabaseAddress, target: DatabaseAddress, *, replace: 
     files = [each.path for each in (source, target) if os.path.exists(each.path)]
     if source == target or (len(files) == 2 and os.path.samefile(*files)):
         raise PicoError(f"{source!r} is both the source and the target; name the other one with --from or --to")
-    counts = dict.fromkeys(TABLES, 0)
+    counts = {table: 0 for table in TABLES if table != "fleet"}
     with closing(_read(source)) as batches:
         # The source is checked before anything is created.
-        first = next(batches)
-        with _connected(target) as connection, connection.transaction(create=True) as transaction:
-            transaction.lock()
+        _, ((database_id, version, changes, replaces),) = next(batches)
+        with _connected(target) as connection, connection.transaction(Mode.CHANGE, create=True) as transaction:
             _check_version(target, transaction.version)
             if not replace and (transaction.changes or transaction.execute("SELECT 1 FROM invitations LIMIT 1")):
                 raise PicoError(f"{target!r} has the records of a fleet; to overwrite them, add --replace")
-            for table in TABLES[1:]:
-                transaction.execute(f"DELETE FROM {table}")
+            ((noted,),) = transaction.execute("SELECT coalesce(max(changes), 0) FROM restores")
+            overwritten = max(transaction.changes, noted) if transaction.id == database_id else 0
+            for table in counts:
+                if table != "history" or table in columns_of(version):  # It must always have its one row.
+                    connection.execute(f"DELETE FROM {table}")
             # Nodes that wait for the lock must find this row afterwards, so it is not deleted.
-            transaction.execute("UPDATE fleet SET id = ?, version = ?, changes = ?, replaces = ?", *first[1][0])
-            for table, rows in batches:
-                transaction.execute_many(f"INSERT INTO {table} VALUES ({', '.join('?' * len(rows[0]))})", rows)
-                counts[table] += len(rows)
-    return {table: counts[table] for table in TABLES[1:]}
+            connection.execute("UPDATE fleet SET id = ?, changes = ?, replaces = ?", [database_id, changes, replaces])
+            with transaction.uncounted():
+                for table, rows in batches:
+                    transaction.insert(table, ", ".join(TABLES[table]), rows)
+                    counts[table] += len(rows)
+                if overwritten > changes:
+                    transaction.insert("restores", "changes, accepted", [(overwritten, 0)], "DO NOTHING")
+    return counts
 
 
 def _read(address: DatabaseAddress) -> Generator[tuple[str, list[Row]], None, None]:
-    with _connected(address) as connection, connection.transaction(read_only=True) as transaction:
+    """Read all tables in batches, without changing the source even if an earlier version has written it."""
+    with _connected(address) as connection, connection.transaction(Mode.READ, migrate=False) as transaction:
         _check_version(address, transaction.version)
-        for table in TABLES:
-            with closing(connection.batches(table, _BATCH)) as batches:
+        for table, columns in columns_of(transaction.version).items():
+            with closing(connection.batches(f"SELECT {', '.join(columns)} FROM {table}", _BATCH)) as batches:
                 yield from ((table, rows) for rows in batches)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 import secrets
 import socket
@@ -9,12 +10,14 @@ import sqlite3
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, ClassVar, Final
+from typing import Any, Final
 
 from pico.base.state_files import locked, write_private
 from pico.config.fleet import DatabaseAddress
-from pico.errors import ConfigError, PicoError
-from pico.node.fleet.database.schema import MIGRATIONS
+from pico.errors import ConfigError
+from pico.net.blocking_tls import system_bundle
+from pico.node.fleet.database.schema import MIGRATIONS, TABLES, OnlyPostgreSQL
+from pico.node.fleet.database.transaction import DatabaseUnavailable, Mode, NoRecords, Row, Transaction
 
 #: Seconds to wait for a new connection, and for another process to finish its transaction.
 _TIMEOUT: Final = 5
@@ -22,150 +25,162 @@ _TIMEOUT: Final = 5
 #: The number of PostgreSQL's advisory lock for migrations, which is "pico" in ASCII.
 _MIGRATION_LOCK: Final = 0x7069636F
 
-Row = tuple[Any, ...]
+#: The SQLSTATE of a statement that has waited too long for a lock.
+_LOCK_TIMEOUT: Final = "55P03"
 
-
-class DatabaseUnavailable(PicoError):
-    """The database cannot be used right now. The message never contains its password."""
-
-
-class NoRecords(DatabaseUnavailable):
-    """The database has none of Pico's tables, or its file does not exist."""
-
-
-class Transaction:
-    """One transaction. It is committed when its block ends, and rolled back after an exception.
-
-    :ivar now: the database's clock, in seconds since the epoch.
-    :ivar id: the random ID of the database.
-    :ivar version: the number of migrations that the database has had.
-    :ivar changes: the number of joins, changes, removals and withdrawals so far.
-    :ivar replaces: the ID of a lost database that this one has replaced; may be empty.
-    """
-
-    def __init__(self, connection: Connection, now: float) -> None:
-        self._connection = connection
-        self._is_locked = False
-        self.now = now
-        self._read("")
-
-    def _read(self, lock: str) -> None:
-        rows = self.execute(f"SELECT id, version, changes, replaces FROM fleet{lock}")
-        if len(rows) != 1:
-            raise DatabaseUnavailable("its table fleet must have exactly one row; restore it from a backup")
-        self.id: str = rows[0][0]
-        self.version: int = rows[0][1]
-        self.changes: int = rows[0][2]
-        self.replaces: str = rows[0][3]
-
-    def execute(self, sql: str, *values: object) -> list[Row]:
-        """Run a statement in which each ``?`` stands for a value, and return its rows."""
-        return self._connection.execute(sql, values)
-
-    def execute_many(self, sql: str, rows: Iterable[Sequence[object]]) -> None:
-        """Run a statement once for each row of values."""
-        self._connection.execute_many(sql, rows)
-
-    def lock(self) -> None:
-        """Wait for other transactions that hold the lock. Call this before reading anything on which a write
-        depends.
-        """
-        if not self._is_locked:
-            self._read(self._connection.FOR_UPDATE)
-            self._is_locked = True
-
-    def count_change(self) -> int:
-        """Count a change that a restored backup must not undo, and return the new count."""
-        self.lock()
-        self.changes += 1
-        self.execute("UPDATE fleet SET changes = ?", self.changes)
-        return self.changes
+#: What to do about some errors of PostgreSQL, by their SQLSTATE.
+_ADVICE: Final = {
+    "25006": "it is a standby or read-only, so name the primary server",
+    "3F000": "the search_path of Pico's user must name a schema that exists",
+    "42501": "Pico's user must own its tables, and needs the right CREATE on their schema",
+    _LOCK_TIMEOUT: "another session holds a lock, which the view pg_locks shows",
+}
 
 
 class Connection:
-    """The base class of both kinds of connection. A connection opens when it is needed, and again after an error."""
+    """The base class of both kinds of connection. A connection opens when it is needed, and again after an error.
 
-    FOR_UPDATE: ClassVar[str] = ""
+    :ivar errors: the exceptions of the driver.
+    :ivar max_seconds: how long the server may work on one statement; 0 for no limit.
+    """
 
     def __init__(self, errors: tuple[type[Exception], ...]) -> None:
-        self._errors: tuple[type[Exception], ...] = (*errors, OSError)
+        self.errors: tuple[type[Exception], ...] = (*errors, OSError)
+        self.max_seconds = 0.0
         self._driver: Any = None
+        self._mode = Mode.READ
+        #: The encoding in which the database stores text.
+        self._encoding = "utf-8"
 
     @contextmanager
-    def transaction(self, *, create: bool = False, read_only: bool = False) -> Iterator[Transaction]:
+    def transaction(self, mode: Mode, *, create: bool = False, migrate: bool = True) -> Iterator[Transaction]:
         """Run a block in a transaction.
 
         :param create: whether to create the tables if the database has none.
-        :param read_only: whether the block only reads. It then sees one snapshot, and makes no writer wait.
+        :param migrate: whether to bring the tables of an earlier version up to date first.
         :raises DatabaseUnavailable: the transaction has failed. If the commit has failed, it may have taken effect.
         """
-        try:
-            transaction = self._start(create, read_only)
+        with self._closing_after_errors():
+            transaction = self._start(mode, create, migrate)
             try:
                 yield transaction
-            except self._errors:
+            except self.errors:
                 raise
             except BaseException:
                 self.execute("ROLLBACK")
                 raise
             self.execute("COMMIT")
-        except self._errors as error:
-            self.close()
-            reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
-            raise DatabaseUnavailable(" ".join(reason.partition("\n")[0].split())) from None
 
-    def _start(self, create: bool, read_only: bool) -> Transaction:
-        if self._driver is not None and self._is_current():
-            # The server may have restarted since the last transaction, or an older backup may have been restored.
-            with suppress(DatabaseUnavailable, *self._errors):
-                transaction = Transaction(self, self._begin(read_only))
-                if transaction.version >= len(MIGRATIONS):
-                    return transaction
-        self.close()
+    def rehearse(self) -> None:
+        """Try everything that a node needs, from migrating to writing each table, and leave the database unchanged.
+
+        :raises DatabaseUnavailable: a node would fail.
+        """
+        with self._closing_after_errors():
+            self._open(create=False)
+            self._migrate(create=True)
+            for table, (column, *_) in TABLES.items():
+                self.execute(f"UPDATE {table} SET {column} = {column} WHERE 1 = 0")
+                self.execute(f"DELETE FROM {table} WHERE 1 = 0")
+                self.execute(f"INSERT INTO {table} ({column}) SELECT {column} FROM {table} WHERE 1 = 0")
+            self.execute("ROLLBACK")
+            self._check_pages()
+
+    @contextmanager
+    def _closing_after_errors(self) -> Iterator[None]:
         try:
-            self._open(create)
-            self._migrate(create)
-            return Transaction(self, self._begin(read_only))
+            yield
         except DatabaseUnavailable:
             self.close()
             raise
+        except self.errors as error:
+            self.close()
+            raise DatabaseUnavailable(self.describe(error)) from None
+
+    def _start(self, mode: Mode, create: bool, migrate: bool) -> Transaction:
+        # The server may have restarted since the last transaction, or an older backup may have been restored.
+        if self._driver is not None and self._is_current():
+            try:
+                transaction = Transaction(self, mode, self._begin(mode))
+                if transaction.version >= len(MIGRATIONS):
+                    return transaction
+            except self.errors as error:
+                if getattr(error, "sqlstate", "") == _LOCK_TIMEOUT:
+                    raise
+        self.close()
+        self._open(create)
+        self._begin(Mode.READ)
+        version = self._version(create)
+        self.execute("COMMIT")
+        if version == 0 or (migrate and version < len(MIGRATIONS)):
+            self._migrate(create)
+            self.execute("COMMIT")
+        return Transaction(self, mode, self._begin(mode))
+
+    def _version(self, create: bool) -> int:
+        """Return the number of migrations that the database has had."""
+        if self._has_tables():
+            return Transaction(self, Mode.READ, 0.0).version
+        if create:
+            return 0
+        raise NoRecords("it has no records of a fleet")
 
     def _migrate(self, create: bool) -> None:
-        self._begin(read_only=False)
-        is_new = not self._lock_schema()
-        if is_new and not create:
-            raise NoRecords("it has no records of a fleet")
-        version = 0 if is_new else Transaction(self, 0.0).version
-        for migration in MIGRATIONS[version:]:
-            for statement in migration:
+        """Begin a transaction, and run the missing migrations in it."""
+        self._begin_migration()
+        version = self._version(create)
+        for statement in (statement for migration in MIGRATIONS[version:] for statement in migration):
+            if isinstance(self, _PostgreSQL) or not isinstance(statement, OnlyPostgreSQL):
                 self.execute(statement)
-        if is_new:
-            self.execute("INSERT INTO fleet VALUES (?, 0, 0, '')", [secrets.token_hex(16)])
-        if version < len(MIGRATIONS):
-            self.execute("UPDATE fleet SET version = ?", [len(MIGRATIONS)])
-        self.execute("COMMIT")
+        if not version:
+            row = [secrets.token_hex(16)]
+            self.execute("INSERT INTO fleet (id, version, changes, replaces) VALUES (?, 0, 0, '')", row)
+        self.execute("UPDATE fleet SET version = ? WHERE version < ?", [len(MIGRATIONS)] * 2)
 
     def execute(self, sql: str, values: Sequence[object] = ()) -> list[Row]:
-        cursor = self._driver.execute(self._translate(sql), values)
-        return list(cursor.fetchall()) if cursor.description else []
+        cursor = self._driver.execute(self._translate(sql), self._storable(values))
+        return list(cursor.fetchall()) if cursor.description else [(cursor.rowcount,)]
 
     def execute_many(self, sql: str, rows: Iterable[Sequence[object]]) -> None:
-        self._driver.cursor().executemany(self._translate(sql), rows)
+        self._driver.cursor().executemany(self._translate(sql), map(self._storable, rows))
+
+    def _storable(self, values: Sequence[object]) -> list[object]:
+        """Escape the characters that the database cannot store, so that one odd hostname fails no statement. A name
+        that decides about access is never respelled to fit an encoding; its statement fails instead.
+        """
+        encoding = "utf-8" if self._mode is Mode.CHANGE else self._encoding
+        return [
+            value.replace("\0", "\\x00").encode(encoding, "backslashreplace").decode(encoding)
+            if isinstance(value, str) and (not value.isascii() or "\0" in value)
+            else value
+            for value in values
+        ]
+
+    def describe(self, error: Exception) -> str:
+        """Describe an error of the driver in one line."""
+        reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
+        # After trying several hosts, psycopg lists the error of each.
+        lines = [line[2:] for line in reason.splitlines() if line.startswith("- host")] or reason.splitlines()[:1]
+        advice = _ADVICE.get(getattr(error, "sqlstate", None) or "")
+        return " ".join("; ".join(lines).split()) + (f" ({advice})" if advice else "")
 
     def close(self) -> None:
         driver, self._driver = self._driver, None
         if driver is not None:
-            with suppress(*self._errors):
+            with suppress(*self.errors):
                 driver.close()
 
     def interrupt(self) -> None:
         """Make the current statement fail. This is the only method that another thread may call."""
         raise NotImplementedError
 
-    def batches(self, table: str, size: int) -> Generator[list[Row], None, None]:
-        """Read a whole table within a transaction, with at most ``size`` rows in memory."""
+    def prefer_index_order(self) -> None:
+        """See :meth:`.Transaction.prefer_index_order`."""
+
+    def batches(self, sql: str, size: int) -> Generator[list[Row], None, None]:
+        """Read the rows of a query within a transaction, with at most ``size`` rows in memory."""
         cursor = self._cursor()
-        cursor.execute(f"SELECT * FROM {table}")
+        cursor.execute(sql)
         yield from iter(lambda: cursor.fetchmany(size), [])
         cursor.close()
 
@@ -178,15 +193,21 @@ class Connection:
     def _is_current(self) -> bool:
         return True
 
+    def _check_pages(self) -> None:
+        """Raise :class:`DatabaseUnavailable` if the database's storage is damaged, as far as a client can tell."""
+
     def _open(self, create: bool) -> None:
         raise NotImplementedError
 
-    def _begin(self, read_only: bool) -> float:
-        """Begin a transaction, and return the database's clock."""
+    def _has_tables(self) -> bool:
         raise NotImplementedError
 
-    def _lock_schema(self) -> bool:
-        """Keep other processes from migrating until the transaction ends, and return whether the tables exist."""
+    def _begin(self, mode: Mode) -> float:
+        """Begin a transaction, wait for the lock unless it only reads, and then return the database's clock."""
+        raise NotImplementedError
+
+    def _begin_migration(self) -> None:
+        """Begin a transaction that keeps other processes from writing, even if there are no tables yet."""
         raise NotImplementedError
 
 
@@ -204,8 +225,10 @@ class _SQLite(Connection):
             with locked(self._path.parent):
                 if not os.path.lexists(self._path):
                     write_private(self._path, b"")
-        self._inode = self._path.stat().st_ino
-        uri = f"{self._path.as_uri()}?mode=rw"
+        is_frozen = self._is_frozen()
+        self._inode = 0 if is_frozen else self._path.stat().st_ino  # A frozen file is opened for each transaction.
+        # To read a file in WAL mode, SQLite creates two files beside it, unless it is told that nothing writes.
+        uri = f"{self._path.as_uri()}?{'immutable=1' if is_frozen else 'mode=rw'}"
         self._driver = sqlite3.connect(uri, _TIMEOUT, isolation_level=None, check_same_thread=False, uri=True)
         if create:
             # Two processes that switch the mode at the same time do not wait for each other.
@@ -213,15 +236,29 @@ class _SQLite(Connection):
                 self.execute("PRAGMA journal_mode = WAL")
         self.execute("PRAGMA synchronous = FULL")
 
+    def _is_frozen(self) -> bool:
+        """Return whether the file is in a read-only folder, and has no log of further changes beside it."""
+        path = self._path.resolve()
+        return not os.access(path.parent, os.W_OK) and not os.path.lexists(f"{path}-wal")
+
     def _is_current(self) -> bool:
         return self._path.exists() and self._path.stat().st_ino == self._inode
 
-    def _begin(self, read_only: bool) -> float:
-        self.execute("BEGIN" if read_only else "BEGIN IMMEDIATE")
+    def _has_tables(self) -> bool:
+        return bool(self.execute("SELECT 1 FROM sqlite_master WHERE name = 'fleet'"))
+
+    def _begin(self, mode: Mode) -> float:
+        self._mode = mode
+        self.execute("BEGIN" if mode is Mode.READ else "BEGIN IMMEDIATE")
         return self._time_of_day()
 
-    def _lock_schema(self) -> bool:
-        return bool(self.execute("SELECT 1 FROM sqlite_master WHERE name = 'fleet'"))
+    def _begin_migration(self) -> None:
+        self._begin(Mode.CHANGE)
+
+    def _check_pages(self) -> None:
+        ((result,), *_) = self.execute("PRAGMA quick_check(1)")
+        if result != "ok":
+            raise DatabaseUnavailable(f"the file is damaged: {result.splitlines()[-1]}")
 
     def interrupt(self) -> None:
         with suppress(AttributeError, sqlite3.Error):
@@ -229,8 +266,6 @@ class _SQLite(Connection):
 
 
 class _PostgreSQL(Connection):
-    FOR_UPDATE = " FOR UPDATE"
-
     def __init__(self, url: str) -> None:
         try:
             import psycopg
@@ -242,11 +277,14 @@ class _PostgreSQL(Connection):
         super().__init__((psycopg.Error,))
         try:
             given = psycopg.conninfo.conninfo_to_dict(url)
-        except psycopg.Error:
+        except (psycopg.Error, UnicodeError):
             # The message of libpq quotes a part of the URL.
             raise ConfigError("database.url: PostgreSQL does not understand it; check its query string") from None
         self._connect = psycopg.connect
         self._options: dict[str, Any] = {"application_name": "pico", "connect_timeout": _TIMEOUT, **given}
+        self._options |= {"client_encoding": "UTF8", **_system_authorities(given)}
+        if "," in str(given.get("host")):
+            self._options.setdefault("target_session_attrs", os.environ.get("PGTARGETSESSIONATTRS", "read-write"))
         #: A second descriptor of the connection's socket, which stays valid until this object closes it.
         self._socket: socket.socket | None = None
 
@@ -254,17 +292,55 @@ class _PostgreSQL(Connection):
         # Connection poolers cannot keep prepared statements.
         self._driver = self._connect(autocommit=True, prepare_threshold=None, **self._options)
         self._socket = socket.socket(fileno=os.dup(self._driver.fileno()))
+        self._encoding = _codec_of(self._server_encoding())
 
-    def _begin(self, read_only: bool) -> float:
-        self.execute("BEGIN ISOLATION LEVEL " + ("REPEATABLE READ READ ONLY" if read_only else "READ COMMITTED"))
-        # A node that freezes must not hold its locks for long.
-        limit = "0" if read_only else f"{2 * _TIMEOUT}s"
-        query = "SELECT extract(epoch FROM now()), set_config('idle_in_transaction_session_timeout', ?, true)"
-        return float(self.execute(query, [limit])[0][0])
+    def _server_encoding(self) -> str:
+        return str(self._driver.info.parameter_status("server_encoding") or "UTF8")
 
-    def _lock_schema(self) -> bool:
+    def _has_tables(self) -> bool:
+        return bool(self._schema())
+
+    def _schema(self) -> str:
+        """Return the schema in which statements find the tables; empty if there is none."""
+        # Unlike to_regclass(), a query sees the tables that were created while the transaction waited for its lock.
+        rows = self.execute(
+            """SELECT quote_ident(schemaname) FROM pg_tables
+            WHERE tablename = 'fleet' AND schemaname = ANY(current_schemas(false))
+            ORDER BY array_position(current_schemas(false), schemaname)"""
+        )
+        return str(rows[0][0]) if rows else ""
+
+    def _start_transaction(self, mode: Mode) -> None:
+        self._mode = mode
+        # A node that freezes must not hold its locks for long. And the server goes on waiting for a lock after its
+        # client has gone, so without limits, each attempt would leave a connection behind.
+        self._driver.execute(
+            f"""BEGIN ISOLATION LEVEL {"REPEATABLE READ READ ONLY" if mode is Mode.READ else "READ COMMITTED"};
+            SET LOCAL idle_in_transaction_session_timeout = '{0 if mode is Mode.READ else 2 * _TIMEOUT}s';
+            SET LOCAL lock_timeout = '{_TIMEOUT - 1}s';
+            SET LOCAL statement_timeout = '{self.max_seconds:.0f}s'"""
+        )
+
+    def _begin(self, mode: Mode) -> float:
+        self._start_transaction(mode)
+        if mode is not Mode.READ:
+            self.execute("SELECT 1 FROM fleet FOR UPDATE")
+        return float(self.execute("SELECT extract(epoch FROM clock_timestamp())")[0][0])
+
+    def _begin_migration(self) -> None:
+        self._start_transaction(Mode.CHANGE)
         self.execute("SELECT pg_advisory_xact_lock(?)", [_MIGRATION_LOCK])
-        return bool(self.execute("SELECT 1 FROM pg_tables WHERE tablename = 'fleet' AND schemaname = current_schema()"))
+        if schema := self._schema():
+            self.execute("SELECT set_config('search_path', ?, true) FROM fleet FOR UPDATE", [schema])
+        elif self._encoding != "utf-8":
+            raise DatabaseUnavailable(
+                f"its encoding {self._server_encoding()} cannot store all names; create it again with "
+                "'createdb --encoding UTF8 --locale C --template template0'"
+            )
+
+    def prefer_index_order(self) -> None:
+        # The planner takes a sort that it cannot avoid for so expensive that it would compile the query.
+        self._driver.execute("SET LOCAL enable_sort = off; SET LOCAL jit = off")
 
     def _cursor(self) -> Any:
         return self._driver.cursor("batches")
@@ -282,6 +358,25 @@ class _PostgreSQL(Connection):
         super().close()
         if self._socket is not None:
             self._socket.close()
+
+
+def _codec_of(encoding: str) -> str:
+    """Return Python's name for an encoding of PostgreSQL. With SQL_ASCII, the server stores whatever it gets."""
+    try:
+        return codecs.lookup(encoding.replace("SQL_ASCII", "UTF8").replace("WIN", "cp")).name
+    except LookupError:
+        return "ascii"
+
+
+def _system_authorities(given: dict[str, Any]) -> dict[str, str]:
+    """Return the options with which ``sslmode=verify-full`` trusts the system's CAs, unless the user has named others.
+    The OpenSSL in psycopg's binary package does not find them itself.
+    """
+    named = given.get("sslrootcert") or os.environ.get("PGSSLROOTCERT")
+    mode = given.get("sslmode") or os.environ.get("PGSSLMODE") or ("verify-full" if named == "system" else "")
+    has_own = named != "system" if named else os.path.exists(os.path.expanduser("~/.postgresql/root.crt"))
+    bundle = system_bundle() if mode == "verify-full" and not has_own and "service" not in given else ""
+    return {"sslmode": mode, "sslrootcert": bundle} if bundle else {}
 
 
 def make_connection(address: DatabaseAddress, time_of_day: Callable[[], float]) -> Connection:

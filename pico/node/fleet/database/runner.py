@@ -13,7 +13,8 @@ from twisted.internet.defer import Deferred, fail
 from twisted.internet.interfaces import IDelayedCall, IReactorFromThreads, IReactorTime
 from twisted.python.failure import Failure
 
-from pico.node.fleet.database.connection import Connection, DatabaseUnavailable, Transaction
+from pico.node.fleet.database.connection import Connection
+from pico.node.fleet.database.transaction import DatabaseUnavailable, Mode, Transaction
 
 _T = TypeVar("_T")
 
@@ -38,6 +39,7 @@ class Database:
     def __init__(self, connection: Connection, clock: IReactorTime) -> None:
         """:param clock: normally the reactor. A simulated clock has no threads, so transactions then run at once."""
         self._connection = connection
+        connection.max_seconds = MAX_DURATION
         self._clock = clock
         threads = IReactorFromThreads(clock, None)
         self._call_from_thread: Callable[..., None] | None = threads.callFromThread if threads is not None else None
@@ -49,21 +51,16 @@ class Database:
         self._is_closed = False
 
     def run(
-        self,
-        work: Callable[[Transaction], _T],
-        *,
-        timeout: float = TIMEOUT,
-        create: bool = False,
-        read_only: bool = False,
+        self, work: Callable[[Transaction], _T], mode: Mode, *, timeout: float = TIMEOUT, create: bool = False
     ) -> Deferred[_T]:
-        """Call ``work`` in another thread with a transaction; see :meth:`.Connection.transaction` for the flags.
+        """Call ``work`` in another thread with a transaction; see :meth:`.Connection.transaction` for ``create``.
 
         The result fails with :class:`DatabaseUnavailable`, or with what ``work`` raises. After a timeout or a
         cancellation, a transaction that has not begun is dropped, but one that has begun may still be committed.
         """
 
         def run() -> _T:
-            with self._connection.transaction(create=create, read_only=read_only) as transaction:
+            with self._connection.transaction(mode, create=create) as transaction:
                 return work(transaction)
 
         self._waiting = deque(job for job in self._waiting if not job.result.called)
@@ -99,7 +96,7 @@ class Database:
             if self._call_from_thread is None:
                 self._finished(job, _outcome(job))
                 continue
-            self._watchdog = self._clock.callLater(MAX_DURATION, self._connection.interrupt)
+            self._watchdog = self._clock.callLater(MAX_DURATION, self._interrupt)
             if self._thread is None:
                 # A daemon thread, because a server that does not respond must not keep the process from ending.
                 self._thread = Thread(target=partial(self._work, self._call_from_thread), name="database", daemon=True)
@@ -117,6 +114,11 @@ class Database:
         if not job.result.called:
             job.result.callback(outcome)
         self._start_next()
+
+    def _interrupt(self) -> None:
+        # The transaction may go on with a new connection, which can hang too.
+        self._watchdog = self._clock.callLater(MAX_DURATION, self._interrupt)
+        self._connection.interrupt()
 
     def _stop_watchdog(self) -> None:
         if self._watchdog is not None and self._watchdog.active():

@@ -1,8 +1,11 @@
 """The tables of the fleet's database, as numbered migrations that run on both SQLite and PostgreSQL.
 
-Nodes of different versions share a database during an upgrade, so a migration only adds tables, columns and indexes. A
-released migration never changes. Times are seconds since the epoch on the database's clock. Tables have no generated
-columns or sequences, so that ``pico database copy`` can copy them row by row.
+Nodes of different versions share a database during an upgrade, so a migration only adds tables and indexes. It never
+adds a column to a table of the first two migrations, because nodes of 0.2.0 insert their values by position. A released
+migration never changes.
+
+Times are seconds since the epoch on the database's clock. Each table has a primary key, which logical replication
+needs. Tables have no generated columns or sequences, so that ``pico database copy`` can copy them row by row.
 """
 
 from __future__ import annotations
@@ -37,8 +40,49 @@ _RECORDS: Final = (
     "CREATE INDEX ephemeral_agents ON agents (renewed) WHERE ephemeral = 1",
 )
 
-#: The statements of each migration. A database's version is the number of migrations that it has had.
-MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (_RECORDS, HISTORY)
 
-#: The names of all tables, in the order of their creation.
-TABLES: Final = tuple(name for each in MIGRATIONS for name in re.findall(r"CREATE TABLE (\w+)", " ".join(each)))
+class OnlyPostgreSQL(str):
+    """A statement of a migration that SQLite skips."""
+
+    __slots__ = ()
+
+
+# The tables may exist already, because loading an earlier version's dump over a database leaves later tables in place.
+_RESTORES: Final = (
+    OnlyPostgreSQL("ALTER TABLE history ADD PRIMARY KEY (last_event)"),
+    # The count of changes with which a restored backup was last accepted, and when. Until that happens, a row whose
+    # time is 0 has the count that "pico database copy" has overwritten.
+    "CREATE TABLE IF NOT EXISTS restores (changes BIGINT PRIMARY KEY, accepted DOUBLE PRECISION NOT NULL)",
+    "CREATE INDEX IF NOT EXISTS invitations_by_name ON invitations (tenant, name)",
+    # One row for each receiver whose last attempts have all failed in a way that concerns every event.
+    """CREATE TABLE IF NOT EXISTS paused_receivers (
+        id TEXT PRIMARY KEY, failures BIGINT NOT NULL, resumes DOUBLE PRECISION NOT NULL)""",
+)
+
+#: The statements of each migration. A database's version is the number of migrations that it has had.
+MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (_RECORDS, HISTORY, _RESTORES)
+
+
+def columns_of(version: int) -> dict[str, list[str]]:
+    """Return the names of the columns of each table that a database of some version has, in the order of creation."""
+    statements = [statement for migration in MIGRATIONS[:version] for statement in migration]
+    tables = [re.match(r"CREATE TABLE (?:IF NOT EXISTS )?(\w+)(.*)", each, re.DOTALL) for each in statements]
+    return {each[1]: re.findall(r"(\w+) (?:TEXT|BIGINT|DOUBLE)\b", each[2]) for each in tables if each}
+
+
+TABLES: Final = columns_of(len(MIGRATIONS))
+
+#: The tables that grant no access, and so may be written while a restored backup waits to be accepted.
+HISTORY_TABLES: Final = frozenset(
+    {
+        *("history", "reporters", "visits", "presence", "events", "daily_usage"),
+        *("receivers", "paused_receivers", "deliveries"),
+    }
+)
+
+#: The condition that selects one tenant's rows, for each table that a tenant's transaction may use.
+TENANT_FILTERS: Final = {
+    **{table: "tenant = ?" for table, columns in TABLES.items() if "tenant" in columns},
+    "visits": "EXISTS (SELECT 1 FROM presence WHERE presence.agent = visits.agent AND presence.tenant = ?)",
+    "history": "",  # It has only counters, which all tenants share.
+}

@@ -3,11 +3,15 @@
 The table ``deliveries`` is an outbox that all nodes with this receiver share. A node claims a delivery by moving its
 ``due`` time into the future, and deletes it after a 2xx response. So if the node dies, another node repeats the
 delivery with the same ID. Only an agent's oldest delivery can be claimed. No transaction is open during a request.
+
+A failure that concerns every event, such as status 429 or a refused connection, pauses the receiver for all nodes.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from email.utils import mktime_tz, parsedate_tz
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -20,8 +24,8 @@ from twisted.web.http_headers import Headers
 from pico import __version__
 from pico.errors import PicoError, RemoteProtocolError
 from pico.net.waiters import background
-from pico.net.web_client import WebClient
-from pico.node.fleet.database.connection import Transaction
+from pico.net.web_client import Document, WebClient
+from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
 from pico.node.fleet.history.events import Event, last_event, select_events
 from pico.node.fleet.history.messages import Destination
 from pico.node.fleet.membership.ledger import Ledger
@@ -34,6 +38,10 @@ RETRY_PERIOD: Final = 3 * 86_400
 #: The seconds before the first retry, which double with each attempt, and their maximum.
 FIRST_RETRY: Final = 5.0
 MAX_RETRY: Final = 300.0
+
+#: The maximum seconds for which ``Retry-After`` pauses a receiver, and the pause of a receiver that no longer exists.
+MAX_PAUSE: Final = 86_400.0
+GONE_PAUSE: Final = 3600.0
 
 #: Seconds in which a receiver must respond, and seconds after which another node may repeat a claimed delivery.
 TIMEOUT: Final = 10.0
@@ -54,6 +62,18 @@ _RENEW_AFTER: Final = 3600.0
 class _Claim(NamedTuple):
     event: Event
     attempts: int
+
+
+class Attempt(NamedTuple):
+    """The result of sending an event.
+
+    :ivar problem: what went wrong; empty if the receiver has accepted the event.
+    :ivar pause: the seconds for which the receiver wants no event; 0 if it has failed as a whole without naming a time,
+        and ``None`` if other events may succeed.
+    """
+
+    problem: str = ""
+    pause: float | None = None
 
 
 class Courier:
@@ -91,18 +111,27 @@ class Courier:
         if self._running is not None:
             self._running.cancel()
 
-    async def send(self, event: Event) -> str:
-        """Send an event once, and return what went wrong; empty if the receiver has accepted the event."""
+    async def test(self, event: Event) -> str:
+        """Send an event that is not recorded, and return what went wrong. A success ends the receiver's pause."""
+        problem = (await self._send(event)).problem
+        if not problem and self._ledger.keeps_records:
+            with suppress(RemoteProtocolError):
+                await self._ledger.record(partial(_resume, self.destination.id))
+        return problem
+
+    async def _send(self, event: Event) -> Attempt:
         headers, body = self.destination.request(event, self._time_of_day())
         lines = Headers({name: [value] for name, value in {**headers, "User-Agent": f"pico/{__version__}"}.items()})
-        request = Deferred.fromCoroutine(self._client.request("POST", self.destination.url, lines, body))
+        request = Deferred.fromCoroutine(self._client.request("POST", self.destination.target, lines, body))
         try:
             response = await request.addTimeout(TIMEOUT, self._clock)
         except TimedOut:
-            return f"no response within {TIMEOUT:g}s"
+            return Attempt(f"no response within {TIMEOUT:g}s", 0)
         except PicoError as error:
-            return str(error) or "the request failed"
-        return "" if 200 <= response.status < 300 else f"status {response.status}"
+            return Attempt(str(error) or "the request failed", 0)
+        if 200 <= response.status < 300:
+            return Attempt()
+        return Attempt(f"status {response.status}", _pause_after(response, self.destination, self._time_of_day()))
 
     async def _deliver(self) -> None:
         try:
@@ -114,21 +143,21 @@ class Courier:
     async def _deliver_batch(self) -> bool:
         """Send some deliveries, and return whether the receiver has accepted any."""
         receiver = self.destination
-        claims = await self._ledger.run(partial(_claim, receiver, self._clock.seconds() - self._created))
+        claims = await self._ledger.record(partial(_claim, receiver, self._clock.seconds() - self._created))
         if not claims:
             # Another node may have made the attempt that succeeded.
-            if self.problem and not await self._ledger.run(partial(_has_failed, receiver.id), read_only=True):
+            if self.problem and not await self._ledger.read(ALL_TENANTS, partial(_has_failed, receiver.id)):
                 _log.info("{receiver} has no failed deliveries any more", receiver=receiver.name)
                 self.problem = ""
             return False
-        sending = [Deferred.fromCoroutine(self.send(claim.event)) for claim in claims]
+        sending = [Deferred.fromCoroutine(self._send(claim.event)) for claim in claims]
         try:
-            problems = await gatherResults(sending, consumeErrors=True)
+            attempts = await gatherResults(sending, consumeErrors=True)
         except FirstError as error:
             error.subFailure.raiseException()
-        self._report(next(filter(None, problems), ""))
-        await self._ledger.run(partial(_settle, receiver.id, list(zip(claims, problems, strict=True))))
-        return "" in problems
+        self._report(next((each.problem for each in attempts if each.problem), ""))
+        await self._ledger.record(partial(_settle, receiver.id, list(zip(claims, attempts, strict=True))))
+        return not all(each.problem for each in attempts)
 
     def _report(self, problem: str) -> None:
         if problem and not self.problem:
@@ -138,6 +167,20 @@ class Courier:
                 problem=problem,
             )
         self.problem = problem or self.problem
+
+
+def _pause_after(response: Document, receiver: Destination, now: float) -> float | None:
+    """Return :attr:`Attempt.pause` for a response that is not a success."""
+    # A chat's URL is its credential, so these statuses mean that it was deleted. A webhook may be in a deployment.
+    if response.status == 410 or (receiver.format != "webhook" and response.status in (401, 403, 404)):
+        return GONE_PAUSE
+    text = response.header("retry-after").strip()[:40]
+    with suppress(ValueError, OverflowError):
+        date = parsedate_tz(text)
+        seconds = mktime_tz(date) - now if date is not None else float(text)
+        if seconds > 0:
+            return min(seconds, MAX_PAUSE)
+    return 0 if response.status == 429 else None
 
 
 def _has_failed(receiver: str, transaction: Transaction) -> bool:
@@ -156,9 +199,8 @@ def _claim(receiver: Destination, age: float, transaction: Transaction) -> list[
     due = f"""SELECT event, attempts FROM deliveries AS own WHERE receiver = ? AND due <= ? AND NOT EXISTS (
         SELECT 1 FROM deliveries WHERE receiver = own.receiver AND agent = own.agent AND event < own.event)
         ORDER BY due, event LIMIT {limit}"""
-    if not transaction.execute(due, receiver.id, now):
+    if transaction.execute("SELECT 1 FROM paused_receivers WHERE id = ? AND resumes > ?", receiver.id, now):
         return []
-    transaction.lock()
     rows = transaction.execute(due, receiver.id, now)
     transaction.execute_many(
         "UPDATE deliveries SET due = ? WHERE receiver = ? AND event = ?",
@@ -171,7 +213,6 @@ def _claim(receiver: Destination, age: float, transaction: Transaction) -> list[
 
 def _queue(transaction: Transaction, receiver: Destination, configured: float) -> None:
     """Queue deliveries of the new events that a receiver has subscribed to, except those from before its setup."""
-    transaction.lock()
     now, newest = transaction.now, last_event(transaction)
     known = transaction.execute("SELECT last_event FROM receivers WHERE id = ?", receiver.id) or transaction.execute(
         "SELECT coalesce(min(number) - 1, ?) FROM events WHERE recorded >= ?", newest, configured
@@ -180,32 +221,50 @@ def _queue(transaction: Transaction, receiver: Destination, configured: float) -
     bound = f"SELECT number FROM events WHERE number > ? ORDER BY number LIMIT 1 OFFSET {_MAX_QUEUED}"
     ((last,),) = transaction.execute(bound, first) or [(newest,)]
     transaction.execute(
-        f"""INSERT INTO deliveries SELECT ?, number, agent, ?, 0, ? FROM events
+        f"""INSERT INTO deliveries (receiver, event, agent, queued, attempts, due)
+        SELECT ?, number, agent, ?, 0, ? FROM events
         WHERE number > ? AND number <= ? AND type IN ({", ".join("?" * len(types))})""",
         *(receiver.id, now, now, first, last, *types),
     )
     transaction.execute(
-        """INSERT INTO receivers VALUES (?, ?, ?)
+        """INSERT INTO receivers (id, last_event, used) VALUES (?, ?, ?)
         ON CONFLICT (id) DO UPDATE SET last_event = excluded.last_event, used = excluded.used""",
         *(receiver.id, last, now),
     )
 
 
-def _settle(receiver: str, results: Sequence[tuple[_Claim, str]], transaction: Transaction) -> None:
-    transaction.lock()
-    for claim, problem in results:
+def _backoff(failures: int) -> float:
+    return min(FIRST_RETRY * (1 << min(failures, 10)), MAX_RETRY)
+
+
+def _settle(receiver: str, results: Sequence[tuple[_Claim, Attempt]], transaction: Transaction) -> None:
+    for claim, attempt in results:
         key = (receiver, claim.event.cursor)
-        if problem:
-            due = transaction.now + min(FIRST_RETRY * 2 ** min(claim.attempts, 10), MAX_RETRY)
+        if attempt.problem:
+            due = transaction.now + _backoff(claim.attempts)
             transaction.execute(
                 "UPDATE deliveries SET attempts = attempts + 1, due = ? WHERE receiver = ? AND event = ?", due, *key
             )
         else:
             transaction.execute("DELETE FROM deliveries WHERE receiver = ? AND event = ?", *key)
+    pauses = [attempt.pause for _, attempt in results if attempt.pause is not None]
+    known = transaction.execute("SELECT failures, resumes FROM paused_receivers WHERE id = ?", receiver)
+    failures, resumes = known[0] if known else (0, 0.0)
+    if any(pauses) or len(pauses) == len(results):
+        resumes = max(resumes, transaction.now + (max(pauses) or _backoff(failures)))
+        update = "(id) DO UPDATE SET failures = excluded.failures, resumes = excluded.resumes"
+        transaction.insert("paused_receivers", "id, failures, resumes", [(receiver, failures + 1, resumes)], update)
+    elif known and resumes <= transaction.now:
+        _resume(receiver, transaction)
+
+
+def _resume(receiver: str, transaction: Transaction) -> None:
+    transaction.execute("DELETE FROM paused_receivers WHERE id = ?", receiver)
 
 
 def give_up_old_deliveries(transaction: Transaction) -> int:
     """Delete the deliveries that are too old, and return their number. Receivers that no node has are deleted too."""
     before = transaction.now - RETRY_PERIOD
     transaction.execute("DELETE FROM receivers WHERE used < ?", before)
-    return len(transaction.execute("DELETE FROM deliveries WHERE queued < ? RETURNING event", before))
+    transaction.execute("DELETE FROM paused_receivers WHERE resumes < ?", before)
+    return int(transaction.execute("DELETE FROM deliveries WHERE queued < ?", before)[0][0])

@@ -13,7 +13,7 @@ from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
-from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.absences import Change
 from pico.node.fleet.membership.records import AgentRecord, Time, time_of
 
@@ -90,12 +90,12 @@ def record_events(transaction: Transaction, events: Sequence[NewEvent]) -> None:
     """Number events, and store them."""
     if not events:
         return
-    transaction.lock()
     # Numbers follow the clock, so that a restored backup does not use a number again that a reader has as its cursor.
     last = max(last_event(transaction), int(transaction.now * 1000)) + len(events)
     transaction.execute("UPDATE history SET last_event = ?", last)
-    transaction.execute_many(
-        "INSERT INTO events VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
+    transaction.insert(
+        "events",
+        "number, id, type, tenant, agent, happened, recorded, data",
         [
             (
                 *(number, each.id, each.type, each.data.tenant or "", each.data.agent_id or ""),
@@ -116,7 +116,6 @@ def record_membership(transaction: Transaction, agent: AgentRecord) -> None:
 def record_failed_renewal(transaction: Transaction, name: str, expires: str, problem: str) -> None:
     """Record that a certificate cannot be renewed, unless a node has already done so for this certificate."""
     event_id = "evt_" + sha256(f"{name} {expires}".encode()).hexdigest()[:24]
-    transaction.lock()
     if not transaction.execute("SELECT 1 FROM events WHERE id = ?", event_id):
         data = EventData(certificate=name, expires=expires, problem=problem)
         record_events(transaction, [NewEvent(event_id, "certificate.failed", transaction.now, data)])
@@ -126,7 +125,7 @@ def select_events(transaction: Transaction, condition: str, *values: object) -> 
     """Return the events that an SQL condition selects."""
     rows = transaction.execute(f"SELECT id, number, type, happened, data FROM events WHERE {condition}", *values)
     return [
-        Event(event_id, number, kind, time_of(happened), msgspec.json.decode(data, type=EventData))
+        Event(event_id, number, kind, time_of(happened), transaction.decode(data, EventData, f"the event {event_id}"))
         for event_id, number, kind, happened, data in rows
     ]
 
@@ -139,7 +138,5 @@ def last_event(transaction: Transaction) -> int:
 def forget_old_events(transaction: Transaction) -> bool:
     """Delete some of the events whose retention has ended, and return whether there may be more."""
     old = f"SELECT number FROM events WHERE recorded < ? LIMIT {_MAX_FORGOTTEN}"
-    deleted = transaction.execute(
-        f"DELETE FROM events WHERE number IN ({old}) RETURNING 1", transaction.now - RETENTION
-    )
-    return len(deleted) == _MAX_FORGOTTEN
+    ((deleted,),) = transaction.execute(f"DELETE FROM events WHERE number IN ({old})", transaction.now - RETENTION)
+    return bool(deleted == _MAX_FORGOTTEN)

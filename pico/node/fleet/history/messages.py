@@ -79,6 +79,14 @@ class Destination:
         """The receiver's ID in the database, which is the same on all nodes and does not reveal the URL."""
         return sha256(self.url.encode()).hexdigest()[:32]
 
+    @property
+    def target(self) -> str:
+        """The URL for requests. Without the parameter ``wait``, Discord reports success for a message that it drops."""
+        url = self.url.partition("#")[0]
+        if self.format != "discord" or re.search(r"[?&]wait=", url):
+            return self.url
+        return f"{url}{'&' if '?' in url else '?'}wait=true"
+
     def request(self, event: Event, now: float) -> tuple[Mapping[str, str], bytes]:
         """Return the headers and the body with which to send an event."""
         headers, body = _FORMATS[self.format](event)

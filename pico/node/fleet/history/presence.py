@@ -20,7 +20,7 @@ import msgspec
 from twisted.internet.interfaces import IReactorTime
 
 from pico.errors import RemoteProtocolError
-from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.absences import AgentState, Change, Times, Visit
 from pico.node.fleet.history.events import agent_event, record_events
 from pico.node.fleet.history.sightings import Sighting, Sightings, TunnelDetails
@@ -41,8 +41,6 @@ _MAX_JUDGED: Final = 2500
 
 #: Seconds to wait for a report, which may have the visits of thousands of agents.
 _TIMEOUT: Final = 15.0
-
-_TUNNELS: Final = msgspec.json.Decoder(list[TunnelDetails])
 
 
 class _Report(NamedTuple):
@@ -107,7 +105,7 @@ class Presence:
         report = self._make_report(is_last)
         self._reports = 0
         try:
-            has_more = await self._ledger.run(partial(_write, report, self._clock.seconds), timeout=_TIMEOUT)
+            has_more = await self._ledger.record(partial(_write, report, self._clock.seconds), timeout=_TIMEOUT)
         except RemoteProtocolError:
             self._connected = None
             raise
@@ -147,7 +145,6 @@ def _write(report: _Report, own_clock: Callable[[], float], transaction: Transac
     :return: whether more agents are due; ``None`` if the database lacks earlier reports, so that nothing was stored.
     """
     offset = transaction.now - own_clock()
-    transaction.lock()
     known = transaction.execute("SELECT reports FROM reporters WHERE id = ?", report.reporter)
     if report.previous and known != [(report.previous,)]:
         return None
@@ -157,10 +154,11 @@ def _write(report: _Report, own_clock: Callable[[], float], transaction: Transac
     if report.is_last:
         transaction.execute("DELETE FROM reporters WHERE id = ?", report.reporter)
         return False
-    transaction.execute(
-        """INSERT INTO reporters VALUES (?, ?, ?, ?)
-        ON CONFLICT (id) DO UPDATE SET heartbeat = excluded.heartbeat, reports = excluded.reports""",
-        *(report.reporter, report.node, report.time + offset, report.previous + 1),
+    transaction.insert(
+        "reporters",
+        "id, node, heartbeat, reports",
+        [(report.reporter, report.node, report.time + offset, report.previous + 1)],
+        "(id) DO UPDATE SET heartbeat = excluded.heartbeat, reports = excluded.reports",
     )
     return _judge(transaction, _check_reporters(transaction, report, offset))
 
@@ -175,10 +173,8 @@ def _close_visits(transaction: Transaction, reporter: str) -> None:
 
 
 def _store_visits(transaction: Transaction, report: _Report, offset: float) -> None:
-    if not report.sightings:
-        return
     transaction.execute_many(
-        """INSERT INTO visits VALUES (?, ?, ?, ?, ?, ?)
+        """INSERT INTO visits (reporter, number, agent, opened, closed, tunnels) VALUES (?, ?, ?, ?, ?, ?)
         ON CONFLICT (reporter, number) DO UPDATE SET closed = excluded.closed, tunnels = excluded.tunnels""",
         [
             (
@@ -242,12 +238,18 @@ def _judge(transaction: Transaction, times: Times) -> bool:
         f"SELECT agent, reporter, number, opened, closed, tunnels FROM visits WHERE agent IN ({due}) ORDER BY opened",
         times.horizon,
     ):
-        visits[agent].append(_StoredVisit((reporter, number), Visit(opened, closed), _TUNNELS.decode(tunnels)))
+        details = _decode_tunnels(transaction, agent, tunnels)
+        visits[agent].append(_StoredVisit((reporter, number), Visit(opened, closed), details))
     batch = _Judgement(times)
     for agent, state in rows:
-        batch.add(agent, records.get(agent), msgspec.json.decode(state, type=AgentState), visits[agent])
+        decoded = transaction.decode(state, AgentState, f"the presence of the agent {agent}")
+        batch.add(agent, records.get(agent), decoded, visits[agent])
     batch.store(transaction)
     return len(rows) == _MAX_JUDGED
+
+
+def _decode_tunnels(transaction: Transaction, agent: str, text: str) -> list[TunnelDetails]:
+    return transaction.decode(text, list[TunnelDetails], f"a visit of the agent {agent}")
 
 
 class _Judgement:
@@ -301,17 +303,15 @@ class _Judgement:
 
 def track_membership(transaction: Transaction, agent: AgentRecord) -> None:
     """Add the row of an agent that has joined, or let the next judgement delete the row of a removed agent."""
-    transaction.execute(
-        """INSERT INTO presence (agent, joined, tenant, name, host, system, version) VALUES (?, 1, ?, ?, ?, ?, ?)
-        ON CONFLICT (agent) DO UPDATE SET due = 0""",
-        *(agent.id, agent.tenant, agent.name, agent.host, agent.system, agent.version),
-    )
+    row = (agent.id, 1, agent.tenant, agent.name, agent.host, agent.system, agent.version)
+    columns = "agent, joined, tenant, name, host, system, version"
+    transaction.insert("presence", columns, [row], "(agent) DO UPDATE SET due = 0")
 
 
 def open_tunnels(transaction: Transaction, agent: str) -> list[TunnelDetails]:
     """Return an agent's tunnels to all nodes."""
     rows = transaction.execute("SELECT tunnels FROM visits WHERE agent = ? AND closed IS NULL", agent)
-    tunnels = [tunnel for (text,) in rows for tunnel in _TUNNELS.decode(text)]
+    tunnels = [tunnel for (text,) in rows for tunnel in _decode_tunnels(transaction, agent, text)]
     return sorted(tunnels, key=lambda each: (each.endpoint, each.node))
 
 

@@ -18,7 +18,7 @@ from typing import Annotated, Final
 import msgspec
 
 from pico.base.state_files import StateFile, json_file, locked
-from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.ledger import Ledger
 
 #: Seconds between two collections. A crash loses at most two of these intervals.
@@ -94,7 +94,7 @@ class UsageRecorder:
         day = day_of(self._time_of_day() + self._offset)
         if day != self._day or len(self._totals) >= _MAX_TOTALS:
             self._day, self._writer, self._totals = day, secrets.token_hex(8), {}
-            if not self._ledger.is_used:
+            if not self._ledger.keeps_records:
                 self._unwritten.clear()
         for name, (requests, connections, bytes_in, bytes_out) in amounts.items():
             tenant, _, endpoint = name.rpartition("/")
@@ -108,7 +108,7 @@ class UsageRecorder:
     def spool(self) -> None:
         """Save in ``state_dir`` what the database does not have yet."""
         rows = list(self._unwritten.values())
-        if self._file is not None and rows:
+        if self._file is not None and rows and self._ledger.keeps_records:
             self._file.save(lambda _: rows, "a restart loses the usage that the database does not have yet")
 
     async def write(self) -> None:
@@ -124,6 +124,14 @@ class UsageRecorder:
         for path in self._spooled():
             with suppress(OSError):  # The next call tries again.
                 await self._upload(_spool_file(path))
+
+    def forget_old_files(self) -> None:
+        """Delete the files that no database has taken within the time for which usage is kept."""
+        for path in self._spooled():
+            with suppress(OSError):
+                days = [row.day for row in _spool_file(path).read() or ()]
+                if days and max(days) < day_of(self._time_of_day() - RETENTION_DAYS * 86_400):
+                    path.unlink()
 
     def _spooled(self) -> list[Path]:
         with suppress(OSError):
@@ -142,7 +150,9 @@ class UsageRecorder:
 
     async def _write(self, rows: Sequence[Totals]) -> None:
         for start in range(0, len(rows), _MAX_ROWS):
-            self._offset = await self._ledger.run(partial(_store, rows[start : start + _MAX_ROWS], self._time_of_day))
+            self._offset = await self._ledger.record(
+                partial(_store, rows[start : start + _MAX_ROWS], self._time_of_day)
+            )
 
 
 def _spool_file(path: Path) -> StateFile[list[Totals]]:
@@ -152,12 +162,13 @@ def _spool_file(path: Path) -> StateFile[list[Totals]]:
 def _store(rows: Sequence[Totals], time_of_day: Callable[[], float], transaction: Transaction) -> float:
     """Store rows, and return by how many seconds the database's clock is ahead."""
     offset = transaction.now - time_of_day()
-    transaction.execute_many(
-        """INSERT INTO daily_usage VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT (day, tenant, endpoint, writer)
+    transaction.insert(
+        "daily_usage",
+        ", ".join(Totals.__struct_fields__),
+        list(map(msgspec.structs.astuple, rows)),
+        """(day, tenant, endpoint, writer)
         DO UPDATE SET revision = excluded.revision, requests = excluded.requests, connections = excluded.connections,
         bytes_in = excluded.bytes_in, bytes_out = excluded.bytes_out WHERE excluded.revision > daily_usage.revision""",
-        # The fixed order prevents a deadlock between two processes that upload the same file.
-        sorted(map(msgspec.structs.astuple, rows)),
     )
     return offset
 

@@ -1,7 +1,7 @@
 """The invitations in the database, and the transaction in which an agent joins with one.
 
 Every function that takes a transaction runs in the database's thread. Refusals are :class:`RemoteProtocolError` with
-an HTTP status, and are raised before anything is written.
+an HTTP status.
 """
 
 from __future__ import annotations
@@ -10,22 +10,26 @@ import re
 import secrets
 from collections.abc import Callable
 from hashlib import sha256
+from math import inf
 from typing import Final, Literal
 
 import msgspec
 
+from pico.base.bounded import BoundedDict
 from pico.base.names import READABLE, similar_label
 from pico.errors import RemoteProtocolError
-from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.records import (
     AgentRecord,
     Observer,
     find_agent,
+    find_by_key,
     from_columns,
     full_name,
     insert,
+    is_private,
     remove_agent,
-    select_agents,
+    stored_as,
     update_agent,
 )
 from pico.wire.fleet import Proof
@@ -52,7 +56,7 @@ State = Literal["open", "used", "expired", "withdrawn"]
 class InvitationRecord(msgspec.Struct, frozen=True):
     """A row of the table ``invitations``.
 
-    :ivar hash: the SHA-256 hash of the invitation's secret.
+    :ivar hash: the SHA-256 hash of the invitation's secret, as :func:`.stored_as` returns it.
     :ivar name: the agent's name. If the invitation has several uses or no name, each agent gets a generated name.
     :ivar replaces: the ID of the agent whose machine is replaced; may be empty.
     """
@@ -71,6 +75,10 @@ class InvitationRecord(msgspec.Struct, frozen=True):
     created: float
     expires: float
     withdrawn: float | None = None
+
+    @property
+    def private(self) -> bool:
+        return is_private(self.hash)
 
     def state(self, now: float) -> State:
         if self.used >= self.uses:
@@ -105,22 +113,67 @@ def select_invitations(transaction: Transaction, condition: str, *values: object
     """Return the invitations that an SQL condition selects."""
     names = InvitationRecord.__struct_fields__
     rows = transaction.execute(f"SELECT {', '.join(names)} FROM invitations WHERE {condition}", *values)
-    return [InvitationRecord(*from_columns(names, row)) for row in rows]  # type: ignore[arg-type]  # by position
+    return [InvitationRecord(**from_columns(transaction, "invitation", names, row)) for row in rows]
 
 
 def add_invitation(transaction: Transaction, invitation: InvitationRecord) -> None:
-    _check_room(transaction, "invitations", invitation.tenant, MAX_INVITATIONS)
-    insert(transaction, "invitations", invitation)
+    ((count,),) = transaction.execute("SELECT count(*) FROM invitations WHERE tenant = ?", invitation.tenant)
+    _check_room("invitations", count, MAX_INVITATIONS)
+    with transaction.uncounted():
+        insert(transaction, "invitations", invitation)
 
 
-def _check_room(transaction: Transaction, table: str, tenant: str, limit: int) -> None:
-    current = " AND removed IS NULL" if table == "agents" else ""
-    if transaction.execute(f"SELECT count(*) FROM {table} WHERE tenant = ?{current}", tenant)[0][0] >= limit:
-        raise RemoteProtocolError(409, f"too many {table}", f"a tenant can have at most {limit} {table} on record")
+def withdraw_invitations(transaction: Transaction, condition: str, *values: object) -> list[InvitationRecord]:
+    """Withdraw the open invitations that an SQL condition selects, and return them as they were."""
+    now = transaction.now
+    found = select_invitations(
+        transaction, f"{condition} AND withdrawn IS NULL AND used < uses AND expires > ?", *values, now
+    )
+    transaction.execute_many("UPDATE invitations SET withdrawn = ? WHERE id = ?", [(now, each.id) for each in found])
+    return found
+
+
+def withdraw_name(
+    transaction: Transaction, tenant: str, name: str, created_before: float = inf
+) -> list[InvitationRecord]:
+    """Withdraw the open invitations with which an agent would get exactly this name."""
+    return withdraw_invitations(
+        transaction, "tenant = ? AND name = ? AND uses = 1 AND created < ?", tenant, name, created_before
+    )
+
+
+def _check_room(what: str, count: int, limit: int) -> None:
+    if count >= limit:
+        raise RemoteProtocolError(409, f"too many {what}", f"a tenant can have at most {limit} {what} on record")
+
+
+class Headcount:
+    """Enforces the limit on each tenant's agents without counting them for every join.
+
+    Each join is a change. So since the last count, a tenant has gained at most as many agents as the database has
+    gained changes.
+    """
+
+    def __init__(self) -> None:
+        #: For some tenants, the number of agents and the database's count of changes at that time.
+        self._counted: BoundedDict[str, tuple[int, int]] = BoundedDict(10_000)
+
+    def check(self, transaction: Transaction, tenant: str) -> None:
+        count, changes = self._counted.get(tenant, (0, 0))
+        if changes != transaction.changes and count + abs(transaction.changes - changes) >= MAX_AGENTS:
+            ((count,),) = transaction.execute(
+                "SELECT count(*) FROM agents WHERE tenant = ? AND removed IS NULL", tenant
+            )
+            self._counted.put(tenant, (count, transaction.changes))
+        _check_room("agents", count, MAX_AGENTS)
 
 
 def join(
-    transaction: Transaction, proof: Proof, generation_of: Callable[[str, str], int], observer: Observer
+    transaction: Transaction,
+    proof: Proof,
+    generation_of: Callable[[str, str], int],
+    headcount: Headcount,
+    observer: Observer,
 ) -> tuple[AgentRecord, bool]:
     """Add the agent that has sent a proof, unless it has joined with this invitation before.
 
@@ -128,22 +181,23 @@ def join(
     :return: the agent, and whether it is new.
     """
     digest = hash_of(proof.secret)
-    # Guessing causes no lock.
-    if not transaction.execute("SELECT 1 FROM invitations WHERE hash = ?", digest):
+    found = select_invitations(transaction, "hash IN (?, ?)", digest, stored_as(digest, private=True))
+    if not found:
         raise RemoteProtocolError(403, "unknown invitation", f"this fleet has no such invitation; {_ASK}")
-    transaction.lock()
-    known = next(iter(select_agents(transaction, "key = ?", proof.key)), None)
-    invitation = next(iter(select_invitations(transaction, "hash = ?", digest)), None)
-    if known is not None and invitation is not None and known.invitation == invitation.id:
+    invitation, known = found[0], find_by_key(transaction, proof.key)
+    if known is not None and known.invitation == invitation.id:
         return known, False
     if known is not None and known.removed is None:
         raise RemoteProtocolError(409, "already joined", f"this key belongs to the agent {known.full_name}")
-    state = invitation.state(transaction.now) if invitation is not None else "expired"
-    if invitation is None or state != "open":
+    state = invitation.state(transaction.now)
+    if state != "open":
         reason = {"used": "has been used up", "expired": "has expired", "withdrawn": "was withdrawn"}[state]
         raise RemoteProtocolError(403, f"invitation {state}", f"the invitation {reason}; {_ASK}")
-    _check_room(transaction, "agents", invitation.tenant, MAX_AGENTS)
-    name = _take_name(transaction, invitation, proof.host, observer)
+    headcount.check(transaction, invitation.tenant)
+    name, replaced = _choose_name(transaction, invitation, proof.host)
+    if replaced is not None:
+        remove_agent(transaction, replaced, 0, observer)
+    transaction.count_change()
     if known is not None:
         update_agent(transaction, known, key=None)
     tenant, now = invitation.tenant, transaction.now
@@ -152,7 +206,7 @@ def join(
         id=random_text(20),
         tenant=tenant,
         name=name,
-        key=proof.key,
+        key=stored_as(proof.key, private=invitation.private or (replaced is not None and replaced.private)),
         invitation=invitation.id,
         endpoints=[each.replace(NAME, name) for each in invitation.endpoints],
         labels=invitation.labels,
@@ -167,20 +221,19 @@ def join(
     )
     insert(transaction, "agents", agent)
     transaction.execute("UPDATE invitations SET used = used + 1 WHERE id = ?", invitation.id)
-    transaction.count_change()
     observer(transaction, agent)
     return agent, True
 
 
-def _take_name(transaction: Transaction, invitation: InvitationRecord, host: str, observer: Observer) -> str:
-    """Return a name that no agent has, after removing the agent that the invitation replaces."""
+def _choose_name(transaction: Transaction, invitation: InvitationRecord, host: str) -> tuple[str, AgentRecord | None]:
+    """Return the name for a new agent, and the agent that it replaces."""
     tenant, name = invitation.tenant, invitation.name
     if invitation.uses > 1 or not name:
         base = base_of(name or host.partition(".")[0])
         while True:
             name = f"{base}-{random_text(_SUFFIX)}"
             if find_agent(transaction, tenant, name) is None:
-                return name
+                return name, None
     present = find_agent(transaction, tenant, name)
     if invitation.replaces and (present is None or present.id != invitation.replaces):
         detail = f"the agent that the invitation replaces has been removed or replaced meanwhile; {_ASK}"
@@ -188,6 +241,4 @@ def _take_name(transaction: Transaction, invitation: InvitationRecord, host: str
     if present is not None and not invitation.replaces:
         detail = f"another machine has joined as {full_name(tenant, name)} meanwhile; {_ASK}"
         raise RemoteProtocolError(409, "name taken", detail)
-    if present is not None:
-        remove_agent(transaction, present, 0, observer)
-    return name
+    return name, present

@@ -23,7 +23,6 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from pico.access.limits import RequestRate
-from pico.base.bounded import BoundedDict
 from pico.base.metrics import Metrics
 from pico.errors import RemoteProtocolError
 from pico.net.addresses import network_of
@@ -32,10 +31,10 @@ from pico.net.pages.routes import error_page, json_page
 from pico.net.pages.site import PageRequest
 from pico.net.waiters import background
 from pico.node.fair_table import FairTable
-from pico.node.fleet.database.connection import Transaction
-from pico.node.fleet.membership.invitations import join
+from pico.node.fleet.database.transaction import ALL_TENANTS, DatabaseUnavailable, Transaction
+from pico.node.fleet.membership.invitations import Headcount, join
 from pico.node.fleet.membership.ledger import Ledger
-from pico.node.fleet.membership.records import AgentRecord, select_agents, update_agent
+from pico.node.fleet.membership.records import AgentRecord, find_by_key, update_agent
 from pico.node.fleet.membership.removals import Removals
 from pico.node.fleet.membership.tokens import MemberTokens
 from pico.node.tokens.audit import log_joining, log_refusal
@@ -62,7 +61,8 @@ MAX_BATCH: Final = 50
 #: Seconds between two transactions, which leaves the database and the reactor to others.
 PAUSE: Final = 0.02
 
-#: The numbers of requests in a minute that one key may send, and of invalid invitations that one address may try.
+#: The numbers of requests in a minute that one key may send, and of unknown invitations that one address may try
+#: before it is told to wait. A valid invitation always works, because one broken device must not stop its neighbours.
 MAX_REQUESTS: Final = 60
 MAX_GUESSES: Final = 20
 
@@ -74,6 +74,7 @@ _MAX_TEXT: Final = 100
 
 _NAMES: Final = {CHALLENGE_PATH: "challenge", JOIN_PATH: "join", TOKEN_PATH: "token"}
 
+_SEE_LOG: Final = "the node's log says more; try again"
 _UNKNOWN: Final = "the fleet has no record of this agent, so it was removed or forgotten; it needs a new invitation"
 
 
@@ -115,8 +116,7 @@ class Joining:
         self._working: Deferred[None] | None = None
         self._key_rate = RequestRate(MAX_REQUESTS, 60)
         self._guess_rate = RequestRate(MAX_GUESSES, 60)
-        #: Until when each address that has tried too many invitations may not join.
-        self._blocked: BoundedDict[str, float] = BoundedDict(10_000)
+        self._headcount = Headcount()
         self._responses = metrics.counters(
             "pico_fleet_requests",
             "Requests of agents for a challenge, to join the fleet, or for a new token, by HTTP status.",
@@ -146,7 +146,7 @@ class Joining:
     async def _answer(self, request: PageRequest) -> Challenge | Grant:
         if request.method != "POST":
             raise RemoteProtocolError(405, "method not allowed", "use POST")
-        if not (self._ledger.address and self._ledger.is_used and self.is_ready()):
+        if not (self._ledger.keeps_records and self.is_ready()):
             raise RemoteProtocolError(503, "no fleet", "this node is starting, or does not have the fleet's database")
         if request.path == CHALLENGE_PATH:
             return Challenge(self._tokens.make_challenge())
@@ -170,8 +170,6 @@ class Joining:
             raise RemoteProtocolError(
                 503, "other fleet", "this node has another fleet's database, or is not sure which"
             )
-        if proof.secret and self._blocked.get(network_of(request.peer), now) > now:
-            raise RemoteProtocolError(429, "too many attempts", "this address has tried too many invalid invitations")
         self._tokens.check_challenge(proof.challenge)
         _check_signature(proof)
         if self._key_rate.begin(proof.key, now):
@@ -201,39 +199,48 @@ class Joining:
             batch = [self._take(request) for request in list(islice(self._waiting, MAX_BATCH))]
             outcomes: Sequence[_Outcome]
             try:
-                outcomes = await self._ledger.change(partial(self._look_up, [request.proof for request in batch]))
+                outcomes = await self._ledger.change(
+                    ALL_TENANTS, partial(self._look_up, [each.proof for each in batch])
+                )
             except RemoteProtocolError as error:
                 # Only operators get the details. The other waiting requests would fail in the same way.
                 batch += [self._take(request) for request in list(self._waiting)]
-                outcomes = [RemoteProtocolError(503, error.reason, "the node's log says more; try again")] * len(batch)
+                outcomes = [RemoteProtocolError(503, error.reason, _SEE_LOG)] * len(batch)
             for request, outcome in zip(batch, outcomes, strict=True):
                 self._deliver(request, outcome)
             await deferLater(self._clock, PAUSE)
 
     def _look_up(self, proofs: Sequence[Proof], transaction: Transaction) -> list[_Outcome]:
         def outcome(proof: Proof) -> _Outcome:
+            problems = len(transaction.problems)
             try:
-                if proof.secret:
-                    return join(transaction, proof, self._removals.generation_of, self._ledger.notify)
-                return _renew(transaction, proof), False
+                with transaction.savepoint():
+                    found = (
+                        join(transaction, proof, self._removals.generation_of, self._headcount, self._ledger.notify)
+                        if proof.secret
+                        else (_renew(transaction, proof), False)
+                    )
+                    if len(transaction.problems) > problems:
+                        raise RemoteProtocolError(503, "database unavailable", _SEE_LOG)
+                    return found
             except RemoteProtocolError as error:
                 return error
+            except (DatabaseUnavailable, TypeError, ValueError) as error:  # SQLite's columns can have any type.
+                transaction.problems.append(f"an agent's record cannot be used: {error}")
+                return RemoteProtocolError(503, "database unavailable", _SEE_LOG)
 
         return list(map(outcome, proofs))
 
     def _deliver(self, request: _Request, outcome: _Outcome) -> None:
         if isinstance(outcome, RemoteProtocolError):
-            now = self._clock.seconds()
-            if outcome.reason == "unknown invitation":
-                self._blocked.put(network_of(request.client), now + self._guess_rate.begin(request.client, now))
+            if outcome.reason == "unknown invitation" and self._guess_rate.begin(request.client, self._clock.seconds()):
+                outcome = RemoteProtocolError(429, "too many attempts", outcome.detail)
             if not request.answer.called:
                 request.answer.errback(outcome.with_traceback(None))
             return
         agent, is_new = outcome
         if is_new:
             log_joining(agent.full_name, request.client, agent.tenant, agent.id, agent.invitation)
-            if agent.generation > self._removals.generation_of(agent.tenant, agent.name):
-                self._ledger.check()  # The machine that this one replaces has to be disconnected.
         if not request.answer.called:
             request.answer.callback(agent)
 
@@ -268,12 +275,13 @@ def _check_signature(proof: Proof) -> None:
 
 
 def _renew(transaction: Transaction, proof: Proof) -> AgentRecord:
-    agent = next(iter(select_agents(transaction, "key = ?", proof.key)), None)
+    agent = find_by_key(transaction, proof.key)
     if agent is None:
         raise RemoteProtocolError(410, UNKNOWN_AGENT, _UNKNOWN)
     said = {"host": proof.host, "system": proof.system, "version": proof.version}
     if agent.removed is None and (agent.ephemeral or any(getattr(agent, name) != said[name] for name in said)):
-        return update_agent(transaction, agent, renewed=transaction.now, **said)
+        with transaction.uncounted():
+            return update_agent(transaction, agent, renewed=transaction.now, **said)
     return agent
 
 

@@ -1,8 +1,13 @@
-"""Decides whether this node's database can be trusted with the fleet, and keeps it in step with the nodes' facts.
+"""The only way to the fleet's database on a node. It notices restores and failures, whatever work runs into them.
 
-The database counts the changes that must never be undone. Nodes remember its ID and the highest count, in ``state_dir``
-and by gossip. A database with another ID or a lower count has been replaced or restored, however that was done. It may
-list removed agents and used invitations as valid, so no agent joins or renews until an operator accepts it.
+Each transaction that may change access runs in this order, under the database's lock:
+
+1. It is refused if the database lacks changes that the nodes remember; see :mod:`.mark`.
+2. It writes the removals and restrictions that only the nodes have, so that its work sees them.
+3. It does its work.
+4. It reads the removals and restrictions that only the database has, which become facts after the commit.
+
+So no caller has to finish a change. If a commit's result is lost, the periodic check performs the last step.
 """
 
 from __future__ import annotations
@@ -12,31 +17,28 @@ import os
 from collections.abc import Callable, Mapping
 from functools import partial
 from math import inf
-from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
-import msgspec
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 
-from pico.base.state_files import Saver, json_file
 from pico.config.fleet import DatabaseAddress
 from pico.config.text import format_duration
 from pico.errors import RemoteProtocolError
 from pico.net.deadlines import Deadlines
 from pico.net.waiters import background
-from pico.node.facts import FactKey, Period
-from pico.node.fleet.database.connection import DatabaseUnavailable, NoRecords, Transaction, make_connection
+from pico.node.fleet.database.connection import make_connection
 from pico.node.fleet.database.runner import TIMEOUT, Database
+from pico.node.fleet.database.transaction import ALL_TENANTS, DatabaseUnavailable, Mode, NoRecords, Transaction
+from pico.node.fleet.membership.failures import Failures
+from pico.node.fleet.membership.invitations import withdraw_invitations
+from pico.node.fleet.membership.mark import ACCEPT, NOTHING, Mark, MarkFile
 from pico.node.fleet.membership.records import AgentRecord, Observer, forget_old
-from pico.node.fleet.membership.removals import Removals, record_facts, restricted_since
+from pico.node.fleet.membership.removals import Removals, changes_since, record_facts, record_restore
 
 _log: Final = Logger(namespace="fleet")
 
 _T = TypeVar("_T")
-
-#: The file in ``state_dir`` with the database's ID and highest count.
-MARK_FILE: Final = "fleet/database.json"
 
 #: Seconds between two checks of the database.
 CHECK_INTERVAL: Final = 5.0
@@ -47,33 +49,22 @@ TIDY_INTERVAL: Final = 3600.0
 #: The seconds by which the database's clock may differ from this node's. Tokens must not outlast a removal's fact.
 MAX_CLOCK_DIFFERENCE: Final = 6 * 3600
 
-#: What a node publishes instead of an ID if it has not reached its database yet, and if it has none.
+#: What a node publishes instead of an ID if it has not reached its database yet.
 _UNKNOWN: Final = "?"
-_NOTHING: Final = "-"
 
 _SET_URL: Final = "set database.url on every node to the same PostgreSQL database"
-_ACCEPT: Final = "'pico database accept'"
-
-
-class Mark(msgspec.Struct, frozen=True):
-    """The ID of the fleet's database, and the highest count of changes that it has had."""
-
-    id: str = _NOTHING
-    changes: int = 0
-
-    @property
-    def is_lost(self) -> bool:
-        """Whether the file was damaged. It may have had any count, so the mark stands for a database that is gone."""
-        return self.id.startswith("lost-")
 
 
 class Health(enum.Enum):
-    """What a node has last found out about its database."""
+    """What a node has last found out about its database. A `failing` database responds, but some work keeps
+    failing.
+    """
 
     UNUSED = "unused"
     OK = "ok"
     UNREACHABLE = "unreachable"
     RESTORED = "restored"
+    FAILING = "failing"
 
 
 class DatabaseProblem(RemoteProtocolError):
@@ -93,15 +84,14 @@ class Accepted(NamedTuple):
     lost_changes: int
     withdrawn_invitations: int
     removed_agents: list[str]
+    restricted_agents: list[str]
 
 
 class Ledger:
-    """The way to the fleet's database for everything else on a node.
-
-    Methods that run a transaction raise :class:`RemoteProtocolError` with status 503 if the database cannot be used.
+    """Runs the transactions of a node. Its methods raise :class:`RemoteProtocolError` with status 503 if the database
+    cannot be used.
 
     :ivar address: where the database is; ``None`` if the node has none.
-    :ivar mark: what the nodes remember of the database.
     :ivar problem: what is wrong with the database and what to do about it; empty if nothing is.
     :ivar observers: are called within the transaction of each join and each removal, in the database's thread.
     :ivar on_published: is called with the text that this node has to publish by gossip.
@@ -114,7 +104,6 @@ class Ledger:
         *,
         is_default: bool,
         state_dir: str,
-        saver: Saver,
         deadlines: Deadlines,
         time_of_day: Callable[[], float],
     ) -> None:
@@ -130,40 +119,49 @@ class Ledger:
         self._database = Database(make_connection(address, time_of_day), self._clock) if address else None
         self._removals = removals
         self._is_default = is_default
-        self._saver = saver
         self._time_of_day = time_of_day
-        self._file = json_file(Path(state_dir) / MARK_FILE, Mark, lambda modified: Mark(f"lost-{modified:.0f}", 1))
-        self._has_file = bool(state_dir)
-        self.mark = (self._file.load() if state_dir else None) or Mark()
+        self._file = MarkFile(state_dir, self._clock)
+        self._failures = Failures()
         #: The ID of the database that this node reaches.
-        self._reached = _UNKNOWN if address is not None and not is_default else _NOTHING
+        self._reached = _UNKNOWN if address is not None and not is_default else NOTHING
         #: What the other nodes publish, by their IDs.
         self._others: Mapping[str, str] = {}
         self._published = ""
-        #: The count up to which the database's removals have become facts.
-        self._learned = 0
+        #: The state of the database up to which its removals and restrictions have become facts.
+        self._learned = Mark()
         self._next_tidy = inf
         #: Whether a transaction has failed, so that the next check has to prove that the database can be written.
         self._has_failed = False
-        self._timer = deadlines.watch(self.check)
+        self._timer = deadlines.watch(self._check_due)
         self._checking: Deferred[None] | None = None
         self._is_running = False
 
     @property
+    def mark(self) -> Mark:
+        """What the nodes remember of the database."""
+        return self._file.mark
+
+    @property
     def is_used(self) -> bool:
         """Whether this cluster has a fleet, or this node has a database for one."""
-        return self.mark.id != _NOTHING or self._reached != _NOTHING
+        return self.mark.id != NOTHING or self._reached != NOTHING
+
+    @property
+    def keeps_records(self) -> bool:
+        """Whether there is a fleet, and this node has a database for it."""
+        return self.address is not None and self.is_used
 
     def start(self) -> None:
         self._is_running = True
         self._publish()
-        self.check()
+        self._check_due()
 
     def stop(self) -> None:
         self._is_running = False
         self._timer.cancel()
         if self._database is not None:
             self._database.close()
+        self._file.save(wait=True)
 
     def notify(self, transaction: Transaction, agent: AgentRecord) -> None:
         """Tell the observers that an agent has joined or was removed."""
@@ -172,109 +170,172 @@ class Ledger:
 
     # Transactions
 
-    async def run(self, work: Callable[[Transaction], _T], *, timeout: float = TIMEOUT, read_only: bool = False) -> _T:
-        """Run a transaction that grants no access, and so also works on a restored database."""
-        return await self._run(work, timeout, create=False, read_only=read_only)
+    async def read(self, tenant: str, work: Callable[[Transaction], _T], *, timeout: float = TIMEOUT) -> _T:
+        """Read a snapshot of the records of a tenant, or of ``ALL_TENANTS``. The database may be a restored backup, so
+        the result must not decide about access.
+        """
+        return await self._run(_name_of(work), partial(_confined, tenant, work), Mode.READ, timeout)
 
-    async def change(self, work: Callable[[Transaction], _T], *, timeout: float = TIMEOUT, create: bool = False) -> _T:
-        """Run a transaction that relies on the records being complete.
+    async def record(self, work: Callable[[Transaction], _T], *, timeout: float = TIMEOUT) -> _T:
+        """Write the history of all tenants. It grants no access, so this also works on a restored database."""
+        return await self._run(_name_of(work), work, Mode.RECORD, timeout)
+
+    async def change(
+        self, tenant: str, work: Callable[[Transaction], _T], *, timeout: float = TIMEOUT, create: bool = False
+    ) -> _T:
+        """Change the records of a tenant or of ``ALL_TENANTS``, or grant access on the basis of the records.
 
         :param create: whether to create the default database if the cluster has never had one.
         """
-        # A count that arrives later may be newer than the transaction's view, so only this one is compared.
-        known, now = self.mark, self._time_of_day()
 
-        def checked(transaction: Transaction) -> tuple[_T, Mark]:
-            _check(transaction, known, now)
-            return work(transaction), Mark(transaction.id, transaction.changes)
+        def checked(transaction: Transaction, known: Mark) -> _T:
+            if problem := known.why_distrusted(transaction):
+                raise Distrusted(problem)
+            self._check_clock(transaction)
+            record_facts(transaction, facts, self._time_of_day(), self.notify)
+            return _confined(tenant, work, transaction)
 
-        result, mark = await self._run(checked, timeout, create=(create or not self._is_default) and not known.changes)
+        facts, create = self._removals.unrecorded(), (create or not self._is_default) and not self.mark.changes
+        result = await self._change(_name_of(work), checked, timeout, create)
+        self._removals.recorded(facts)
+        return result
+
+    async def accept(self) -> Accepted:
+        """Trust the database as it is. Open invitations are withdrawn, known removals and restrictions are applied
+        again, and all agents have to get a new token.
+        """
+
+        def accept(transaction: Transaction, known: Mark) -> Accepted:
+            lost = known.lost_changes(transaction)
+            if not lost:
+                detail = "the database has all changes that the nodes remember"
+                raise RemoteProtocolError(409, "nothing to accept", detail)
+            self._check_clock(transaction)
+            record_restore(transaction, known.changes, facts)
+            if known.changes and transaction.id != known.id:
+                transaction.execute("UPDATE fleet SET replaces = ?", known.id)
+            withdrawn = withdraw_invitations(transaction, "1 = 1")
+            return Accepted(lost, len(withdrawn), *record_facts(transaction, facts, self._time_of_day(), self.notify))
+
+        facts = self._removals.all()
+        result = await self._change(_name_of(accept), accept, 3 * TIMEOUT, create=True)
+        self._report(Health.OK)
+        return result
+
+    async def _change(self, name: str, work: Callable[[Transaction, Mark], _T], timeout: float, create: bool) -> _T:
+        def run(transaction: Transaction) -> tuple[_T, Mark, Mark, tuple[list[AgentRecord], list[tuple[int, float]]]]:
+            # Nodes hear of a count only after its commit, and this transaction has the lock. So the database must have
+            # every count that is known by now.
+            known, learned = self.mark, self._learned
+            result = work(transaction, known)
+            since = learned.changes if learned.id == transaction.id else 0
+            return result, known, Mark(transaction.id, transaction.changes), changes_since(transaction, since)
+
+        result, known, mark, changes = await self._run(name, run, Mode.CHANGE, timeout, create)
+        self._removals.learn(*changes)
+        self._learned = mark
         if self.mark.id in (known.id, mark.id):
             self._remember(mark)
         return result
 
-    async def accept(self) -> Accepted:
-        """Trust the database as it is. Open invitations are withdrawn, and known removals are applied again."""
-        known, facts = self.mark, self._removals.all()
-        result, mark = await self._run(partial(_accept, known, facts, self.notify), 3 * TIMEOUT, create=True)
-        self._remember(mark)
-        self._learned = 0
-        self._report(Health.OK)
-        return result
+    def _check_clock(self, transaction: Transaction) -> None:
+        difference = abs(transaction.now - self._time_of_day())
+        if difference > MAX_CLOCK_DIFFERENCE:
+            detail = f"the clocks of this node and of the database differ by {format_duration(int(difference))}"
+            raise RemoteProtocolError(503, "wrong clock", f"{detail}; correct them")
 
     async def _run(
-        self, work: Callable[[Transaction], _T], timeout: float, *, create: bool, read_only: bool = False
+        self, name: str, work: Callable[[Transaction], _T], mode: Mode, timeout: float, create: bool = False
     ) -> _T:
+        """:param name: tells this kind of work from others, whose success says nothing about it."""
         if self._database is None:
             raise RemoteProtocolError(409, "no database", f"this node has no database; set state_dir, or {_SET_URL}")
 
-        def noting_id(transaction: Transaction) -> _T:
+        def run(transaction: Transaction) -> _T:
             self._reached = transaction.id
-            return work(transaction)
+            try:
+                return work(transaction)
+            finally:
+                problems.extend(transaction.problems)
 
+        problems: list[str] = []
         try:
-            return await self._database.run(noting_id, timeout=timeout, create=create, read_only=read_only)
-        except DatabaseUnavailable as error:
-            self._has_failed = True
-            if isinstance(error, NoRecords):
-                # The next check creates the tables in a new database that the operator has configured.
-                self._reached = _NOTHING if self._is_default or self.mark.changes else _UNKNOWN
-                if self.mark.changes:
-                    raise Distrusted(self._lost(f"cannot be used: {error}")) from None
-            advice = "check state_dir" if self._is_default else "check the database and database.url"
-            detail = f"cannot use the database {self.address!r}: {error}; {advice}"
-            raise DatabaseProblem(503, "database unavailable", detail) from None
+            result = await self._database.run(run, mode, timeout=timeout, create=create)
+        except (RemoteProtocolError, CancelledError):
+            raise
+        except Exception as error:
+            raise self._failed(name, error) from None
         finally:
+            for problem in problems:
+                detail = f"in the database {self.address!r}, {problem}; correct or delete that record"
+                self._failures.failed(problem, detail, self._clock.seconds(), is_lasting=True)
             self._publish()
+        self._failures.succeeded(name)
+        return result
+
+    def _failed(self, name: str, error: Exception) -> DatabaseProblem:
+        """Note that a transaction has failed, and return the error for its caller."""
+        self._has_failed = True
+        if isinstance(error, NoRecords):
+            # The next check creates the tables in a new database that the operator has configured.
+            self._reached = NOTHING if self._is_default or self.mark.changes else _UNKNOWN
+            if self.mark.changes:
+                return Distrusted(self._lost(f"cannot be used: {error}"))
+        is_expected = isinstance(error, DatabaseUnavailable)
+        reason = error if is_expected else f"a record has a value that Pico cannot use ({type(error).__name__})"
+        advice = "check state_dir" if self._is_default else "check the database and database.url"
+        detail = f"cannot use the database {self.address!r}: {reason}; {advice}"
+        # While the periodic check fails, its message stands for all other failures.
+        is_own = self._is_running and self.health is not Health.UNREACHABLE and name != _name_of(_probe)
+        if is_own and self._failures.failed(name, detail, self._clock.seconds()) and not is_expected:
+            _log.failure("{work} failed", work=name)
+        return DatabaseProblem(503, "database unavailable", detail)
 
     def _lost(self, reason: str) -> str:
-        advice = f"copy the fleet's records into it with 'pico database copy', or start again with {_ACCEPT}"
+        advice = f"copy the fleet's records into it with 'pico database copy', or start again with {ACCEPT}"
         return f"the database {self.address!r} {reason}; {_SET_URL if self._is_default and self._others else advice}"
 
     # The periodic check
 
-    def check(self) -> None:
-        """Check the database now, and exchange removals with it."""
+    def _check_due(self) -> None:
         if not self._is_running or (self._checking is not None and not self._checking.called):
             return
         self._timer.set(CHECK_INTERVAL)
+        self._file.save()
         # Another process of this node may create the default database at any time.
         if self.address is not None and (self.is_used or os.path.exists(self.address.path)):
             self._checking = Deferred.fromCoroutine(self._check())
             background(self._checking, _log, "checking the database")
 
     async def _check(self) -> None:
-        facts, learned, now = self._removals.unrecorded(), self._learned, self._clock.seconds()
+        now = self._clock.seconds()
         tidies, must_write, self._has_failed = now >= self._next_tidy, self._has_failed, False
-
-        def exchange(transaction: Transaction) -> tuple[int, list[AgentRecord]]:
-            if must_write:
-                # SQLite would skip a write that changes nothing.
-                transaction.execute_many("UPDATE fleet SET changes = changes + ?", [(1,), (-1,)])
-            record_facts(transaction, facts, self.notify)
-            if tidies:
-                forget_old(transaction, ephemeral=True)
-            changes = transaction.changes
-            return changes, restricted_since(transaction, learned) if changes > learned else []
-
         try:
-            self._learned, agents = await self.change(exchange)
+            await self.change(ALL_TENANTS, partial(_probe, must_write))
         except RemoteProtocolError as error:
             self._next_tidy = inf
+            self._failures.clear()
             if self._is_running:
                 self._removals.prolong()
                 self._report(Health.RESTORED if isinstance(error, Distrusted) else Health.UNREACHABLE, error.detail)
         else:
             if tidies or self._next_tidy == inf:
                 self._next_tidy = now + TIDY_INTERVAL
-            self._removals.learn(agents)
-            self._removals.recorded(facts)
-            self._report(Health.OK)
+            if tidies:
+                await self._tidy()
+            problem = self._failures.lasting(now)
+            self._report(Health.FAILING if problem else Health.OK, problem)
         if self._is_running:
             self._timer.set(CHECK_INTERVAL)
 
+    async def _tidy(self) -> None:
+        try:
+            await self.change(ALL_TENANTS, forget_old)
+        except RemoteProtocolError:
+            self._next_tidy = self._clock.seconds()
+
     def _report(self, health: Health, problem: str = "") -> None:
-        if problem and health is not self.health:
+        if problem and health not in (self.health, Health.FAILING):
             _log.warn("{problem}; until then, agents cannot join or renew their tokens", problem=problem)
         elif self.problem and not problem:
             _log.info("the database can be used again")
@@ -299,28 +360,19 @@ class Ledger:
         :raises RemoteProtocolError: with status 409.
         """
         for node, text in sorted(self._others.items()):
-            reached = [*text.split(" "), _NOTHING, _NOTHING, _NOTHING][2] if text else _NOTHING
+            reached = [*text.split(" "), NOTHING, NOTHING, NOTHING][2] if text else NOTHING
             ids = {reached, self._reached} - {_UNKNOWN}
-            if _NOTHING in ids or len(ids) > 1:
+            if NOTHING in ids or len(ids) > 1:
                 detail = f"this node and node {node} do not share a database; {_SET_URL}"
                 if self.health is Health.RESTORED:
                     raise Distrusted(self.problem)
                 raise RemoteProtocolError(409, "no shared database", detail)
 
     def _remember(self, mark: Mark) -> None:
-        if mark.id == self.mark.id and mark.changes <= self.mark.changes:
-            return
-        if mark.id != self.mark.id:
-            self._learned = 0
-        self.mark = mark
-        self._publish()
-        if self._has_file:
-            consequence = "a restart may make this node overlook a restored database"
-            self._saver.attempt(self._file.path, partial(self._file.save, self._merge, consequence))
-
-    def _merge(self, stored: Mark | None) -> Mark:
-        is_later = stored is not None and stored.id == self.mark.id and stored.changes > self.mark.changes
-        return stored if stored is not None and is_later else self.mark
+        if mark.id != self.mark.id or mark.changes > self.mark.changes:
+            self._file.mark = mark
+            self._publish()
+            self._file.save()
 
     def _publish(self) -> None:
         text = f"{self.mark.id} {self.mark.changes} {self._reached}" if self.is_used else ""
@@ -329,50 +381,18 @@ class Ledger:
             self.on_published(text)
 
 
-def _lost_changes(transaction: Transaction, known: Mark) -> int:
-    if transaction.id == known.id:
-        return max(known.changes - transaction.changes, 0)
-    return 0 if transaction.replaces == known.id else known.changes
+def _name_of(work: Callable[..., object]) -> str:
+    function = work.func if isinstance(work, partial) else work
+    return f"{function.__module__}.{function.__qualname__}"
 
 
-def _check(transaction: Transaction, known: Mark, now: float) -> None:
-    lost = _lost_changes(transaction, known)
-    if lost and known.is_lost:
-        raise Distrusted(
-            f"{MARK_FILE} in state_dir was damaged, so the node cannot tell whether an old backup was restored; check "
-            f"'pico fleet list', and run {_ACCEPT}"
-        )
-    if lost and transaction.id != known.id:
-        raise Distrusted(
-            "the database is not the one that the nodes remember; correct database.url, copy the fleet's records into "
-            f"it with 'pico database copy', or run {_ACCEPT}"
-        )
-    if lost:
-        raise Distrusted(
-            f"the database lacks the last {lost} joins, removals or other changes, so a backup was restored; restore a "
-            f"newer backup, or check 'pico fleet list' and run {_ACCEPT}"
-        )
-    if abs(transaction.now - now) > MAX_CLOCK_DIFFERENCE:
-        difference = format_duration(int(abs(transaction.now - now)))
-        detail = f"the clocks of this node and of the database differ by {difference}; correct them"
-        raise RemoteProtocolError(503, "wrong clock", detail)
+def _confined(tenant: str, work: Callable[[Transaction], _T], transaction: Transaction) -> _T:
+    with transaction.of_tenant(tenant):
+        return work(transaction)
 
 
-def _accept(
-    known: Mark, facts: Mapping[FactKey, Period], observer: Observer, transaction: Transaction
-) -> tuple[Accepted, Mark]:
-    transaction.lock()
-    lost = _lost_changes(transaction, known)
-    if not lost:
-        raise RemoteProtocolError(409, "nothing to accept", "the database has all changes that the nodes remember")
-    if transaction.id != known.id:
-        transaction.execute("UPDATE fleet SET replaces = ?", known.id)
-    transaction.changes = max(transaction.changes, known.changes)
-    transaction.count_change()
-    withdrawn = transaction.execute(
-        "UPDATE invitations SET withdrawn = ? WHERE withdrawn IS NULL AND used < uses AND expires > ? RETURNING id",
-        transaction.now,
-        transaction.now,
-    )
-    removed = record_facts(transaction, facts, observer)
-    return Accepted(lost, len(withdrawn), removed), Mark(transaction.id, transaction.changes)
+def _probe(must_write: bool, transaction: Transaction) -> None:
+    if must_write:
+        with transaction.uncounted():
+            # SQLite would skip a write that changes nothing.
+            transaction.execute_many("UPDATE fleet SET changes = changes + ?", [(1,), (-1,)])

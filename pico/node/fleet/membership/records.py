@@ -5,13 +5,13 @@ Every function takes a transaction, and runs in the database's thread.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 
-from pico.node.fleet.database.connection import Row, Transaction
+from pico.node.fleet.database.transaction import Row, Transaction
 
 #: Seconds for which an agent's token is valid. An ephemeral agent is forgotten when its last token has expired.
 TOKEN_LIFETIME: Final = 7 * 86_400
@@ -23,6 +23,10 @@ RETENTION: Final = 90 * 86_400
 #: The maximum number of rows that one call of :func:`forget_old` deletes from each table.
 _MAX_FORGOTTEN: Final = 5000
 
+#: Precedes the key of a private agent and the hash of a private invitation in the database. Nodes of 0.2.0 would issue
+#: an ordinary token for such a record, and this keeps them from finding it.
+_PRIVATE: Final = "private:"
+
 Time = Annotated[datetime, msgspec.Meta(tz=True)]
 
 
@@ -30,12 +34,13 @@ class AgentRecord(msgspec.Struct, frozen=True):
     """A row of the table ``agents``.
 
     :ivar id: a random ID, which is the subject of the agent's tokens and is never reused.
-    :ivar key: the agent's public key; ``None`` if the agent was removed and its key has joined again.
+    :ivar key: the agent's public key, as :func:`stored_as` returns it;
+        ``None`` if the agent was removed and its key has joined again.
     :ivar invitation: the ID of the invitation with which the agent has joined.
     :ivar renewed: when an ephemeral agent last got a token. Other agents cause no write when they renew.
     :ivar generation: tells the agents apart that have had this name; see :mod:`.removals`. For a removed
         agent, this is the generation at which the name is free again.
-    :ivar revision: the database's count of changes when the agent last lost a permission or was removed.
+    :ivar revision: the database's count of changes when the agent was removed, or its permissions last changed.
     :ivar restricted: when that happened; ``None`` if it never has.
     """
 
@@ -63,8 +68,27 @@ class AgentRecord(msgspec.Struct, frozen=True):
         return full_name(self.tenant, self.name)
 
     @property
+    def private(self) -> bool:
+        """Whether only clients with a token can reach the agent's endpoints."""
+        return is_private(self.key or "")
+
+    @property
+    def permissions(self) -> tuple[frozenset[str], bool, bool]:
+        """What the agent's token says about its endpoints."""
+        return frozenset(self.endpoints), self.ports, self.private
+
+    @property
     def token_lifetime(self) -> int:
         return EPHEMERAL_LIFETIME if self.ephemeral else TOKEN_LIFETIME
+
+
+def stored_as(text: str, *, private: bool) -> str:
+    """Return an agent's key or an invitation's hash as the database has it for a private or a public record."""
+    return _PRIVATE * private + text.removeprefix(_PRIVATE)
+
+
+def is_private(stored: str) -> bool:
+    return stored.startswith(_PRIVATE)
 
 
 def time_of(seconds: float) -> datetime:
@@ -80,8 +104,6 @@ def full_name(tenant: str, name: str) -> str:
 #: Is called within the transaction in which an agent joins or is removed. ``removed`` tells the two apart.
 Observer = Callable[[Transaction, AgentRecord], object]
 
-AGENT_COLUMNS: Final = ", ".join(f"agents.{name}" for name in AgentRecord.__struct_fields__)
-
 
 def to_column(value: object) -> object:
     """Convert a field of a record to the value of its column. Lists and mappings are stored as JSON."""
@@ -90,31 +112,35 @@ def to_column(value: object) -> object:
     return int(value) if isinstance(value, bool) else value
 
 
-def from_columns(names: Sequence[str], row: Row) -> list[object]:
-    """Convert the values of a row to the fields of a record, which have these names."""
-    decode: Mapping[str, Callable[[str], object]] = {
-        "endpoints": msgspec.json.decode,
-        "labels": msgspec.json.decode,
-        "ports": bool,
-        "ephemeral": bool,
-    }
-    return [decode[name](value) if name in decode else value for name, value in zip(names, row, strict=False)]
+def from_columns(transaction: Transaction, what: str, names: Sequence[str], row: Row) -> dict[str, Any]:
+    """Convert a row that begins with its ID to the fields of a record, which have these names.
+
+    :param what: the kind of record, for the message about a damaged value.
+    """
+    fields = dict(zip(names, row, strict=True))
+    for name, kind in (("endpoints", list[str]), ("labels", dict[str, str])):
+        fields[name] = transaction.decode(fields[name], kind, f"the column {name} of the {what} {row[0]}")
+    return fields | {name: bool(fields[name]) for name in ("ports", "ephemeral")}
 
 
 def insert(transaction: Transaction, table: str, record: msgspec.Struct) -> None:
     """Add a record whose fields are named after the table's columns."""
-    names, values = record.__struct_fields__, map(to_column, msgspec.structs.astuple(record))
-    transaction.execute(f"INSERT INTO {table} ({', '.join(names)}) VALUES ({', '.join('?' * len(names))})", *values)
-
-
-def agent_of(row: Row) -> AgentRecord:
-    """Convert a row that begins with :data:`AGENT_COLUMNS`."""
-    return AgentRecord(*from_columns(AgentRecord.__struct_fields__, row))  # type: ignore[arg-type]  # by position
+    transaction.insert(table, ", ".join(record.__struct_fields__), [[*map(to_column, msgspec.structs.astuple(record))]])
 
 
 def select_agents(transaction: Transaction, condition: str, *values: object) -> list[AgentRecord]:
     """Return the agents that an SQL condition selects, including removed agents."""
-    return list(map(agent_of, transaction.execute(f"SELECT {AGENT_COLUMNS} FROM agents WHERE {condition}", *values)))
+    names = AgentRecord.__struct_fields__
+    rows = transaction.execute(f"SELECT {', '.join(names)} FROM agents WHERE {condition}", *values)
+    return [AgentRecord(**from_columns(transaction, "agent", names, row)) for row in rows]
+
+
+def find_by_key(transaction: Transaction, key: str) -> AgentRecord | None:
+    """Return the agent with a public key. If a node of 0.2.0 has let the key of a private agent join again, the private
+    agent wins unless it was removed.
+    """
+    found = select_agents(transaction, "key IN (?, ?)", key, stored_as(key, private=True))
+    return max(found, key=lambda agent: (agent.removed is None, agent.private), default=None)
 
 
 def find_agent(transaction: Transaction, tenant: str, name: str) -> AgentRecord | None:
@@ -124,7 +150,6 @@ def find_agent(transaction: Transaction, tenant: str, name: str) -> AgentRecord 
 
 def update_agent(transaction: Transaction, agent: AgentRecord, **fields: object) -> AgentRecord:
     """Store new values for some of an agent's fields, and return the changed record."""
-    transaction.lock()
     assignments = ", ".join(f"{name} = ?" for name in fields)
     transaction.execute(f"UPDATE agents SET {assignments} WHERE id = ?", *map(to_column, fields.values()), agent.id)
     return msgspec.structs.replace(agent, **fields)
@@ -141,17 +166,13 @@ def remove_agent(transaction: Transaction, agent: AgentRecord, generation: int, 
     return removed
 
 
-def forget_old(transaction: Transaction, *, ephemeral: bool) -> None:
-    """Delete the records whose retention has ended.
-
-    :param ephemeral: whether to delete the ephemeral agents whose tokens have expired, too.
-    """
-    now = transaction.now
-    conditions = [("invitations", "expires < ?", now - RETENTION), ("agents", "removed < ?", now - RETENTION)]
-    if ephemeral:
-        conditions.append(("agents", "ephemeral = 1 AND removed IS NULL AND renewed < ?", now - EPHEMERAL_LIFETIME))
-    for table, condition, before in conditions:
+def forget_old(transaction: Transaction) -> None:
+    """Delete the records whose retention has ended, and the ephemeral agents whose tokens have expired."""
+    for table, condition, seconds in (
+        ("invitations", "expires < ?", RETENTION),
+        ("agents", "removed < ?", RETENTION),
+        ("agents", "ephemeral = 1 AND removed IS NULL AND renewed < ?", EPHEMERAL_LIFETIME),
+    ):
         old = f"SELECT id FROM {table} WHERE {condition} LIMIT {_MAX_FORGOTTEN}"
-        if transaction.execute(old, before):
-            transaction.lock()
-            transaction.execute(f"DELETE FROM {table} WHERE id IN ({old})", before)
+        with transaction.uncounted():
+            transaction.execute(f"DELETE FROM {table} WHERE id IN ({old})", transaction.now - seconds)

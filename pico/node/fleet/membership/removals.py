@@ -5,23 +5,27 @@ Invariants:
 - A removal is recorded under the agent's name, because only the database knows which ID has that name. It refuses the
   tokens whose *generation* is lower than the fact's. An agent that takes the name later starts at that generation. No
   token's time of issue is involved, so a renewal that races with the removal gains nothing.
-- When an agent loses a permission, a second kind of fact refuses its tokens with a lower *revision*. After a
+- When an agent's permissions change, a second kind of fact refuses its tokens with a lower *revision*. After a
   restore, such a fact covers all agents, so that agents which the database no longer has cannot keep their tokens.
-- Facts and database complete each other. Whichever of them has a removal passes it to the other, so a node that is
+- Beside the revision, the nodes remember the permissions themselves, in the name of a further fact. A restored record
+  keeps only what both allow. Without that fact, it keeps nothing.
+- Facts and database complete each other. Whichever of them has a change passes it to the other, so a node that is
   killed between the two steps loses nothing.
-- A fact outlasts every token that it covers, and does not expire while the database lacks the removal.
+- A fact outlasts every token that it covers, and does not expire while the database lacks the change.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
+from pico.base.names import MAX_NAME
 from pico.errors import RemoteProtocolError
 from pico.node.facts import MAX_AGENT_FACTS, FactKey, FactKind, Facts, Period
-from pico.node.fleet.database.connection import Transaction
+from pico.node.fleet.database.transaction import Transaction
+from pico.node.fleet.membership.invitations import withdraw_name
 from pico.node.fleet.membership.records import (
     TOKEN_LIFETIME,
     AgentRecord,
@@ -29,8 +33,10 @@ from pico.node.fleet.membership.records import (
     find_agent,
     remove_agent,
     select_agents,
+    stored_as,
     update_agent,
 )
+from pico.node.tokens.verify import Endpoints
 
 _KINDS: Final = (FactKind.REMOVED_AGENT, FactKind.RESTRICTED_AGENT)
 
@@ -40,11 +46,12 @@ _ALL_AGENTS: Final = FactKey(FactKind.RESTRICTED_AGENT, "", "all agents")
 #: Seconds for which a fact lasts at least. This allows for clocks that differ by days.
 LIFETIME: Final = 2 * TOKEN_LIFETIME
 
-#: Seconds for which a removal lasts while there are few facts, so that it survives the restore of an old backup.
+#: Seconds for which a fact lasts while there are few facts, so that it survives the restore of an old backup.
 LONG_LIFETIME: Final = 400 * 86_400
+_FEW: Final = MAX_AGENT_FACTS // 4
 
-#: The maximum number of removals that one transaction writes to the database.
-_BATCH: Final = 500
+#: The maximum number of facts that one transaction writes to the database.
+_BATCH: Final = 200
 
 
 class Removals:
@@ -57,8 +64,8 @@ class Removals:
         self.on_change: Callable[[], object] = lambda: None
         self._facts = facts
         self._time_of_day = time_of_day
-        #: The removals that this process has not found in the database yet.
-        self._unrecorded = dict.fromkeys(key for key, _ in facts.items([FactKind.REMOVED_AGENT]))
+        #: The facts that this process has not found in the database yet.
+        self._unrecorded = dict.fromkeys(key for key, _ in facts.items(_KINDS))
         facts.observers.append(self._facts_changed)
 
     def generation_of(self, tenant: str, name: str) -> int:
@@ -74,10 +81,6 @@ class Removals:
         """The lowest revision that is accepted for any agent."""
         return self._recorded(_ALL_AGENTS)
 
-    def plan_renewal(self, changes: int) -> tuple[FactKey, Period]:
-        """Return the fact that makes all agents get a new token, given the database's count of changes."""
-        return _ALL_AGENTS, Period(changes, int(self._time_of_day()) + LIFETIME)
-
     def _recorded(self, key: FactKey) -> int:
         period = self._facts.get(key)
         return period.recorded if period is not None else 0
@@ -88,7 +91,7 @@ class Removals:
         :raises RemoteProtocolError: there are too many facts.
         """
         now = int(self._time_of_day())
-        lifetime = LONG_LIFETIME if self.check_room(tenant) < MAX_AGENT_FACTS // 4 else LIFETIME
+        lifetime = LONG_LIFETIME if self.check_room(tenant) < _FEW else LIFETIME
         # Generations come from earlier facts, which may have expired. The time is higher than those.
         generation = max(now, self.generation_of(tenant, name) + 1)
         return FactKey(FactKind.REMOVED_AGENT, tenant, name), Period(generation, now + lifetime)
@@ -97,26 +100,36 @@ class Removals:
         """Check that a tenant may add a fact, and return the number of facts of all tenants."""
         counts = Counter(key.tenant for key, _ in self._facts.items(_KINDS))
         if counts.total() >= MAX_AGENT_FACTS or counts[tenant] >= MAX_AGENT_FACTS * 3 // 4:
-            detail = "too many agents were removed or restricted in the last two weeks; use 'pico token revoke ID'"
+            detail = "too many agents were removed or changed in the last two weeks; use 'pico token revoke ID'"
             raise RemoteProtocolError(409, "too many removals", detail)
         return counts.total()
 
-    def learn(self, agents: Iterable[AgentRecord]) -> None:
-        """Add the facts for agents that the database has as removed or restricted."""
-        found: dict[FactKey, Period] = {}
-        for key, period in map(fact_of, agents):
-            found[key] = period.merge(found.get(key))
+    def learn(self, agents: Sequence[AgentRecord], restores: Sequence[tuple[int, float]]) -> None:
+        """Add the facts for the result of :func:`changes_since`."""
+        found = {_ALL_AGENTS: Period(restores[0][0], int(restores[0][1]) + LIFETIME)} if restores else {}
+        count = sum(1 for _ in self._facts.items(_KINDS)) if agents else 0
+        for agent in agents:
+            key, period = fact_of(agent)
+            keys = [key]
+            if count + len(found) < _FEW:
+                period = period._replace(expires=period.expires - LIFETIME + LONG_LIFETIME)
+                keys += [key._replace(name=_write_permissions(agent))] if agent.removed is None else []
+            found |= {each: period.merge(found.get(each)) for each in keys}
         self._facts.learn(found)
+        self.recorded(found)
 
     def unrecorded(self) -> dict[FactKey, Period]:
-        """Return some removals that the database may lack."""
+        """Return some facts that the database may lack, with the permissions that belong to them."""
         found = {key: self._facts.get(key) for key in islice(self._unrecorded, _BATCH)}
         for key in [key for key, period in found.items() if period is None]:
             del self._unrecorded[key]
+        if ids := {key.name.partition(" ")[0] for key in found if key.kind is FactKind.RESTRICTED_AGENT}:
+            restrictions = self._facts.items([FactKind.RESTRICTED_AGENT])
+            found |= {key: period for key, period in restrictions if key.name.partition(" ")[0] in ids}
         return {key: period for key, period in found.items() if period is not None}
 
     def recorded(self, facts: Mapping[FactKey, Period]) -> None:
-        """Note that the database has these removals."""
+        """Note that the database has these facts."""
         for key, period in facts.items():
             if self._recorded(key) == period.recorded:
                 self._unrecorded.pop(key, None)
@@ -125,48 +138,112 @@ class Removals:
         return dict(self._facts.items(_KINDS))
 
     def prolong(self) -> None:
-        """Keep the removals from expiring that the database may lack, because it cannot be used."""
+        """Keep the facts from expiring that the database may lack, because it cannot be used."""
         now = int(self._time_of_day())
         periods = {key: self._facts.get(key) for key in self._unrecorded}
         ending = {key: each for key, each in periods.items() if each and each.expires < now + TOKEN_LIFETIME}
         self._facts.learn({key: each._replace(expires=now + LIFETIME) for key, each in ending.items()})
 
     def _facts_changed(self, keys: Sequence[FactKey]) -> None:
-        self._unrecorded.update(dict.fromkeys(key for key in keys if key.kind is FactKind.REMOVED_AGENT))
-        if any(key.kind in _KINDS for key in keys):
+        own = dict.fromkeys(key for key in keys if key.kind in _KINDS)
+        self._unrecorded.update(own)
+        if own:
             self.on_change()
 
 
 def fact_of(agent: AgentRecord) -> tuple[FactKey, Period]:
-    """Return the fact that enforces the last removal or restriction of an agent."""
+    """Return the fact that enforces the removal of an agent, or the last change of its permissions."""
     expires = int(agent.restricted or 0) + LIFETIME
     if agent.removed is not None:
         return FactKey(FactKind.REMOVED_AGENT, agent.tenant, agent.name), Period(agent.generation, expires)
     return FactKey(FactKind.RESTRICTED_AGENT, agent.tenant, agent.id), Period(agent.revision, expires)
 
 
-def restricted_since(transaction: Transaction, changes: int) -> list[AgentRecord]:
-    """Return the agents that were removed or restricted after a count of changes, and whose tokens may be valid."""
-    return select_agents(transaction, "revision > ? AND restricted > ?", changes, transaction.now - LIFETIME)
+def _write_permissions(agent: AgentRecord) -> str:
+    """Return the name of the fact with an agent's permissions, such as ``ID ports public api db``. It lists what is
+    allowed, so the endpoints that do not fit can be left out.
+    """
+    words = [agent.id, "ports" if agent.ports else "-", "-" if agent.private else "public", *agent.endpoints]
+    return (" ".join(words) + " ")[: MAX_NAME + 1].rpartition(" ")[0]
 
 
-def record_facts(transaction: Transaction, facts: Mapping[FactKey, Period], observer: Observer) -> list[str]:
-    """Write facts to the database that it lacks, and return the names of the agents that this has removed."""
+def changes_since(transaction: Transaction, changes: int) -> tuple[list[AgentRecord], list[tuple[int, float]]]:
+    """Return what has outdated tokens after a count of changes, as far as such tokens may not have expired yet.
+
+    :return: the agents that were removed or changed, and the count and the time of an accepted restore.
+    """
+    if transaction.changes <= changes:
+        return [], []
+    recent = (changes, transaction.now - LIFETIME)
+    restores = transaction.execute("SELECT changes, accepted FROM restores WHERE changes > ? AND accepted > ?", *recent)
+    return select_agents(transaction, "revision > ? AND restricted > ?", *recent), restores
+
+
+def record_restore(transaction: Transaction, changes: int, facts: Mapping[FactKey, Period]) -> None:
+    """Record that a restored database is accepted, which outdates all tokens.
+
+    :param changes: the highest count of changes that the node remembers.
+    """
+    revisions = [period.recorded for key, period in facts.items() if key.kind is FactKind.RESTRICTED_AGENT]
+    noted = [row[0] for row in transaction.execute("SELECT changes FROM restores")]
+    transaction.count_change(at_least=max([changes, *revisions, *noted]))
+    transaction.execute("DELETE FROM restores")
+    transaction.insert("restores", "changes, accepted", [(transaction.changes, transaction.now)])
+
+
+def record_facts(
+    transaction: Transaction, facts: Mapping[FactKey, Period], now: float, observer: Observer
+) -> tuple[list[str], list[str]]:
+    """Write facts to the database that it lacks.
+
+    :param now: the time on the node's clock.
+    :return: the names of the agents that this has removed, and of those that have lost a permission.
+    """
     removed: list[str] = []
+    revisions: dict[str, int] = {}
+    permissions: dict[tuple[str, int], list[str]] = {}
     for key, period in facts.items():
-        tenant = key.tenant or ""
-        if key.kind is FactKind.RESTRICTED_AGENT:
-            # Only a restored database lacks these. Without them, the agent's new tokens would be refused.
-            for agent in select_agents(transaction, "id = ? AND revision < ?", key.name, period.recorded):
-                update_agent(transaction, agent, revision=period.recorded)
-        elif _covered(transaction, tenant, key.name, period) is not None:
-            transaction.lock()
-            covered = _covered(transaction, tenant, key.name, period)
-            if covered is not None:
-                removed.append(remove_agent(transaction, covered, period.recorded, observer).full_name)
-    return removed
+        if key.kind is FactKind.REMOVED_AGENT:
+            removed += _remove(transaction, key, period.recorded, now, observer)
+        else:
+            agent_id, *words = key.name.split(" ")
+            revisions[agent_id] = max(period.recorded, revisions.get(agent_id, 0))
+            if words:
+                permissions[agent_id, period.recorded] = words
+    restricted = [
+        agent.full_name
+        for agent_id, revision in revisions.items()
+        for agent in select_agents(transaction, "id = ? AND revision < ? AND removed IS NULL", agent_id, revision)
+        if _restrict(transaction, agent, revision, permissions.get((agent_id, revision), []))
+    ]
+    return removed, restricted
 
 
-def _covered(transaction: Transaction, tenant: str, name: str, period: Period) -> AgentRecord | None:
+def _remove(transaction: Transaction, key: FactKey, generation: int, now: float, observer: Observer) -> list[str]:
+    tenant, name = key.tenant or "", key.name
     agent = find_agent(transaction, tenant, name)
-    return agent if agent is not None and agent.generation < period.recorded else None
+    if agent is not None and agent.generation < generation:
+        withdraw_name(transaction, tenant, name)
+        return [remove_agent(transaction, agent, generation, observer).full_name]
+    later = "tenant = ? AND name = ? AND removed IS NOT NULL AND generation >= ?"
+    if agent is None and not select_agents(transaction, later, tenant, name, generation):
+        # The name was removed without the database before anyone had joined. The generation is the time of the removal.
+        withdraw_name(transaction, tenant, name, created_before=generation + transaction.now - now)
+    return []
+
+
+def _restrict(transaction: Transaction, agent: AgentRecord, revision: int, permissions: Sequence[str]) -> bool:
+    """Apply a change that a restored record lacks, and return whether the agent has lost a permission."""
+    allowed = permissions[2:]
+    endpoints = [each for each in agent.endpoints if each in Endpoints(allowed)]
+    endpoints += [each for each in allowed if each in Endpoints(agent.endpoints) and each not in Endpoints(endpoints)]
+    changed = update_agent(
+        transaction,
+        agent,
+        revision=transaction.count_change(at_least=revision),
+        restricted=transaction.now,
+        endpoints=endpoints,
+        ports=agent.ports and "ports" in permissions[:1],
+        key=stored_as(agent.key or "", private=agent.private or "public" not in permissions[1:2]),
+    )
+    return changed.permissions != agent.permissions

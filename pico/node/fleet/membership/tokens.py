@@ -2,6 +2,9 @@
 
 These tokens have a key of their own, and only the port for agents knows that key. Whatever they claim, they can
 therefore never be used as a client's or an operator's token. Verifying one needs no database.
+
+The signature of a private agent's token covers an additional prefix. Nodes of 0.2.0, which would ignore the claim
+``private``, therefore refuse the token whatever their settings are.
 """
 
 from __future__ import annotations
@@ -37,10 +40,12 @@ CHALLENGE_LIFETIME: Final = 600
 _HEADER: Final = encode(b'{"alg":"HS256","kid":"pico-fleet","typ":"JWT"}')
 _PREFIX: Final = f"Bearer {_HEADER}.".encode()
 
+_PRIVATE: Final = "private "
+
 REMOVED: Final = "an operator has removed this agent from the fleet, or replaced its machine; it needs a new invitation"
 
 
-class _Claims(msgspec.Struct, frozen=True):
+class _Claims(msgspec.Struct, frozen=True, omit_defaults=True):
     """The claims of a token. There is no ``iat``, so a revocation of the subject covers every token."""
 
     sub: str
@@ -52,6 +57,7 @@ class _Claims(msgspec.Struct, frozen=True):
     ephemeral: bool
     generation: int
     revision: int
+    private: bool = False
 
     @property
     def id(self) -> str:
@@ -115,6 +121,10 @@ class MemberTokens:
         matches = [hmac.compare_digest(_signature(key, text).encode(), signature.encode()) for key in self._keys()]
         return matches.index(True) if any(matches) else None
 
+    def derive_secrets(self, text: str) -> list[str]:
+        """Return a secret that only the nodes can derive from a text, and the secrets that their former keys give."""
+        return [_signature(key, f"secret {text}")[:32] for key in self._keys(create=True)]
+
     def make_challenge(self) -> str:
         """Return a challenge, which any node can check without having stored it."""
         return self._sign(f"challenge.{int(self._time_of_day())}")
@@ -140,11 +150,13 @@ class MemberTokens:
             ephemeral=agent.ephemeral,
             generation=agent.generation,
             revision=max(agent.revision, self._removals.lowest_revision),
+            private=agent.private,
         )
         if agent.removed is not None or self._is_removed(claims):
             raise RemoteProtocolError(410, "agent removed", REMOVED, claims)
         self._check_revocation(claims, 403)
-        return self._sign(f"{_HEADER}.{encode(msgspec.json.encode(claims))}")
+        text = f"{_HEADER}.{encode(msgspec.json.encode(claims))}"
+        return self._sign(_PRIVATE * agent.private + text).removeprefix(_PRIVATE)
 
     def _is_removed(self, claims: _Claims) -> bool:
         return claims.generation < self._removals.generation_of(claims.tenant, claims.name)
@@ -159,7 +171,8 @@ class MemberTokens:
         :raises RemoteProtocolError: with status 401, or 503 if the key cannot be read.
         """
         token = authorization.removeprefix(b"Bearer ")
-        signer = self._signer_of(token.decode("latin-1")) if len(token) <= MAX_TOKEN else None
+        texts = (prefix + token.decode("latin-1") for prefix in ("", _PRIVATE) if len(token) <= MAX_TOKEN)
+        signer = next((each for each in map(self._signer_of, texts) if each is not None), None)
         if signer is None:
             raise TokenOutdated(401, "invalid token", "no key of this fleet has signed it; get a new token")
         claims, now = msgspec.json.decode(decode_segment(token.split(b".")[1]), type=_Claims), self._time_of_day()
@@ -183,7 +196,7 @@ class MemberTokens:
             claims.sub,
             ports=claims.ports,
             token=seen,
-            member=Member(claims.name, claims.ephemeral, has_former_key=signer > 0),
+            member=Member(claims.name, claims.ephemeral, has_former_key=signer > 0, private=claims.private),
         )
 
 

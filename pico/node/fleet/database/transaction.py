@@ -1,0 +1,250 @@
+"""A transaction, which applies the fleet's rules to every statement, so that no caller can forget them.
+
+- Every transaction that may write holds the database's lock from its start. Writes therefore happen one after the other
+  on all nodes, and what a transaction has read stays true until it ends.
+- A tenant's transaction sees and changes only the rows of that tenant.
+- Only a transaction in :attr:`Mode.CHANGE` may write a table that decides about access. Such a write counts as a
+  change, which is how nodes notice that a restored backup lacks it.
+- ``INSERT`` names its columns, so that a later version can add a column.
+
+A statement that breaks a rule is a bug, and raises :class:`~pico.errors.LocalProtocolError`.
+"""
+
+from __future__ import annotations
+
+import enum
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import lru_cache
+from typing import Any, Final, NamedTuple, Protocol, TypeVar
+
+import msgspec
+
+from pico.errors import LocalProtocolError, PicoError
+from pico.node.fleet.database.schema import HISTORY_TABLES, TABLES, TENANT_FILTERS
+
+_T = TypeVar("_T")
+
+Row = tuple[Any, ...]
+
+#: The tenant of a transaction that sees the rows of all tenants.
+ALL_TENANTS: Final = ""
+
+#: The name of a table, the keyword before it, and whether an alias follows.
+_TABLE: Final = re.compile(
+    rf"(?:\b(DELETE FROM|FROM|JOIN|INTO|UPDATE)\s+)?\b({'|'.join(TABLES)})\b(?!\.)(?=(\s+AS\b)?)"
+)
+_WRITES: Final = ("DELETE FROM", "INTO", "UPDATE")
+
+
+class DatabaseUnavailable(PicoError):
+    """The database cannot be used right now. The message never contains its password."""
+
+
+class NoRecords(DatabaseUnavailable):
+    """The database has none of Pico's tables, or its file does not exist."""
+
+
+class Mode(enum.Enum):
+    """What a transaction may do."""
+
+    #: Read one snapshot, without making any writer wait.
+    READ = "read"
+    #: Write the tables of the fleet's history, which grant no access.
+    RECORD = "record"
+    #: Write any table.
+    CHANGE = "change"
+
+
+class Driver(Protocol):
+    """What a transaction needs of :class:`.Connection`."""
+
+    errors: tuple[type[Exception], ...]
+
+    def execute(self, sql: str, values: Sequence[object] = ()) -> list[Row]: ...
+    def execute_many(self, sql: str, rows: Iterable[Sequence[object]]) -> None: ...
+    def prefer_index_order(self) -> None: ...
+    def describe(self, error: Exception) -> str: ...
+
+
+class Transaction:
+    """One transaction. It is committed when its block ends, and rolled back after an exception.
+
+    :ivar now: the database's clock when the transaction got its lock, in seconds since the epoch.
+    :ivar id: the random ID of the database.
+    :ivar version: the number of migrations that the database has had.
+    :ivar changes: the number of joins, changes, removals and withdrawals so far.
+    :ivar replaces: the ID of a lost database that this one has replaced; may be empty.
+    :ivar tenant: the only tenant whose rows the statements reach, or :data:`ALL_TENANTS`.
+    :ivar problems: describe the rows that could not be read or written, although the transaction went on.
+    """
+
+    def __init__(self, driver: Driver, mode: Mode, now: float) -> None:
+        self._driver = driver
+        self._mode = mode
+        self._is_counted = False
+        self.now = now
+        self.tenant = ALL_TENANTS
+        self.problems: list[str] = []
+        rows = driver.execute("SELECT id, version, changes, replaces FROM fleet")
+        if len(rows) != 1:
+            raise DatabaseUnavailable("its table fleet must have exactly one row; restore it from a backup")
+        self.id: str = rows[0][0]
+        self.version: int = rows[0][1]
+        self.changes: int = rows[0][2]
+        self.replaces: str = rows[0][3]
+
+    def execute(self, sql: str, *values: object) -> list[Row]:
+        """Run a statement in which each ``?`` stands for a value, and return its rows. After ``INSERT``, ``UPDATE`` and
+        ``DELETE``, the only row has the number of rows that were written.
+        """
+        statement = self._prepare(sql)
+        return self._driver.execute(statement.sql, statement.values(values, self.tenant))
+
+    def execute_many(self, sql: str, rows: Sequence[Sequence[object]]) -> None:
+        """Run a statement once for each row of values."""
+        if rows:
+            statement = self._prepare(sql)
+            self._driver.execute_many(statement.sql, (statement.values(row, self.tenant) for row in rows))
+
+    def insert(self, table: str, columns: str, rows: Sequence[Sequence[object]], on_conflict: str = "") -> None:
+        """Add rows. A tenant's transaction can add rows only with this method.
+
+        :param columns: their names, separated by commas.
+        :param on_conflict: the SQL after ``ON CONFLICT``.
+        """
+        names = [name.strip() for name in columns.split(",")]
+        if self.tenant and ("tenant" not in names or any(row[names.index("tenant")] != self.tenant for row in rows)):
+            raise LocalProtocolError(f"a tenant's transaction can add only that tenant's rows to {table}")
+        sql = f"INSERT INTO {table} ({columns}) VALUES ({', '.join('?' * len(names))})"
+        with self.of_tenant(ALL_TENANTS):
+            self.execute_many(f"{sql} ON CONFLICT {on_conflict}" if on_conflict else sql, rows)
+
+    def _prepare(self, sql: str) -> _Statement:
+        statement = _parse(sql, bool(self.tenant))
+        if statement.mode is not Mode.READ and self._mode not in (statement.mode, Mode.CHANGE):
+            raise LocalProtocolError(f"this statement needs a transaction in {statement.mode}: {sql}")
+        if statement.mode is Mode.CHANGE and not self._is_counted:
+            self.count_change()
+        return statement
+
+    def count_change(self, at_least: int = 0) -> int:
+        """Count a change that a restored backup must not undo, and return the new count. The writes that follow belong
+        to this change.
+
+        :param at_least: a count that the database must have had before this change.
+        """
+        if self._mode is not Mode.CHANGE:
+            raise LocalProtocolError(f"only a transaction in {Mode.CHANGE} can count a change")
+        self.changes, self._is_counted = max(self.changes, at_least) + 1, True
+        self._driver.execute("UPDATE fleet SET changes = ?", [self.changes])
+        return self.changes
+
+    @contextmanager
+    def uncounted(self) -> Iterator[None]:
+        """Do not count the writes of a block, because no one gains access if a restore undoes them."""
+        was_counted, self._is_counted = self._is_counted, True
+        try:
+            yield
+        finally:
+            self._is_counted = was_counted
+
+    @contextmanager
+    def of_tenant(self, tenant: str) -> Iterator[None]:
+        """Confine the statements of a block to one tenant's rows."""
+        former, self.tenant = self.tenant, tenant
+        try:
+            yield
+        finally:
+            self.tenant = former
+
+    @contextmanager
+    def savepoint(self) -> Iterator[None]:
+        """Run a block so that its failure undoes only its own writes, and the transaction can go on.
+
+        :raises DatabaseUnavailable: a statement of the block has failed.
+        """
+        before = self.changes, self._is_counted
+        self._driver.execute("SAVEPOINT part")
+        try:
+            yield
+        except Exception as error:
+            try:
+                self._driver.execute("ROLLBACK TO part")
+            except self._driver.errors:
+                raise error from None  # The whole transaction is lost, and the first error says why.
+            self.changes, self._is_counted = before
+            self._driver.execute("RELEASE part")
+            if isinstance(error, self._driver.errors):
+                raise DatabaseUnavailable(self._driver.describe(error)) from None
+            raise
+        self._driver.execute("RELEASE part")
+
+    def decode(self, text: str, kind: type[_T], where: str) -> _T:
+        """Decode the JSON in a column. A damaged value is noted in ``problems``, and counts as empty.
+
+        :param where: names the column and the row for an operator.
+        """
+        try:
+            return msgspec.json.decode(text, type=kind)
+        except (ValueError, TypeError, RecursionError):
+            self.problems.append(f"{where} is damaged")
+            return kind()
+
+    def prefer_index_order(self) -> None:
+        """Read the next pages of a list along an index, instead of filtering and sorting all rows for each page."""
+        self._driver.prefer_index_order()
+
+
+class _Statement(NamedTuple):
+    """A statement that follows the rules.
+
+    :ivar mode: the least that its transaction must be allowed to do.
+    :ivar tenant_at: the positions among the caller's values at which the statement takes the tenant, the last first.
+    """
+
+    sql: str
+    mode: Mode
+    tenant_at: Sequence[int]
+
+    def values(self, given: Sequence[object], tenant: str) -> Sequence[object]:
+        values = list(given)
+        for position in self.tenant_at:
+            values.insert(position, tenant)
+        return values
+
+
+@lru_cache(maxsize=500)
+def _parse(sql: str, is_confined: bool) -> _Statement:
+    """Check a statement, and add the filters for a tenant if it is confined to one."""
+    mode, replacements = Mode.READ, []
+    found = list(_TABLE.finditer(re.sub(r"'[^']*'", lambda literal: " " * len(literal[0]), sql)))
+    if not (found and re.match(r"SELECT\b|UPDATE\b|DELETE FROM\b|INSERT INTO \w+ \((?!SELECT)", sql)):
+        raise LocalProtocolError(f"write SELECT, UPDATE, DELETE FROM, or INSERT INTO with the columns' names: {sql}")
+    for match in found:
+        keyword, table, alias = match.groups()
+        if keyword in _WRITES:
+            mode = Mode.RECORD if table in HISTORY_TABLES else Mode.CHANGE
+        condition = TENANT_FILTERS.get(table)
+        if keyword is None or (is_confined and (condition is None or keyword == "INTO")):
+            raise LocalProtocolError(f"this use of the table {table} cannot be confined to a tenant: {sql}")
+        if is_confined and condition and keyword in _WRITES:
+            replacements.append(_confine_write(sql, condition))
+        elif is_confined and condition:
+            name = "" if alias else f" AS {table}"
+            replacements.append((*match.span(2), f"(SELECT * FROM {table} WHERE {condition}){name}"))
+    replacements.sort(reverse=True)
+    tenant_at = [sql.count("?", 0, start) for start, _, _ in replacements]
+    closing = ")" if is_confined and mode is not Mode.READ and TENANT_FILTERS[found[0][2]] else ""
+    for start, end, text in replacements:
+        sql = sql[:start] + text + sql[end:]
+    return _Statement(sql + closing, mode, tenant_at)
+
+
+def _confine_write(sql: str, condition: str) -> tuple[int, int, str]:
+    """Return the replacement that puts a condition, and an opening parenthesis, before a statement's own condition."""
+    for match in re.finditer(r"\bWHERE\b", sql):
+        if sql.count("(", 0, match.start()) == sql.count(")", 0, match.start()):
+            return *match.span(), f"WHERE {condition} AND ("
+    return len(sql), len(sql), f" WHERE ({condition}"

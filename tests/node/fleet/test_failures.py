@@ -1,0 +1,88 @@
+"""A database that responds, although some of its rows or statements are broken."""
+
+from __future__ import annotations
+
+from pico.node.fleet.database.schema import TABLES
+from pico.node.fleet.membership.failures import MEMORY
+from pico.node.fleet.membership.ledger import CHECK_INTERVAL
+from pico.wire.fleet import TOKEN_PATH
+from tests.node.fleet.history import JOINED, OFFLINE, HistoryTestCase
+from tests.node.fleet.support import Device, json_of
+from tests.node.server.support import UPSTREAM, request_bytes
+
+
+class FailureTests(HistoryTestCase):
+    def assert_reported(self, text):
+        self.fleet.advance(3 * CHECK_INTERVAL)
+        status = self.fleet.call("/fleet/database")
+        self.assertEqual(status["state"], "failing")
+        self.assertIn(text, status["problem"])
+        self.assertIn(f"warn: {status['problem']}", self.log.messages("fleet"))
+        self.assertIn("pico database status", str(self.fleet.call("/status/cluster/problems")))
+        self.assertIn(b"\npico_database_up 0", self.fleet.ask("/metrics").body)
+
+    def test_work_that_keeps_failing_is_reported_until_it_succeeds_and_stops_no_other_work(self):
+        for table in ("reporters", "receivers", "daily_usage"):
+            fleet = self.start()
+            fleet.device("x")
+            fleet.store.execute(f"ALTER TABLE {table} RENAME TO hidden")
+            self.assertEqual(fleet.get(endpoint="x", node="a").status, 200)
+            fleet.member("y")
+            fleet.advance(20)
+            self.assert_reported(table)
+            self.assertEqual(len(self.log.messages("fleet")), 1, self.log.messages("fleet"))
+            self.assertEqual(fleet.receiver.types("y"), [JOINED] * (table != "receivers"))
+            fleet.store.execute(f"ALTER TABLE hidden RENAME TO {table}")
+            fleet.advance(3 * CHECK_INTERVAL)
+            self.assertEqual(fleet.call("/fleet/database"), {"state": "ok", "problem": ""})
+
+    def test_failed_join_is_logged_and_leaves_its_invitation_unused(self):
+        fleet = self.start()
+        device = Device(fleet.invite())
+        fleet.store.execute("ALTER TABLE events RENAME TO hidden")
+        self.assert_refused(fleet.join(device), 503, "database unavailable")
+        self.assertIn("events", str(self.log.messages("fleet")))
+        fleet.store.execute("ALTER TABLE hidden RENAME TO events")
+        self.assertEqual(fleet.join(Device(device.invitation.format())).status, 200)
+
+    def test_damaged_row_stops_only_its_own_agent_and_can_be_repaired(self):
+        fleet = self.start()
+        devices = [fleet.member(name)[0] for name in "abcd"]
+        running = fleet.device("x")
+        fleet.store.execute(
+            "UPDATE agents SET labels = 'site=north' WHERE name IN ('c', 'x')",
+            "UPDATE presence SET state = '[', serves = '1', due = 0 WHERE name = 'b'",
+        )
+        proofs = [device.proof(fleet.challenge(), joins=False) for device in devices]
+        batch = [fleet.request(request_bytes("POST", TOKEN_PATH, body=each), UPSTREAM, node="a") for each in proofs]
+        running.switch_off()
+        fleet.advance(60)
+        self.assertEqual([each.status for each in batch], [200, 200, 503, 200])
+        self.assertEqual(sorted(fleet.names()), list("abcdx"))
+        self.assertEqual(fleet.receiver.types("x"), [JOINED, OFFLINE])
+        self.assert_reported("the column labels of the agent")
+        for name in "cx":
+            self.assertEqual(fleet.api("PATCH", f"/fleet/agents/{name}", {"labels": {}}).status, 200)
+        self.assertEqual(fleet.renew(devices[2]).status, 200)
+        fleet.skip(MEMORY)
+        self.assertEqual(fleet.call("/fleet/database")["state"], "ok")
+
+    def test_text_that_a_database_cannot_store_fails_nothing(self):
+        fleet = self.start()
+        for host in ("a\0b", "\N{SNOWMAN}"):
+            self.assertEqual(fleet.join(Device(fleet.invite(None, labels={"a": host}), host)).status, 200)
+        self.assertEqual(fleet.ask("/fleet/agents?search=%ED%A0%80").status, 200)
+        self.assertEqual(len(fleet.call("/fleet/agents?search=%20%E2%98%83%20")["agents"]), 1)
+
+    def test_node_works_with_the_columns_that_a_later_version_has_added(self):
+        fleet = self.start()
+        fleet.member("first")
+        columns = [f"ALTER TABLE {table} ADD COLUMN later TEXT NOT NULL DEFAULT ''" for table in TABLES]
+        fleet.store.execute(*columns, "UPDATE fleet SET version = version + 1")
+        device = fleet.device("x")
+        fleet.get(endpoint="x", node="a")
+        device.switch_off()
+        fleet.advance(60)
+        self.assertEqual(fleet.receiver.types("x"), [JOINED, OFFLINE])
+        self.assertEqual([each["requests"] for each in json_of(fleet.ask("/fleet/usage"))["usage"]], [1])
+        self.assertEqual(fleet.call("/fleet/database")["state"], "ok")
