@@ -252,7 +252,8 @@ def _strip(overview: Overview) -> str:
     strokes = _strokes(overview.requests, overview.errors, width=width, step=4, bottom=48, height=42)
     times = "".join(f"<span>{minutes * fifths // 5} min ago</span>" for fifths in range(5, 0, -1))
     return (
-        f'<div id="strip" class="chart"><p class="caption">Requests per second, failed ones in red</p>'
+        f'<div id="strip" class="chart">'
+        '<p class="caption" aria-hidden="true">Requests per second, failed ones in red</p>'
         f'<p class="scale" aria-hidden="true"><span>{peak}</span><span>0</span></p>'
         f'<svg class="peaks" viewBox="0 0 {width} 48" preserveAspectRatio="none" role="img" aria-label="{label}">'
         f'<path class="rule" d="M0 6H{width}"/>{strokes}</svg><p class="axis" aria-hidden="true">{times}</p></div>'
