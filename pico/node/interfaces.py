@@ -172,6 +172,7 @@ class TunnelStatus:
     :ivar agent: an ID that all tunnels of one agent process share; empty if unknown.
     :ivar of_previous_process: whether a process that was replaced holds the tunnel. Then only ``key`` is known.
     :ivar subject: the subject of the agent's token; may be empty.
+    :ivar name: the agent's name in the fleet, or else the name of its machine; may be empty.
     :ivar peak_received: the highest recent rate from the agent, in bytes per second; ``peak_sent`` is the rate to it.
     """
 
@@ -193,6 +194,7 @@ class TunnelStatus:
     agent: str = ""
     of_previous_process: bool = False
     subject: str = ""
+    name: str = ""
     peak_received: float = 0.0
     peak_sent: float = 0.0
 

@@ -45,7 +45,7 @@ class Certificate(msgspec.Struct, frozen=True):
 class DownService(msgspec.Struct, frozen=True):
     """A service that its agent reports as down.
 
-    :ivar agent: the address from which the agent's tunnel is connected.
+    :ivar agent: the agent's name, or else the address from which its tunnel is connected.
     :ivar problem: the agent's description of the failure.
     """
 

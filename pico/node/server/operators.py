@@ -209,7 +209,7 @@ class Reports:
         node, now, traffic = self._node, self._node.time_of_day(), self._traffic
         endpoints, last_errors = traffic.endpoints(tenant), traffic.errors(tenant)
         tunnels, _ = self._agents.tunnels(None, 0, _MAX_TUNNELS, TenantId(tenant) if tenant else None)
-        down = [DownService(each.key.name, each.address, each.problem) for each in tunnels if each.problem]
+        down = [DownService(each.key.name, each.name or each.address, each.problem) for each in tunnels if each.problem]
         agents, speeds = _agent_ids(tunnels), _speeds(tunnels)
         if tenant:
             return Report(

@@ -667,6 +667,13 @@ class UpstreamPort(Application):
         self._refusals[(str(status), reason)].value += 1
 
 
+def _name_of(upstream: TunnelUpstream, identity: Identity | None) -> str:
+    if identity is not None and identity.member is not None:
+        return identity.member.name
+    # The agent of an SSH client runs within this node, and would name the node's machine.
+    return upstream.agent.host if upstream.stall_check is None else ""
+
+
 def _status_of(upstream: TunnelUpstream, identity: Identity | None, now: float) -> TunnelStatus:
     session = upstream.session
     peak_received, peak_sent = session.peak_rates() if session is not None else (0.0, 0.0)
@@ -688,6 +695,7 @@ def _status_of(upstream: TunnelUpstream, identity: Identity | None, now: float) 
         problem=upstream.problem,
         agent=upstream.agent.id,
         subject=identity.subject if identity is not None else "",
+        name=_name_of(upstream, identity),
         peak_received=peak_received,
         peak_sent=peak_sent,
     )

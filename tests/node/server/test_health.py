@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.agent import HealthConfig, ListenerConfig
@@ -37,6 +39,7 @@ class HealthTests(SynchronousTestCase):
         self.assertEqual(self.states(), [("service down", "status 503")])
         (problem,) = self.net.status("/status/cluster/problems")
         self.assertRegex(problem, "^the service of e is down: status 503; start it, where the agent .* runs$")
+        self.assertIn(f"the agent {socket.gethostname()} runs", problem)
         self.service.response = self.healthy
         self.net.advance(1.5)
         self.assertEqual(self.net.get().body, b"first")
