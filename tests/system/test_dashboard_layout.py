@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import os
 from importlib.resources import files
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from pico.config.server import ServerConfig
 from pico.node.admin.overview import Certificate, DownService, EndpointRow, NodeRow, Overview, TunnelSpeed
 from pico.node.admin.page import Frame, Selection, document, parts
 from pico.node.admin.traffic import EndpointTraffic, FailedRequest
-from tests.testing.browser import visit
+from tests.node.fleet.history import HistoryTestCase
+from tests.node.server.support import Network, Service
+from tests.testing.browser import Visitor, visit
 
 WIDTHS = (320, 390, 600, 799, 800, 1024, 1199, 1200, 1280, 1366, 1440, 1920)
 
@@ -73,14 +77,19 @@ def busy_cluster(node: str, endpoint: str) -> Overview:
     )
 
 
+def show(test: SynchronousTestCase, html: str) -> Visitor:
+    """Open a page of the dashboard with its styles, in a window as wide as a phone."""
+    visitor = visit(test, "about:blank", size=(390, 800))
+    visitor.page.set_content(f"<!doctype html>{html[html.index('<body>') :]}")
+    visitor.page.add_style_tag(content=files("pico.net.pages").joinpath("style.css").read_text("utf-8"))
+    return visitor
+
+
 class LayoutTests(SynchronousTestCase):
     def check(self, name: str, overview: Overview) -> None:
         frame = Frame(overview.node, lambda endpoint: "http://example.com", signed_in=True)
-        visitor = visit(self, "about:blank")
+        visitor = show(self, document(frame, parts(overview, frame, Selection()), ""))
         page = visitor.page
-        html = document(frame, parts(overview, frame, Selection()), "")
-        page.set_content(f"<!doctype html>{html[html.index('<body>') :]}")
-        page.add_style_tag(content=files("pico.net.pages").joinpath("style.css").read_text("utf-8"))
         faults = []
         for width in WIDTHS:
             page.set_viewport_size({"width": width, "height": 800})
@@ -93,3 +102,34 @@ class LayoutTests(SynchronousTestCase):
 
     def test_nothing_overlaps_with_long_names(self) -> None:
         self.check("long", busy_cluster("productioneuwest" * 4, "customer/" + "previewofbranch" * 8))
+
+
+class AgentPagesTests(HistoryTestCase):
+    def open(self, path: str, name: str) -> Visitor:
+        visitor = show(self, self.fleet.ask(path).body.decode())
+        visitor.screenshot(f"dashboard-{name}")
+        self.assertEqual(visitor.page.evaluate(FAULTS), [])
+        return visitor
+
+    def test_notice_leads_to_the_offline_agents_whose_dates_fit_on_a_phone(self) -> None:
+        fleet = self.start()
+        for name in ("plant", "shop"):
+            fleet.device(name).switch_off()
+        fleet.member("new")
+        fleet.advance(45)
+        notice = self.open("/dashboard", "offline").page.locator(".todo a")
+        listed = self.open(notice.get_attribute("href"), "agents").page
+        self.assertEqual(listed.locator("td .bad").count(), 2)  # not the agent that has never connected
+        agent = self.open(listed.get_by_role("link", name="plant").get_attribute("href"), "agent").page
+        lines = agent.locator(".timeline td:first-child").first.evaluate(
+            "cell => { const range = new Range(); range.selectNodeContents(cell);"
+            " return new Set([...range.getClientRects()].map(box => box.top)).size }"
+        )
+        self.assertEqual(lines, 2)
+
+    def test_agent_that_has_not_joined_is_marked_beside_its_name(self) -> None:
+        net = Network()
+        net.start_node(ServerConfig(state_dir=os.path.abspath(self.mktemp())))
+        net.agent(Service())
+        row = show(self, net.admin("/dashboard/agents").body.decode()).page.locator("tbody td")
+        self.assertEqual([text.endswith("(not joined)") for text in row.all_text_contents()], [True] + [False] * 6)

@@ -137,10 +137,12 @@ def _problems(summary: Summary) -> list[Problem]:
         for name in summary.copied
     ]
     if summary.offline == 1:
-        found.insert(0, Problem(f"agent {summary.names[0]} is offline", "check its machine and its network"))
+        link = "Check its machine and its network, or see the list of agents", AGENTS
+        found.insert(0, Problem(f"agent {summary.names[0]} is offline", "check its machine and its network", link=link))
     elif summary.offline:
         what = f"{summary.offline:,} agents are offline: {_some(summary.names, summary.offline)}"
-        found.insert(0, Problem(what, "'pico fleet list --state offline' lists them"))
+        link = "See the list of agents", AGENTS
+        found.insert(0, Problem(what, "'pico fleet list --state offline' lists them", link=link))
     return found
 
 
@@ -178,23 +180,29 @@ def _row(agent: ListedAgent, now: float) -> str:
     name = escape(full_name(agent.tenant, agent.name))
     wide = (agent.version, agent.system, agent.address, _labels(agent))
     return (
-        f'<tr><td><a href="{AGENT}?{escape(urlencode({"id": agent.id}))}">{name}</a></td>'
+        f'<tr><td><a href="{AGENT}?{escape(urlencode({"id": agent.id}))}">{name}</a>{_kind(agent)}</td>'
         f'<td class="whole">{_state(agent, now)}</td>'
         + "".join(f'<td class="wide">{escape(each) or _NONE}</td>' for each in wide)
         + f"<td>{escape(_some(agent.serves[:_MAX_NAMED], len(agent.serves))) or _NONE}</td></tr>"
     )
 
 
-def _labels(agent: ListedAgent) -> str:
+def _kind(agent: ListedAgent) -> str:
+    """Render the note that follows the name of an agent which is not a permanent member of the fleet."""
     kind = "not joined" if agent.joined is None else "ephemeral" * agent.ephemeral
-    text = ", ".join(filter(None, [*(f"{name}={value}" for name, value in agent.labels.items()), kind]))
+    return f' <small class="kind">({kind})</small>' if kind else ""
+
+
+def _labels(agent: ListedAgent) -> str:
+    text = ", ".join(f"{name}={value}" for name, value in agent.labels.items())
     return "".join(char if char.isprintable() else "\N{REPLACEMENT CHARACTER}" for char in text)
 
 
 def _state(agent: ListedAgent, now: float) -> str:
     text = describe_state(agent.state, agent.since, now)
     if agent.state == "offline":
-        return f"{icon('off')} {text}" if agent.ephemeral else f'<span class="bad">{icon("fail")} {text}</span>'
+        is_expected = agent.ephemeral or agent.since is None
+        return f"{icon('off')} {text}" if is_expected else f'<span class="bad">{icon("fail")} {text}</span>'
     if agent.is_copied:
         return f'<span class="warn">{icon("warn")} {text}, on {agent.machines} machines</span>'
     return f"{icon('ok')} {text}"
@@ -215,8 +223,8 @@ def _agent(agent: AgentDetails, usage: Sequence[Usage], now: float) -> str:
     columns = ("Endpoint", "Service", "From", "Node", "#Round trip")
     amounts = ("Day, UTC", "#Requests", "#Connections", "#From clients", "#To clients")
     return (
-        f'<section class="state"><h1>{escape(full_name(agent.tenant, agent.name))}</h1><p>{_state(agent, now)}</p>'
-        f'</section><dl class="totals about">{listed}</dl><div class="fleet">'
+        f'<section class="state"><h1>{escape(full_name(agent.tenant, agent.name))}{_kind(agent)}</h1>'
+        f'<p>{_state(agent, now)}</p></section><dl class="totals about">{listed}</dl><div class="fleet">'
         + table_section("tunnels", "Tunnels", columns, map(_tunnel, agent.tunnels))
         + table_section("timeline", "Timeline", ("Time, UTC", "Event"), map(_event, agent.events))
         + table_section("usage", f"Usage of its endpoints in the last {_USAGE_DAYS} days", amounts, _days(usage))
@@ -239,7 +247,8 @@ def _tunnel(tunnel: Tunnel) -> str:
 def _event(event: Event) -> str:
     text = escape(describe_event(event.type, event.timestamp, msgspec.to_builtins(event.data)))
     cell = f'<td class="bad">{icon("fail")}' if event.type in _BAD_NEWS else f"<td>{icon('ok')}"
-    return f'<tr><td class="dim whole">{event.timestamp:%Y-%m-%d %H:%M:%S}</td>{cell} {text}</td></tr>'
+    time = f"<span>{event.timestamp:%Y-%m-%d}</span> {event.timestamp:%H:%M:%S}"
+    return f'<tr><td class="dim whole">{time}</td>{cell} {text}</td></tr>'
 
 
 def _days(usage: Sequence[Usage]) -> Iterable[str]:
