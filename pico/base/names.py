@@ -10,6 +10,9 @@ from typing import NewType
 TenantId = NewType("TenantId", str)
 NodeId = NewType("NodeId", str)
 
+#: Stands for the name of an agent that has joined a fleet, in the names of its endpoints.
+OWN_NAME = "{name}"
+
 #: The maximum length of the name of an endpoint or a tenant, in bytes of UTF-8. Both together fit into a gossip key.
 MAX_NAME = 255
 

@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, cast
 
 import msgspec
 
@@ -129,7 +129,7 @@ def _set_deadlines(
             fail(PicoError(f"not connected after {format_duration(seconds)} ({setting}); {problems}"))
 
     def expire() -> None:
-        if config.listeners and all(each.endpoint_id in progress.never_connected for each in config.listeners):
+        if config.listeners and progress.has_never_connected:
             give_up("ttl", config.ttl)
         else:
             log.expired()
@@ -152,6 +152,7 @@ def run_agent(
     program: Program | None = None,
     by_host: bool = False,
     source: ListenerSource | None = None,
+    unnamed: bool = False,
 ) -> None:
     """Run an agent until it is stopped, then exit the process.
 
@@ -162,6 +163,7 @@ def run_agent(
     :param by_host: whether clients select the endpoint by hostname. If so, a full hostname is an invalid endpoint
         name.
     :param source: changes the listeners while the agent runs. With a source, the agent may start without listeners.
+    :param unnamed: whether the endpoint's name was generated, so that a joined agent may use its own name instead.
     """
     if not config.listeners and source is None:
         raise _no_listeners()
@@ -174,8 +176,11 @@ def run_agent(
 
     reactor, tcp, clock = install()
     from pico.agent.assembly import DialOptions, Observers, Runtime, make_agent, warn_if_down
+    from pico.agent.connect.dialer import make_agent_token
     from pico.agent.connect.settings import state_directory
+    from pico.agent.connect.token import FleetToken
     from pico.agent.loop_check import LoopCheck
+    from pico.agent.own_name import with_own_name
     from pico.base.metrics import Metrics
     from pico.net.process import watch_log
     from pico.runtime.agent_output import AgentLog, AgentProgress, make_inspector
@@ -184,11 +189,25 @@ def run_agent(
     with closing(open_log(config.log, clock)) as log:
         raise_file_limit(files_of_agent(config))
         token_file = changing_token_file(files, os.environ)
+        fleet = None
+        if config.connect.identity:
+            fleet = cast(FleetToken, make_agent_token(config.connect, "", os.environ, reactor=tcp, clock=clock))
+
+        def named(listeners: Sequence[ListenerConfig]) -> AgentConfig:
+            if fleet is not None:
+                listeners = with_own_name(listeners, fleet.member.identity, unnamed=unnamed)
+            return msgspec.structs.replace(config, listeners=tuple(listeners))
+
+        written: Sequence[ListenerConfig] = config.listeners
+        config = named(written)
         output = _make_output(config, options, path, program.name if program is not None else "", password)
         states = AgentLog(config, token_file, os.environ)
         progress = AgentProgress([listener.endpoint_id for listener in config.listeners])
         loops = LoopCheck(config, tcp)
-        local = program.connect(tcp, loops.stop) if program is not None else None
+        # The program and the MCP server of the only endpoint, under each name that the endpoint has had.
+        first = config.listeners[0].endpoint_id if config.listeners else ""
+        local = {first: program.connect(tcp, loops.stop)} if program is not None else {}
+        mcp = {first} if path else set()
         prompts = [*_make_prompts(config, tcp, clock)]
 
         def on_event(event: AgentEvent) -> None:
@@ -205,25 +224,41 @@ def run_agent(
             _without_access_logs(config) if quiet else config,
             Runtime(tcp, clock, metrics=metrics),
             Observers(on_event, requests=output.shows_requests, inspector=inspector),
-            DialOptions(environment=os.environ, token_file=token_file, machine=_machine(config)),
-            local={config.listeners[0].endpoint_id: local} if local is not None else None,
-            mcp=[config.listeners[0].endpoint_id] if path else (),
+            DialOptions(environment=os.environ, token=fleet, token_file=token_file, machine=_machine(config)),
+            local=local,
+            mcp=mcp,
             state=state_directory(),
             allow_empty=source is not None,
             wait_for_folders=wait_for_folders,
         )
 
         def use(listeners: Sequence[ListenerConfig], *, hand_over: bool = True) -> ListenerChanges:
-            new = msgspec.structs.replace(config, listeners=tuple(listeners))
+            nonlocal written
+            new = named(listeners)
+            for each in new.listeners:
+                local.update({each.endpoint_id: local[first]} if local else {})
+                mcp.update([each.endpoint_id] if mcp else [])
             prompts[:] = prompts or _make_prompts(new, tcp, clock)
             changes = service.endpoints.use(
                 (_without_access_logs(new) if quiet else new).listeners, hand_over=hand_over
             )
+            written = listeners
             output.use(new, changes)
             progress.use(changes)
-            states.use(changes)
+            states.use(new, changes)
             return changes
 
+        def follow_name() -> None:
+            """Rename the endpoints if the agent has joined since its start, or has joined again."""
+            names = [each.endpoint_id for each in named(written).listeners]
+            if service.running and names != [each.config.endpoint_id for each in service.endpoints.current]:
+                try:
+                    use(written)
+                except PicoError as error:
+                    loops.stop(error)
+
+        if fleet is not None:
+            fleet.on_change = follow_name
         if source is not None:
             service.source = source(use, tcp)
         supervised = Supervisor(clock).watch(

@@ -244,7 +244,8 @@ class AgentLog:
         :param environment: the environment variables, which may name an outbound proxy.
         """
         self._environment = environment or {}
-        self._misnamed: set[str] = set()
+        #: The endpoints about whose URL a warning was logged.
+        self._warned: set[str] = set()
         self._token_file = token_file
         self._config = config
         self._urls = [parse_node_url(url) for url in config.connect.url]
@@ -252,10 +253,11 @@ class AgentLog:
         #: The last logged reason why each endpoint is disconnected, so that the same reason is not logged again.
         self._reasons: dict[str, str] = {}
 
-    def use(self, changes: ListenerChanges) -> None:
-        """Discard the remembered log state of the endpoints that a change of the listeners has removed."""
+    def use(self, config: AgentConfig, changes: ListenerChanges) -> None:
+        """Switch to other listeners, and discard the remembered log state of the endpoints that were removed."""
+        self._config = config
         for name in changes.removed:
-            self._misnamed.discard(name)
+            self._warned.discard(name)
             self._reasons.pop(name, None)
 
     def event(self, event: AgentEvent) -> None:
@@ -267,8 +269,8 @@ class AgentLog:
             count = f", tunnel {event.tunnels} of {event.wanted}" if event.wanted > 1 else ""
             _log.info("{endpoint}: connected to {url}{more}", endpoint=event.endpoint, url=event.url, more=node + count)
             self._reasons.pop(event.endpoint, None)
-            if event.endpoint not in self._misnamed and (problem := explain_whole_host(event.endpoint, event.proxy)):
-                self._misnamed.add(event.endpoint)
+            if event.endpoint not in self._warned and (problem := self._problem_of_url(event)):
+                self._warned.add(event.endpoint)
                 _log.warn("{endpoint}: {problem}", endpoint=event.endpoint, problem=problem)
         elif isinstance(event, AgentRefused) and event.reason == PROTECTED:
             _log.error("{endpoint}: {reason}", endpoint=event.endpoint, reason=event.reason)
@@ -307,6 +309,16 @@ class AgentLog:
                 left=f"; still connected by {others}" if event.tunnels else "",
                 retry_in=event.retry_in,
             )
+
+    def _problem_of_url(self, event: AgentConnected) -> str:
+        """Return why visitors cannot open an endpoint as its owner expects; empty if they can."""
+        rules = [rule for each in _listeners(self._config, event.endpoint) for rule in each.access]
+        if event.proxy.needs == "token" and any(rule.password or rule.login or rule.ask for rule in rules):
+            return (
+                "browsers cannot reach the page for passwords or logins, because the node requires a token from every "
+                "client; ask the node's operator to set proxy.auth.required to false"
+            )
+        return explain_whole_host(event.endpoint, event.proxy)
 
     def check_answer(self) -> None:
         """Log the likely reason if no node has answered :data:`NO_ANSWER_HINT_DELAY` seconds after the start."""
@@ -435,6 +447,10 @@ class AgentProgress:
     def use(self, changes: ListenerChanges) -> None:
         """Count the endpoints that were added, and forget those that were removed."""
         self._problems.update(dict.fromkeys(changes.added, "connecting"))
+        # An endpoint that gets the agent's name takes the place of one that is still awaited.
+        for awaited in (self._untried, self._never_connected):
+            if not awaited.isdisjoint(changes.removed):
+                awaited.update(changes.added)
         for name in changes.removed:
             del self._problems[name]
             self._never_connected.discard(name)
@@ -446,6 +462,11 @@ class AgentProgress:
         return {
             name: problem or "connecting" for name, problem in self._problems.items() if name in self._never_connected
         }
+
+    @property
+    def has_never_connected(self) -> bool:
+        """Whether none of the endpoints has had a tunnel."""
+        return bool(self._problems) and self._never_connected >= self._problems.keys()
 
     @property
     def status(self) -> str:

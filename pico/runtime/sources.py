@@ -20,6 +20,7 @@ from pico.agent.connect.settings import (
     read_text,
     with_identity,
 )
+from pico.base.names import OWN_NAME
 from pico.config.addresses import parse_service_of
 from pico.config.agent import AgentConfig, ForwardConfig
 from pico.config.fields import Tree
@@ -81,10 +82,9 @@ class Sources:
         keep_private(loaded.paths)
         loaded.warnings.extend(_access_warnings(loaded))
         if isinstance(loaded.config, AgentConfig):
-            loaded.warnings.extend(_listener_warnings(loaded.config))
-            return cast(
-                "Loaded[Config]", with_identity(cast("Loaded[AgentConfig]", loaded), profiles, self.environment)
-            )
+            agent = with_identity(cast("Loaded[AgentConfig]", loaded), profiles, self.environment)
+            agent.warnings.extend(_listener_warnings(agent.config))
+            return cast("Loaded[Config]", agent)
         if isinstance(loaded.config, ServerConfig) and self.text is not None and not strip_around(self.text):
             loaded.warnings.append(f"{self.path} is empty, so it sets no access rules; if you intend that, write {{}}")
         return loaded
@@ -125,7 +125,10 @@ def _listener_warnings(config: AgentConfig) -> Iterator[str]:
     for each in config.listeners:
         if each.protocol == "http":
             services.setdefault(each.endpoint_id, []).append(str(parse_service_of("http", each.addr)))
-        if each.protocol in ("http", "tls") and (similar := name_for_browsers(each.endpoint_id)):
+        example = each.endpoint_id.replace(OWN_NAME, "name")
+        if example != each.endpoint_id and not config.connect.identity:
+            yield f"{each.endpoint_id}: {OWN_NAME} is replaced only if the agent has joined a fleet; run pico join"
+        if each.protocol in ("http", "tls") and (similar := name_for_browsers(example)):
             yield (
                 f"the endpoint name {each.endpoint_id!r} does not fit into a web address, so it has no URL; use "
                 f"{similar!r}, unless clients send the name in a header"

@@ -7,10 +7,11 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.events import AgentConnected, AgentLost, AgentRefused, ConnectionServed, RequestServed
+from pico.config.access import simple_rules
 from pico.config.agent import AgentConfig, Connect, ListenerConfig, RouteConfig
 from pico.config.sections import ClientTLS
 from pico.runtime.agent_output import AgentLog, AgentProgress, JSONOutput, TextOutput
-from pico.tunnel.handshake import ProxyAddress
+from pico.tunnel.handshake import NOT_A_NODE, ProxyAddress
 from tests.log_events import keep_log_events
 
 
@@ -250,6 +251,24 @@ class AgentLogTests(SynchronousTestCase):
             output.event(AgentLost("e", reason, 1.0))
             refused = f"error: e: the node refused the connection: {reason}{advice}; retrying at growing intervals"
             self.assertEqual(events.messages("client"), [refused, f"warn: e: {reason}{advice}; reconnecting in 1.0s"])
+
+    def test_page_of_a_filter_is_not_blamed_on_the_node(self) -> None:
+        events = keep_log_events(self)
+        AgentLog(AgentConfig()).event(AgentRefused("e", f"403: Forbidden; {NOT_A_NODE}"))
+        (message,) = events.messages("client")
+        self.assertIn("e: cannot reach the node: 403", message)
+
+    def test_password_behind_a_node_that_requires_tokens_causes_one_warning(self) -> None:
+        for rules, needs, count in (
+            (simple_rules(password="long enough"), "token", 1),
+            ((), "token", 0),
+            (simple_rules(password="long enough"), "nothing", 0),
+        ):
+            events = keep_log_events(self)
+            output = AgentLog(AgentConfig(listeners=(ListenerConfig(endpoint_id="e", addr="4000", access=rules),)))
+            for _ in range(2):
+                output.event(AgentConnected("e", "http://n", "n1", ProxyAddress(8000, needs=needs)))
+            self.assertEqual(sum("browsers cannot" in each for each in events.messages("client")), count)
 
     def test_silence_behind_a_proxy_names_the_proxy(self) -> None:
         events = keep_log_events(self)

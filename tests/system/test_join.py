@@ -154,11 +154,38 @@ class JoinTests(SystemTestCase):
         self.testbed.start("agent", agent, environment=self.environment)
         self.assert_served(["e"])
 
+    def test_devices_with_one_command_and_invitation_serve_their_own_names(self):
+        self.start_node()
+        flags = ["--uses=3", "--endpoint={name}", "--endpoint={name}-api", "-o", "json"]
+        invitation = json.loads(self.fleet("invite", "kiosk", *flags))["invitation"]
+        port = str(self.service.port)
+        for number, (arguments, suffix) in enumerate(
+            ((["http", port], ""), (["http", "{name}-api", port], "-api"), ([f"--endpoints={{name}}/{port}"], ""))
+        ):
+            environment = {"STATE_DIRECTORY": str(self.home / str(number)), "PICO_CONNECT__INVITATION": invitation}
+            for start in ("first", "second"):
+                command = [*PICO, "agent", *arguments]
+                agent = self.testbed.start(f"{start}-{number}", command, environment=environment)
+                agent.wait_for_log("connected to")
+                name = json.loads((self.home / str(number) / "identity.json").read_text())["name"]
+                self.assert_served([name + suffix])
+                self.assertNotIn("refused", agent.log)
+                agent.kill()
+
     def test_variable_for_the_admin_port_does_not_divert_a_join(self):
         self.start_node()
         self.environment["PICO_SERVER__URL"] = f"http://127.0.0.1:{self.node.admin}"
         done = self.pico("join", self.invite("home"))
         self.assertEqual((done.returncode, done.stderr), (0, ""))
+
+    def test_own_name_does_not_lead_around_the_access_rules_in_the_file(self):
+        self.start_node()
+        self.pico("join", json.loads(self.fleet("invite", "home", "--endpoint=home", "-o", "json"))["invitation"])
+        file = self.home / "agent.json"
+        for written, given in (("home", ["4000"]), ("{name}", ["home", "4000"]), ("home", ["{name}", "4000"])):
+            listener = {"endpoint_id": written, "addr": "4000", "access": [{"allow": "10.0.0.0/8"}]}
+            file.write_text(json.dumps({"listeners": [listener]}))
+            self.assertIn("without its access rules", self.pico("agent", "http", *given, "-c", str(file)).stderr)
 
     def test_settings_can_be_shown_before_the_machine_has_joined(self):
         done = self.pico("config", "show", "agent", f"--connect.identity={self.file}")

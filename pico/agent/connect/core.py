@@ -310,9 +310,9 @@ class TokenPlan:
 class RenewalPlan:
     """Decides when an agent that has joined a fleet asks for a new token.
 
-    Renewals that follow a failure or a refused token back off together. If the replacement of a refused token is refused
-    too, it is renewed only at the next attempt to connect. An agent with an endpoint that it may not serve therefore
-    asks as rarely as :class:`TunnelPlan` dials.
+    Renewals that follow a failure or a refused token back off together. If the replacement of a refused token is
+    refused too, it is renewed only at the next attempt to connect. An agent with an endpoint that it may not serve
+    therefore asks as rarely as :class:`TunnelPlan` dials.
 
     :ivar deadline: when the next renewal is due; infinite during a renewal, unless another has to follow.
     """

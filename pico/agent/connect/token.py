@@ -178,12 +178,14 @@ class FleetToken(RenewingToken):
 
     :ivar member: decides when to renew the token, and renews it.
     :ivar environment: the variables that may name a proxy for the fleet's next address.
+    :ivar on_change: is called when there is a new token, before the tunnels get it. The agent may have a new name.
     """
 
     def __init__(self, member: Member, clock: IReactorTime, environment: Mapping[str, str]) -> None:
         super().__init__(member.token, clock=clock)
         self.member = member
         self.environment = environment
+        self.on_change: Callable[[], None] = lambda: None
         #: The last token that the watchers know of.
         self._told = member.identity.token
 
@@ -201,6 +203,10 @@ class FleetToken(RenewingToken):
         """Renew the token, because a node has asked for that."""
         self.member.plan.renew_now(self._clock.seconds())
         self._schedule()
+
+    def _notify(self) -> None:
+        self.on_change()
+        super()._notify()
 
     def _next_read(self) -> float:
         return max(0.0, self.member.plan.deadline - self._clock.seconds()) if self._reading is None else inf

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 import click
 import msgspec
 
+from pico.base.names import OWN_NAME
 from pico.cli.agents.access import access_flags, rules_in
 from pico.cli.agents.output import output_flags, output_options
 from pico.cli.command import Decorated, argument, option
@@ -220,7 +221,8 @@ class ServiceCommand(TreeCommand):
     "endpoint",
     metavar="[ENDPOINT]",
     required=False,
-    explanation="Name of the endpoint. [default: a readable name, always the same for this directory and service]",
+    explanation="Name of the endpoint, in which {name} stands for the name of a joined agent. [default: a readable "
+    "name, always the same for this directory and service, or {name} if the fleet permits only that]",
 )
 @argument(
     "addr",
@@ -257,10 +259,10 @@ def http(endpoint: str | None, addr: str | None, routes: Sequence[RouteConfig], 
     if endpoint is None:
         raise click.UsageError("Missing argument 'ADDR'; write the port of a service, as in: pico agent http 3000")
     if addr is None:
-        endpoint, addr = _default_name(endpoint), endpoint
+        run_listener("http", _default_name(endpoint), endpoint, values, routes=routes, unnamed=True)
     else:
         _check_name(endpoint, addr)
-    run_listener("http", endpoint, addr, values, routes=routes)
+        run_listener("http", endpoint, addr, values, routes=routes)
 
 
 class _MCPCommand(ServiceCommand):
@@ -375,8 +377,9 @@ def run_listener(
     path: str = "",
     program: Program | None = None,
     routes: Sequence[RouteConfig] = (),
+    unnamed: bool = False,
 ) -> None:
-    """Run an agent with one endpoint. See :func:`run_agent` for ``path`` and ``program``."""
+    """Run an agent with one endpoint. See :func:`run_agent` for ``path``, ``program`` and ``unnamed``."""
     from pico.config.load import load
 
     if endpoint.isdecimal() and not addr.isdecimal() and not _is_address(addr):
@@ -393,10 +396,14 @@ def run_listener(
         problems = [f"{names.get(fault.source, fault.source)}: {fault.problem}" for fault in error.faults]
         raise click.UsageError("; ".join(problems)) from None
     loaded = load_config(AgentConfig, {**_outer_flags(), **settings_in(values)})
+    if OWN_NAME in endpoint and protocol in ("http", "tls") and not loaded.config.connect.identity:
+        raise click.UsageError(
+            f"ENDPOINT: {OWN_NAME} stands for the name of an agent that has joined a fleet; run pico join, or set "
+            "connect.invitation"
+        )
     rules, password = rules_in(values, loaded.config.connect.tenant_id, endpoint)
     listener = msgspec.structs.replace(listener, access=rules)
-    if problem := next(dropped_rules(loaded.config.listeners, [listener]), ""):
-        raise ConfigError(problem)
+    _check_rules_are_kept(loaded.config, listener, unnamed)
     if routes:
         from pico.agent.route_rules import route_warnings
 
@@ -411,7 +418,23 @@ def run_listener(
         password=password,
         program=program,
         by_host=protocol in ("http", "tls"),
+        unnamed=unnamed,
     )
+
+
+def _check_rules_are_kept(config: AgentConfig, listener: ListenerConfig, unnamed: bool) -> None:
+    """Refuse a listener without access rules whose endpoint has rules in the file, also by way of ``{name}``."""
+    configured, given = config.listeners, (listener,)
+    if configured and config.connect.identity:
+        from pico.agent.connect.identity import Identity, read_identity
+        from pico.agent.own_name import with_own_name
+
+        identity = read_identity(config.connect.identity, must_be_valid=False)
+        identity = identity if identity.id else Identity(name="name", endpoints=("name",))
+        configured = with_own_name(configured, identity)
+        [listener] = with_own_name(given, identity, unnamed=unnamed)
+    if problem := next(dropped_rules(configured, [listener]), ""):
+        raise ConfigError(problem)
 
 
 def _with_routes(listener: ListenerConfig, routes: Sequence[RouteConfig]) -> ListenerConfig:
@@ -444,7 +467,7 @@ def _check_name(endpoint: str, addr: str) -> None:
     """
     from pico.tunnel.endpoint import name_for_browsers
 
-    similar = name_for_browsers(endpoint) if endpoint else ""
+    similar = name_for_browsers(endpoint.replace(OWN_NAME, "name")) if endpoint else ""
     if similar:
         raise click.UsageError(
             f"ENDPOINT: {endpoint!r} does not fit into a web address; use {similar!r}, or --endpoints "

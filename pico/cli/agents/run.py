@@ -8,6 +8,7 @@ from importlib.util import find_spec
 
 import click
 
+from pico.base.names import OWN_NAME
 from pico.base.standalone import RUNTIME
 from pico.cli.agents.access import access_flags
 from pico.cli.agents.agent import ServiceCommand, run_listener
@@ -51,12 +52,12 @@ def run(app: str, name: str | None, reload: bool, factory: bool, **values: objec
         return
     from pico.tunnel.endpoint import name_for_browsers, readable_name
 
-    if name and (similar := name_for_browsers(name)):
+    if name and (similar := name_for_browsers(name.replace(OWN_NAME, "name"))):
         raise UsageError(f"--name: {name!r} does not fit into a web address; use {similar!r}")
     endpoint = name or readable_name(f"{os.getcwd()}\0{app}")
     program = ApplicationProcess(app, factory=factory, reload=reload)
     try:
-        run_listener("http", endpoint, "http://localhost", values, program=program)
+        run_listener("http", endpoint, "http://localhost", values, program=program, unnamed=not name)
     finally:
         program.close()
 

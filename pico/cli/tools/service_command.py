@@ -98,7 +98,7 @@ def examine(arguments: Sequence[str], root: click.Context, environment: Mapping[
     server = list(parsed.after[parsed.after.index("--") + 1 :]) if parsed.name == "mcp" and "--" in parsed.after else []
     paths = [*_paths(parsed), *([file] if file else [])]
     helpers = [server, *(map(shlex.split, [config.connect.token_command]) if config else ())]
-    words = [*parsed.before, *_pinned_name(parsed), *parsed.after]
+    words = [*parsed.before, *_pinned_name(parsed, config), *parsed.after]
     return ServiceCommand(
         arguments=words,
         private={
@@ -153,13 +153,21 @@ def _files_of(command: Sequence[str], environment: Mapping[str, str]) -> Iterato
     yield from filter(os.path.isfile, command[1:])
 
 
-def _pinned_name(parsed: _Parsed) -> Sequence[str]:
+def _pinned_name(parsed: _Parsed, config: AgentConfig | None) -> Sequence[str]:
     """Return the default name of an unnamed endpoint, which would otherwise change with the working directory."""
+    from pico.agent.connect.identity import read_identity
+    from pico.agent.connect.settings import identity_path
+    from pico.agent.own_name import default_endpoint
     from pico.tunnel.endpoint import default_name
 
     if parsed.name == "http" and parsed.params["endpoint"] is not None and parsed.params["addr"] is None:
         with suppress(ValueError):  # The service reports an invalid address.
-            return [default_name(parse_service_of("http", str(parsed.params["endpoint"])))]
+            name = default_name(parse_service_of("http", str(parsed.params["endpoint"])))
+            if config is None or config.connect.token or config.connect.token_command:
+                return [name]
+            # Under sudo, the service gets root's identity if its user has none.
+            identity = read_identity(config.connect.identity or identity_path(os.environ), must_be_valid=False)
+            return [] if config.connect.invitation and not identity.id else [default_endpoint(identity, name)]
     return []
 
 

@@ -38,6 +38,7 @@ from pico.agent.events import (
 )
 from pico.agent.service import AgentService
 from pico.base.names import TCP
+from pico.config.addresses import PROXY_PORT
 from pico.config.kinds import parse_endpoint
 from pico.config.text import quoted
 from pico.errors import ConfigError
@@ -449,7 +450,8 @@ class Client(ConnectionUser):
     def _describe_link(self, event: AgentConnected, forward: _Forward, password: str) -> str:
         if self._arguments.protocol == TCP and not event.proxy.protocol:
             # Only an agent leads there.
-            return f"  pico forward tcp {forward.port} {forward.endpoint} --connect.url HOST"
+            url = f"{'https' if event.proxy.secure else 'http'}://HOST:{event.proxy.port or PROXY_PORT}"
+            return f"  pico forward tcp {forward.port} {forward.endpoint} --connect.url {url}"
         return describe_link(event, self._transport.host, self._user.tenant, password)
 
     def _fail(self, forward: _Forward, reason: str) -> None:

@@ -116,7 +116,8 @@ def checks_of_agent(config: AgentConfig, limit: float) -> tuple[Sequence[Check],
     step = limit / 3
     identity = IdentityChecks(config.connect, step) if config.connect.identity else None
     any_endpoint = identity.permitted_endpoint(_NO_ENDPOINT) if identity is not None else _NO_ENDPOINT
-    endpoints = list(dict.fromkeys(listener.endpoint_id for listener in config.listeners)) or [any_endpoint]
+    listeners = identity.named(config.listeners) if identity is not None else config.listeners
+    endpoints = list(dict.fromkeys(listener.endpoint_id for listener in listeners)) or [any_endpoint]
     check = identity.check_endpoint if identity is not None else partial(check_endpoint, limit=step)
     own = [Port("server", parse_address(config.server.bind_addr), announced=False)] if config.server.enabled else []
     nothing = warn("listeners", "no endpoints configured", "add them to listeners, or use --endpoints")

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import attrs
 from msgspec.structs import replace
 
 from pico.agent.connect.node_client import DialSettings
+from pico.agent.own_name import with_own_name
 from pico.aio.fleet import make_member
-from pico.config.agent import Connect
+from pico.config.agent import Connect, ListenerConfig
 from pico.errors import PicoError
 from pico.tools.doctor.finding import Finding, fail, ok, warn
 from pico.tools.doctor.remote import check_endpoint
@@ -37,6 +38,10 @@ class IdentityChecks:
     def permitted_endpoint(self, word: str) -> str:
         """Return the name of an endpoint that the agent may serve, with ``word`` in place of a wildcard."""
         return next(iter(self._member.identity.endpoints), "*").replace("*", word)
+
+    def named(self, listeners: Sequence[ListenerConfig]) -> Sequence[ListenerConfig]:
+        """Return the listeners with the agent's name in place of ``{name}``."""
+        return with_own_name(listeners, self._member.identity)
 
     def check_renewal(self) -> Iterator[Finding]:
         member = self._member

@@ -261,7 +261,7 @@ class SessionTests(SynchronousTestCase):
         network = SSHNetwork()
         session = Session("tcp", terminal=True)
         network.connect(Client([("db", 5432)], session=session))
-        self.assertEqual(session.shown, "  pico forward tcp 5432 db --connect.url HOST\r\n")
+        self.assertEqual(session.shown, "  pico forward tcp 5432 db --connect.url https://HOST:443\r\n")
 
     def test_later_words_end_a_connection_that_is_open_to_all(self) -> None:
         network = SSHNetwork()
