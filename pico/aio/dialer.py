@@ -299,7 +299,8 @@ async def _connect(
     winner: list[socket.socket] = []
 
     async def dial(family: int, address: tuple[Any, ...]) -> None:
-        made = socket.socket(family)
+        # asyncio turns off Nagle's algorithm only if the socket names its protocol.
+        made = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
         try:
             made.setblocking(False)
             limit_segments(made, attempt.segment_size)

@@ -221,8 +221,7 @@ class ServiceCommand(TreeCommand):
     "endpoint",
     metavar="[ENDPOINT]",
     required=False,
-    explanation="Name of the endpoint, in which {name} stands for the name of a joined agent. [default: a readable "
-    "name, always the same for this directory and service, or {name} if the fleet permits only that]",
+    explanation="Name of the endpoint. [default: a readable name, always the same for this directory and service]",
 )
 @argument(
     "addr",
@@ -247,7 +246,7 @@ def http(endpoint: str | None, addr: str | None, routes: Sequence[RouteConfig], 
     """Expose one HTTP service, or a folder.
 
     For a folder, --list shows its files, --spa serves a single-page application, and --static-site serves the output of
-    a site generator.
+    a site generator. After pico join, {name} in ENDPOINT stands for the agent's name.
 
     \b
     Examples:

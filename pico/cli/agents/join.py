@@ -19,7 +19,14 @@ from pico.errors import ConfigError, PicoError
 from pico.runtime.terminal import has_keyboard, printable
 
 #: Prefixes of the settings that the command accepts as flags.
-_SETTINGS: Final = ("connect.url", "connect.identity", "connect.timeout", "connect.proxy_url", "connect.tls.")
+_SETTINGS: Final = (
+    "connect.url",
+    "connect.identity",
+    "connect.timeout",
+    "connect.proxy_url",
+    "connect.max_segment_size",
+    "connect.tls.",
+)
 
 
 class _Join(SettingsCommand, Command):

@@ -20,7 +20,7 @@ from pico.config.agent import Connect, ListenerConfig
 from pico.config.sections import ClientTLS
 from pico.errors import ConfigError
 from pico.net.addresses import format_host_port
-from pico.net.attempts import check_segment_size
+from pico.net.attempts import check_segment_size, limit_segments
 from pico.net.blocking_tls import advice_for, default_context, describe_tls_error, make_context, settings_of
 from pico.net.find_proxy import find_proxy
 from pico.net.tls_advice import UNKNOWN_ISSUER, handshake_advice
@@ -61,6 +61,7 @@ def _connect(
     advice: str,
     setting: str = "",
     server_name: str = "",
+    segment_size: int = 0,
 ) -> socket.socket:
     """Resolve a host, connect to it and, if ``tls`` is given, do the TLS handshake.
 
@@ -69,6 +70,7 @@ def _connect(
     :param advice: what to do if nothing listens there.
     :param setting: the name of the TLS section; empty if the connection has no settings.
     :param server_name: the name for the TLS handshake, if it is not the host.
+    :param segment_size: see :func:`pico.net.attempts.limit_segments`.
     :return: a connection that the caller closes.
     :raises ConnectError: with a report that says which step failed.
     """
@@ -83,6 +85,7 @@ def _connect(
     for family, kind, protocol, _, name in found:
         connection = socket.socket(family, kind, protocol)
         connection.settimeout(limit / len(found))
+        limit_segments(connection, segment_size)
         try:
             connection.connect(name)
         except OSError as error:
@@ -203,6 +206,7 @@ def _connect_to_node(settings: DialSettings, limit: float) -> socket.socket:
             subject="node",
             advice=url.advice_if_refused,
             setting="connect.tls",
+            segment_size=settings.segment_size,
         )
     address = proxy.address
     connection = _connect(
@@ -212,6 +216,7 @@ def _connect_to_node(settings: DialSettings, limit: float) -> socket.socket:
         limit=limit,
         subject="node",
         advice="correct the URL of the proxy: connect.proxy_url or HTTPS_PROXY",
+        segment_size=settings.segment_size,
     )
     try:
         connection.sendall(proxy.request(url.host, url.port))
