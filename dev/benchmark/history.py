@@ -1,4 +1,4 @@
-"""What the fleet's history costs: the writes for idle agents, the time for a long list, and a request's instructions.
+"""What the fleet's history costs: the writes for idle agents, long lists, joins, and a request's instructions.
 
 These figures hardly vary, so each is measured only in the first round. A quick run counts no instructions.
 """
@@ -16,6 +16,7 @@ from contextlib import closing
 from pathlib import Path
 from secrets import token_hex, token_urlsafe
 from statistics import median
+from urllib.parse import quote
 
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -48,6 +49,11 @@ _READS = {
     "search on the dashboard": "/dashboard/agents?q=device-4711",
 }
 
+#: The lists that are read to their end. Each has all agents.
+_FILTERS = {"of a label": "label=plan=gold", "of a search": "search=device"}
+
+_KEY = {"upstream.auth.hmac_secret_key": "0123456789abcdef" * 4}
+
 
 def measure_history(bench: Bench) -> None:
     """Measure the first build with 10,000 idle agents, and with 100,000 agents on record."""
@@ -65,7 +71,48 @@ def measure_history(bench: Bench) -> None:
         node = _start(bench, program, kind, {"database.url": url})
         for read, target in _READS.items():
             bench.add(f"{recorded:,} agents in {kind}: {read}, ms", name, median(_time(node, target)))
+        for name_of_filter, query in _FILTERS.items():
+            seconds_for_all = _time_pages(node, query)
+            bench.add(f"{recorded:,} agents in {kind}: all pages {name_of_filter}, ms", name, seconds_for_all * 1000)
         node.program.kill()
+    for count in (recorded // 100, recorded):
+        servers = {
+            "SQLite": f"sqlite://{bench.testbed.directory}/{count}.db",
+            "PostgreSQL": bench.testbed.run(PostgreSQL()).url,
+        }
+        for kind, url in servers.items():
+            _fill(url, count, tenants=1)
+            node = _start(bench, program, f"{kind}-{count}", {"database.url": url, **_KEY})
+            figure = f"{count:,} agents of one tenant in {kind}"
+            bench.add(f"{figure}: a join, ms", name, median(asyncio.run(_time_joins(node, program))) * 1000)
+            seconds_for_all = _time_pages(node, f"tenant=customer-0&{_FILTERS['of a label']}")
+            bench.add(f"{figure}: all pages of a label, ms", name, seconds_for_all * 1000)
+            node.program.kill()
+
+
+def _time_pages(node: Node, query: str) -> float:
+    began, after = time.perf_counter(), ""
+    while after is not None:
+        response = fetch(node.admin, f"/fleet/agents?{query}&limit=1000&after={quote(after)}", endpoint=None)
+        after = json.loads(response.body)["next"]
+    return time.perf_counter() - began
+
+
+async def _time_joins(node: Node, program: str) -> list[float]:
+    """Let agents join one after the other, with pauses in which the node becomes idle."""
+    invitation, times = _invite(node, program, 50, "--tenant=customer-0"), []
+    for _ in range(50):
+        await asyncio.sleep(0.05)
+        began = time.perf_counter()
+        await _join(node.upstream, invitation)
+        times.append(time.perf_counter() - began)
+    return times
+
+
+def _invite(node: Node, program: str, uses: int, *options: str) -> Invitation:
+    invite = ["fleet", "invite", "device", f"--uses={uses}", "--endpoint={name}", "--output=json", *options]
+    invited = run([program, *invite, f"--server.url=127.0.0.1:{node.admin}"])
+    return Invitation.parse(json.loads(invited.stdout)["invitation"])
 
 
 def _start(bench: Bench, program: str, name: str, settings: Mapping[str, object]) -> Node:
@@ -73,13 +120,13 @@ def _start(bench: Bench, program: str, name: str, settings: Mapping[str, object]
     return Node(bench.testbed, settings, command=[program, "server"])
 
 
-def _fill(url: str, count: int) -> None:
-    """Record agents of a thousand tenants, of which a tenth are offline."""
+def _fill(url: str, count: int, tenants: int = 1000) -> None:
+    """Record agents of some tenants, of which a tenth are offline."""
     address = parse_database(url)
     assert address is not None
     connection = make_connection(address, time.time)
     with connection.transaction(Mode.CHANGE, create=True) as transaction:
-        rows = [list(map(to_column, astuple(_record(number, transaction.now)))) for number in range(count)]
+        rows = [list(map(to_column, astuple(_record(number, tenants, transaction.now)))) for number in range(count)]
         transaction.insert("agents", ", ".join(TABLES["agents"]), rows)
         transaction.execute(
             """INSERT INTO presence (agent, joined, tenant, name, online, since, address, serves,
@@ -93,9 +140,9 @@ def _fill(url: str, count: int) -> None:
     connection.close()
 
 
-def _record(number: int, now: float) -> AgentRecord:
+def _record(number: int, tenants: int, now: float) -> AgentRecord:
     name, labels = f"device-{number}", {"plan": "gold", "site": f"site-{number % 97}"}
-    identity = (token_hex(10), f"customer-{number % 1000}", name, token_urlsafe(32), "")
+    identity = (token_hex(10), f"customer-{number % tenants}", name, token_urlsafe(32), "")
     return AgentRecord(*identity, [name], labels, False, False, name, "linux-arm64", "0.2.0", now, now)
 
 
@@ -110,11 +157,8 @@ def _time(node: Node, target: str) -> Iterator[float]:
 async def _count_writes(bench: Bench, program: str, count: int, seconds: int) -> dict[str, int]:
     """Let agents join and connect, and then count the changed rows of each table with triggers."""
     path = bench.testbed.directory / "idle.db"
-    settings = {"database.url": f"sqlite://{path}", "upstream.auth.hmac_secret_key": "0123456789abcdef" * 4}
-    node = _start(bench, program, "idle", settings)
-    invite = ["fleet", "invite", "device", f"--uses={count}", "--endpoint={name}", "--output=json"]
-    invited = run([program, *invite, f"--server.url=127.0.0.1:{node.admin}"])
-    invitation = Invitation.parse(json.loads(invited.stdout)["invitation"])
+    node = _start(bench, program, "idle", {"database.url": f"sqlite://{path}", **_KEY})
+    invitation = _invite(node, program, count)
     slots = asyncio.Semaphore(50)
     agents = [asyncio.create_task(_idle_agent(node.upstream, invitation, slots)) for _ in range(count)]
     with closing(sqlite3.connect(path, timeout=30, isolation_level=None)) as database:

@@ -170,6 +170,35 @@ def _add_routes(surface: Surface) -> None:
         response = net.request(request_bytes("GET", "/", *lines), PROXY)
         text = f"request {name}: {response.status}"
         surface.offers |= {text, *(f"{text} {path}" for path in _fields(json.loads(response.body)))}
+    _add_description(surface, json.loads(net.admin("/fleet/openapi.json").body))
+
+
+def _add_description(surface: Surface, description: dict) -> None:
+    """Add the fleet's routes, with their parameters and the fields of their bodies."""
+
+    def fields(schema: dict, path: str) -> Iterator[str]:
+        schema = description["components"]["schemas"].get(schema.get("$ref", "").rpartition("/")[2], schema)
+        if "type" in schema:
+            yield f"{path} {schema['type']}"
+        yield from (f"{path} = {value}" for value in schema.get("enum", ()))
+        below = [(f"{path}.{name}", each) for name, each in schema.get("properties", {}).items()]
+        below += [(f"{path}[]", schema["items"])] if "items" in schema else []
+        for name, each in [*below, *((path, each) for each in schema.get("anyOf", ()))]:
+            yield from fields(each, name)
+
+    for path, methods in description["paths"].items():
+        for method, operation in methods.items():
+            route = f"{method.upper()} {path}"
+            status = min(operation["responses"])
+            parts = {f"{each['in']} {each['name']}": each["schema"] for each in operation["parameters"]}
+            for name, message in (("body", operation.get("requestBody")), (status, operation["responses"][status])):
+                parts |= {name: message["content"]["application/json"]["schema"]} if message else {}
+            surface.offers.add(f"{route}: {operation['operationId']}")
+            surface.offers |= {f"{route}: {each}" for name, schema in parts.items() for each in fields(schema, name)}
+            body = description["components"]["schemas"].get(
+                parts.get("body", {}).get("$ref", "").rpartition("/")[2], {}
+            )
+            surface.needs[route] = set(body.get("required", ()))
 
 
 def _fields(value: object, path: str = "") -> Iterator[str]:

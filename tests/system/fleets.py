@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import subprocess
+from collections.abc import Sequence
 
 from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH, TOKEN_PATH
 from tests.node.fleet.support import Device
@@ -26,13 +27,13 @@ def ask(node: Node, device: Device, *, joins: bool = False) -> Response:
 
 
 class FleetTestCase(RollingTestCase):
-    def start_nodes(self, database: str, count: int = 3) -> list[Node]:
+    def start_nodes(self, database: str, count: int = 3, pico: Sequence[str] = ()) -> list[Node]:
         """Start nodes that each have a state directory of their own, and wait until they know each other."""
         self.node_settings.update({"upstream.auth.hmac_secret_key": SECRET, "database.url": database})
         self.node_settings.setdefault("fleet.url", f"http://127.0.0.1:{self.places[0].upstream}")
         for place in self.places[:count]:
             self.node_settings["state_dir"] = self.testbed.directory / place.name
-            self.start(place, drain_delay=1)
+            self.start(place, drain_delay=1, pico=pico)
         for node in self.nodes.values():
             eventually(lambda node=node: node.metrics().get("pico_database_up") == 1, "the database")
         return list(self.nodes.values())

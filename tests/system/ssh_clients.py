@@ -10,6 +10,8 @@ from pathlib import Path
 import attrs
 
 from tests.executables import tool
+from tests.system.case import Testbed
+from tests.system.processes import free_port
 
 
 @attrs.frozen
@@ -71,6 +73,22 @@ class SSHFiles:
         words = [tool("plink", "putty-tools"), "-batch", "-N", "-hostkey", self._fingerprint(), "-P", str(port)]
         login = ["-pw", token] if token else ["-i", str(key)]
         return Command([*words, "-R", forward, *login, "ada@127.0.0.1"], {"HOME": str(self.folder)})
+
+
+def start_sshd(testbed: Testbed) -> tuple[int, str]:
+    """Start OpenSSH's server, and return its port and the options with which ``ssh`` logs in as root."""
+    keys, port = testbed.directory / "ssh", free_port()
+    keys.mkdir(mode=0o700)
+    Path("/run/sshd").mkdir(exist_ok=True)
+    for name in ("host", "user"):
+        _run(tool("ssh-keygen"), "-q", "-t", "ed25519", "-N", "", "-f", keys / name)
+    (keys / "config").write_text(
+        f"HostKey {keys}/host\nAuthorizedKeysFile {keys}/user.pub\nListenAddress 127.0.0.1:{port}\n"
+        "PermitRootLogin yes\nStrictModes no\n"
+    )
+    server = testbed.start("sshd", [tool("sshd", "openssh-server"), "-D", "-e", "-f", f"{keys}/config"])
+    server.wait_for_log("Server listening")
+    return port, f"-q -F none -i {keys}/user -o UserKnownHostsFile=/dev/null -o StrictHostKeyChecking=no"
 
 
 def _run(*command: str | Path) -> None:

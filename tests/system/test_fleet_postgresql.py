@@ -11,6 +11,7 @@ import psycopg
 from pico.config.fleet import DatabaseAddress
 from tests.node.fleet import (
     test_api,
+    test_connections,
     test_delivery,
     test_failures,
     test_interleaving,
@@ -111,6 +112,10 @@ class CallerTests(OnPostgreSQL, test_api.CallerTests):
 
 
 class InputTests(OnPostgreSQL, test_api.InputTests):
+    pass
+
+
+class ConnectionTests(OnPostgreSQL, test_connections.ConnectionTests):
     pass
 
 

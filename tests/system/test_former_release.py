@@ -5,12 +5,16 @@ from __future__ import annotations
 import asyncio
 import json
 
+from tests.node.fleet.support import Device
+from tests.node.server.test_udp import UPGRADE
 from tests.system.balancers import HAProxy
 from tests.system.case import Node, SystemTestCase, pico, run
 from tests.system.crowd import Crowd
+from tests.system.fleets import FleetTestCase, ask
 from tests.system.http_client import fetch
 from tests.system.installation import CURRENT, RELEASED, Installation
 from tests.system.load import RATE, REQUESTS
+from tests.system.postgres import PostgreSQL
 from tests.system.processes import eventually, free_port
 from tests.system.rolling import KEY, STEP, RollingTestCase, RoutingMonitor
 from tests.system.services import HTTPService, WebSocketEcho
@@ -64,6 +68,69 @@ class ClusterTests(RollingTestCase):
 
         self.drive(crowd, plan, monitor, REQUESTS // 2, f"three nodes and an agent from {RELEASED}, and back")
         self.assert_nothing_failed(crowd, monitor, REQUESTS // 2)
+
+
+class SharedDatabaseTests(FleetTestCase):
+    """The node a runs 0.2.0, whose database the node b migrates."""
+
+    def test_nodes_of_two_versions_share_sqlite(self) -> None:
+        self.share(f"sqlite://{self.testbed.directory}/fleet.db")
+
+    def test_nodes_of_two_versions_share_postgresql(self) -> None:
+        self.share(self.testbed.run(PostgreSQL()).url)
+
+    def share(self, database: str) -> None:
+        released = Installation(self.testbed.directory / "venv", "97a6913c")
+        (old,) = self.start_nodes(database, 1, pico=released.pico)
+        first = Device(self.invite("first"))
+        self.assertEqual(ask(old, first, joins=True).status, 200)
+        self.node_settings["state_dir"] = self.testbed.directory / "b"
+        self.start(self.places[1], drain_delay=1)
+        new = self.nodes["b"]
+        eventually(lambda: self.command("fleet", "list", node="a").returncode == 0 and new.ready(), "both nodes")
+        eventually(lambda: self.command("fleet", "list", node="b").returncode == 0, "the migration")
+        for name, inviting, joining in (("second", "a", new), ("third", "b", old)):
+            device = Device(self.invite(name, node=inviting))
+            self.assertEqual(
+                [ask(node, device, joins=node is joining).status for node in (joining, old, new)], [200] * 3
+            )
+            self.assertEqual(
+                ask(new if joining is old else old, Device(device.invitation.format()), joins=True).status, 403
+            )
+            self.output("fleet", "remove", name, node=inviting)
+            self.assertEqual([ask(node, device).status for node in (old, new)], [410, 410])
+        self.check_history(released, (old, new))
+        self.check_private_agent(old, new, first)
+
+    def check_history(self, released: Installation, nodes: tuple[Node, Node]) -> None:
+        identity = f"--connect.identity={self.testbed.directory}/identity.json"
+        self.assertEqual(run([*released.pico, "join", self.invite("e", node="b"), identity]).returncode, 0)
+        self.testbed.start("agent", [*released.pico, "agent", "http", "e", str(self._ports[0]), identity])
+        for node in nodes:
+            eventually(lambda node=node: node.fetch().status == 200, "the agent")
+            self.output("fleet", "usage", node="a" if node is nodes[0] else "b")
+        for node in "ab":
+            eventually(
+                lambda node=node: "online" in self.output("fleet", "show", "e", node=node), "the agent's presence"
+            )
+            usage = json.loads(self.output("fleet", "usage", "-o", "json", node=node))["usage"]
+            self.assertEqual([each["requests"] for each in usage], [2])
+            self.assertEqual(self.output("fleet", "events", node=node).count("agent."), 6)
+            self.output("database", "status", node=node)
+
+    def check_private_agent(self, old: Node, new: Node, device: Device) -> None:
+        def opens(node: Node, token: str) -> bool:
+            headers = [("Authorization", f"Bearer {token}"), *(line.split(": ") for line in UPGRADE)]
+            return fetch(node.upstream, "/pico/v1/upstream/x", endpoint=None, headers=headers).status == 101
+
+        earlier = ask(old, device).json()["token"]
+        self.assertTrue(opens(old, earlier))
+        self.output("fleet", "change", "first", "--private", node="b")
+        private = ask(new, device).json()["token"]
+        self.assertEqual([opens(old, earlier), opens(old, private), opens(new, private)], [False, False, True])
+        self.assertEqual(ask(old, device).status, 410)
+        invited = Device(self.invite("fourth", "--private", node="b"))
+        self.assertEqual([ask(node, invited, joins=True).status for node in (old, new)], [403, 200])
 
 
 class InPlaceTests(RollingTestCase):

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
-from pathlib import Path
 
 from tests.executables import tool
 from tests.system.processes import free_port
 from tests.system.rolling_ports import Client, RollingPortsTestCase
+from tests.system.ssh_clients import start_sshd
 from tests.system.test_udp import ZONE
 
 
@@ -20,20 +19,9 @@ class ProgramTests(RollingPortsTestCase):
 
     def ssh(self) -> dict[str, Client]:
         """Start an SSH server. ``scp`` copies a file that does not fit into buffers, so it waits for its reader."""
-        keys, port = self.testbed.directory / "ssh", free_port()
-        keys.mkdir(mode=0o700)
-        Path("/run/sshd").mkdir(exist_ok=True)
-        for name in ("host", "user"):
-            subprocess.run([tool("ssh-keygen"), "-q", "-t", "ed25519", "-N", "", "-f", keys / name], check=True)
-        (keys / "config").write_text(
-            f"HostKey {keys}/host\nAuthorizedKeysFile {keys}/user.pub\nListenAddress 127.0.0.1:{port}\n"
-            "PermitRootLogin yes\nStrictModes no\n"
-        )
-        server = self.testbed.start("sshd", [tool("sshd", "openssh-server"), "-D", "-e", "-f", f"{keys}/config"])
-        server.wait_for_log("Server listening")
+        (port, options), keys = start_sshd(self.testbed), self.testbed.directory / "ssh"
         content = "a line of a large file\n" * 150_000
         (keys / "file").write_text(content)
-        options = f"-q -F none -i {keys}/user -o UserKnownHostsFile=/dev/null -o StrictHostKeyChecking=no"
         ssh, scp = tool("ssh", "openssh-client"), tool("scp", "openssh-client")
         address = f"tcp://127.0.0.1:{port}"
         return {

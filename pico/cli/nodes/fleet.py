@@ -9,6 +9,7 @@ import click
 from pico.cli.command import Decorated, Group, argument, option, output_flag, read_duration
 from pico.cli.nodes.admin import AdminCommand, AdminURL, route
 from pico.cli.nodes.fleet_client import PAGE, call, print_json, split_name, table
+from pico.cli.nodes.fleet_connections import connections
 from pico.cli.nodes.fleet_list import list_agents, show
 from pico.cli.nodes.fleet_reports import events, notify, usage
 from pico.cli.options import warn
@@ -35,7 +36,7 @@ def fleet() -> None:
     """
 
 
-for _command in (list_agents, show, events, notify, usage):
+for _command in (list_agents, show, events, connections, notify, usage):
     fleet.add_command(_command)
 
 

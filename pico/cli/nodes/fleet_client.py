@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import csv
+import io
 import re
 import sys
 import time
@@ -76,6 +78,23 @@ def print_json(value: object) -> None:
     from pico.cli.nodes.status_forms import as_json
 
     click.echo(as_json(msgspec.to_builtins(value)).rstrip())
+
+
+def as_csv(kind: type[msgspec.Struct], rows: Sequence[msgspec.Struct]) -> str:
+    """Format rows as CSV. An apostrophe precedes each text that a spreadsheet could take for a formula, also after a
+    semicolon, at which spreadsheets in many countries split a line.
+    """
+
+    def cell(value: object) -> object:
+        if not isinstance(value, str):
+            return value
+        return re.sub(r"(^|;)(?=\W)", r"\1'", printable(value))
+
+    text = io.StringIO()
+    writer = csv.writer(text, lineterminator="\n")
+    writer.writerow(kind.__struct_fields__)
+    writer.writerows(map(cell, msgspec.to_builtins(row).values()) for row in rows)
+    return text.getvalue()
 
 
 def table(

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import csv
-import io
 import json
 import re
 import time
@@ -14,7 +12,7 @@ import msgspec
 
 from pico.cli.command import option, output_flag
 from pico.cli.nodes.admin import AdminCommand, AdminURL, route
-from pico.cli.nodes.fleet_client import PAGE, call, print_json, table
+from pico.cli.nodes.fleet_client import PAGE, as_csv, call, print_json, table
 from pico.cli.nodes.fleet_list import event_line, fetch_agent
 from pico.cli.options import warn
 from pico.errors import PicoError
@@ -146,20 +144,3 @@ def _totals(rows: Sequence[Usage]) -> list[Usage]:
 def _usage_row(each: Usage) -> list[str]:
     sizes = map(format_bytes, (each.bytes_in, each.bytes_out))
     return [each.day, each.tenant, each.endpoint, f"{each.requests:,}", f"{each.connections:,}", *sizes]
-
-
-def as_csv(kind: type[msgspec.Struct], rows: Sequence[msgspec.Struct]) -> str:
-    """Format rows as CSV. An apostrophe precedes each text that a spreadsheet could take for a formula, also after a
-    semicolon, at which spreadsheets in many countries split a line.
-    """
-
-    def cell(value: object) -> object:
-        if not isinstance(value, str):
-            return value
-        return re.sub(r"(^|;)(?=\W)", r"\1'", printable(value))
-
-    text = io.StringIO()
-    writer = csv.writer(text, lineterminator="\n")
-    writer.writerow(kind.__struct_fields__)
-    writer.writerows(map(cell, msgspec.structs.astuple(row)) for row in rows)
-    return text.getvalue()

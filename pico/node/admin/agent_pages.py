@@ -18,6 +18,7 @@ from pico.net.pages.site import PageRequest
 from pico.node.admin.overview import Problem
 from pico.node.admin.page import PAGE_SIZE, agents_document, icon, table_section
 from pico.node.admin.sessions import AGENT, AGENTS, cookies_of, html_page
+from pico.node.fleet.api.connections import ClientConnection, ConnectionFilter, ConnectionPage, select_connections
 from pico.node.fleet.api.listing import (
     AgentDetails,
     AgentFilter,
@@ -31,7 +32,7 @@ from pico.node.fleet.api.listing import (
 )
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.events import Event
-from pico.node.fleet.history.sentences import describe_event, describe_state, format_bytes
+from pico.node.fleet.history.sentences import describe_duration, describe_event, describe_state, format_bytes
 from pico.node.fleet.history.usage import Usage, day_of, select_usage
 from pico.node.fleet.membership.ledger import Health, Ledger
 from pico.node.fleet.membership.records import full_name
@@ -43,6 +44,9 @@ _USAGE_DAYS: Final = 30
 #: The maximum number of an agent's endpoints that the list names, and whose usage the agent's page adds up.
 _MAX_NAMED: Final = 5
 _MAX_SUMMED: Final = 100
+
+#: The number of connections that an agent's page shows.
+_MAX_CONNECTIONS: Final = 50
 
 #: Seconds for which the overview waits for the database.
 _TIMEOUT: Final = 2.0
@@ -109,13 +113,15 @@ class AgentPages:
         return "Agents", _list(*await self._ledger.read(request.tenant, select), wanted)
 
     async def _agent(self, request: PageRequest) -> tuple[str, str]:
-        def select(transaction: Transaction) -> tuple[AgentDetails, list[Usage], float]:
+        def select(transaction: Transaction) -> tuple[AgentDetails, list[Usage], ConnectionPage, float]:
             agent = get_details(transaction, _argument(request, "id"))
-            return agent, _usage_of(transaction, agent), transaction.now
+            with transaction.of_tenant(agent.tenant):
+                wanted = ConnectionFilter(agent=agent.name, agent_id=agent.id, limit=_MAX_CONNECTIONS)
+                return agent, _usage_of(transaction, agent), select_connections(transaction, wanted), transaction.now
 
         await self._prepare()
-        agent, usage, now = await self._ledger.read(request.tenant, select)
-        return full_name(agent.tenant, agent.name), _agent(agent, usage, now)
+        agent, usage, connections, now = await self._ledger.read(request.tenant, select)
+        return full_name(agent.tenant, agent.name), _agent(agent, usage, connections, now)
 
 
 def _argument(request: PageRequest, name: str) -> str:
@@ -208,7 +214,7 @@ def _state(agent: ListedAgent, now: float) -> str:
     return f"{icon('ok')} {text}"
 
 
-def _agent(agent: AgentDetails, usage: Sequence[Usage], now: float) -> str:
+def _agent(agent: AgentDetails, usage: Sequence[Usage], connections: ConnectionPage, now: float) -> str:
     facts = {
         "Host": agent.host,
         "Address": agent.address,
@@ -226,6 +232,7 @@ def _agent(agent: AgentDetails, usage: Sequence[Usage], now: float) -> str:
         f'<section class="state"><h1>{escape(full_name(agent.tenant, agent.name))}{_kind(agent)}</h1>'
         f'<p>{_state(agent, now)}</p></section><dl class="totals about">{listed}</dl><div class="fleet">'
         + table_section("tunnels", "Tunnels", columns, map(_tunnel, agent.tunnels))
+        + (_connections(connections, now) if agent.private or connections.connections else "")
         + table_section("timeline", "Timeline", ("Time, UTC", "Event"), map(_event, agent.events))
         + table_section("usage", f"Usage of its endpoints in the last {_USAGE_DAYS} days", amounts, _days(usage))
         + "</div>"
@@ -241,6 +248,26 @@ def _tunnel(tunnel: Tunnel) -> str:
         f'<td>{escape(tunnel.host)} <span class="dim">{escape(tunnel.address)}</span></td>'
         f"<td>{escape(tunnel.node)}</td>"
         f'<td class="n">{_NONE if tunnel.rtt_ms is None else format_round_trip(tunnel.rtt_ms)}</td></tr>'
+    )
+
+
+def _connections(page: ConnectionPage, now: float) -> str:
+    columns = ("Started, UTC", "Who", "Endpoint", "Duration", "#Sent", "#Received")
+    table = table_section(
+        "connections", "Who connected", columns, (_connection(each, now) for each in page.connections)
+    )
+    more = "<code>pico fleet connections</code> lists earlier connections. " if page.next else ""
+    dropped = f"{page.dropped:,} of this tenant's connections or requests exceeded the limits, and have no record."
+    return table + (f'<p class="none dim">{more}{dropped * bool(page.dropped)}</p>' if more or page.dropped else "")
+
+
+def _connection(each: ClientConnection, now: float) -> str:
+    lasted = describe_duration(each.started, each.ended, each.state, each.requests, now)
+    return (
+        f'<tr><td class="dim whole">{each.started:%Y-%m-%d %H:%M:%S}</td>'
+        f'<td>{escape(each.subject) or _NONE} <span class="dim">{escape(each.client)}</span></td>'
+        f"<td>{escape(each.endpoint)}</td><td>{lasted}</td>"
+        f'<td class="n">{format_bytes(each.bytes_in)}</td><td class="n">{format_bytes(each.bytes_out)}</td></tr>'
     )
 
 

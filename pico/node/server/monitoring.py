@@ -1,4 +1,4 @@
-"""The part of a node that keeps the fleet's history: which agents are online, their events, and their usage."""
+"""The part of a node that keeps the fleet's history: which agents are online, their events, usage and clients."""
 
 from __future__ import annotations
 
@@ -16,10 +16,13 @@ from pico.config.server import ServerConfig
 from pico.errors import RemoteProtocolError
 from pico.net.waiters import background
 from pico.node.admin.agent_pages import AgentPages
+from pico.node.fleet.api.connections import Connections
 from pico.node.fleet.api.listing import Listing
 from pico.node.fleet.api.reports import Reports
+from pico.node.fleet.database.runner import MAX_DURATION
 from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
 from pico.node.fleet.history import usage
+from pico.node.fleet.history.connections import ConnectionRecorder, find_excess, forget_old_connections
 from pico.node.fleet.history.delivery import Courier, give_up_old_deliveries
 from pico.node.fleet.history.events import forget_old_events, record_failed_renewal, record_membership
 from pico.node.fleet.history.messages import Destination, make_destinations
@@ -44,12 +47,16 @@ _TIDY_INTERVAL: Final = 3600.0
 #: Seconds for which a stopping node waits for the database.
 _LAST_WRITE: Final = 3.0
 
+#: The number of unwritten connections below which they are saved in ``state_dir`` after each failed write. Saving more
+#: takes too long to do it that often, so it waits for the next collection.
+_FEW_ROWS: Final = 1000
+
 #: The maximum length of the name of an agent that has not joined.
 _MAX_NAME: Final = 100
 
 
 class Monitoring(Part):
-    """Writes presence and usage to the fleet's database, delivers events, and serves the routes that read all three.
+    """Writes presence, usage and connections to the fleet's database, delivers events, and serves all of them.
 
     A node without a database only counts, and forgets the counts at the end of each day.
 
@@ -66,6 +73,11 @@ class Monitoring(Part):
         self._sightings = Sightings(partial(_details, node=node.id))
         self._presence = Presence(ledger, self._sightings, node.id, self._peers, node.clock, config.fleet.offline_after)
         self._usage = usage.UsageRecorder(ledger, config.state_dir, node.time_of_day)
+        self._connections = ConnectionRecorder(ledger, self._presence.id, config.state_dir, node.time_of_day)
+        self._connections.on_news = self._write_soon
+        self._retention = config.fleet.connection_retention
+        self._outboxes = (self._usage.outbox, self._connections.outbox)
+        clients.private.observer = self._connections
         self._couriers: dict[str, Courier] = {}
         self._use_destinations(make_destinations(config.notify))
         #: Keeps this part's writes from overlapping.
@@ -81,7 +93,7 @@ class Monitoring(Part):
         ledger.observers += [track_membership, record_membership]
         listing = Listing(ledger, self._prepare)
         reports = Reports(ledger, self._prepare, self._couriers.values(), node.time_of_day)
-        fleet.api.routes += [*listing.routes, *reports.routes]
+        fleet.api.routes += [*listing.routes, *reports.routes, *Connections(ledger, self._prepare).routes]
         self.pages = AgentPages(ledger, self._prepare)
         node.metrics.gauges(
             "pico_notify_failing_receivers",
@@ -99,7 +111,10 @@ class Monitoring(Part):
             self._sightings.tunnel_closed(tunnel, now)
         else:
             self._sightings.tunnel_changed(tunnel, _who(tunnel), now)
-        if self._is_running and now + _BATCHING < self._next_write:
+        self._write_soon()
+
+    def _write_soon(self) -> None:
+        if self._is_running and self._node.clock.seconds() + _BATCHING < self._next_write:
             self._write_in(_BATCHING)
 
     def _use_destinations(self, destinations: Sequence[Destination]) -> None:
@@ -127,11 +142,15 @@ class Monitoring(Part):
 
     def _usage_due(self) -> None:
         self._usage_timer.set(usage.INTERVAL)
-        was_behind = self._usage.is_behind
-        self._usage.add(self._collect_usage())
-        if was_behind:
-            self._usage.spool()
+        behind = [outbox for outbox in self._outboxes if outbox.unwritten]
+        self._collect()
+        for outbox in behind:
+            outbox.spool()
         self._write_due()
+
+    def _collect(self) -> None:
+        self._usage.add(self._collect_usage())
+        self._connections.collect()
 
     def _locked_write(self, *, is_last: bool = False) -> Deferred[None]:
         return self._writing.run(lambda: Deferred.fromCoroutine(self._write(is_last)))
@@ -139,10 +158,16 @@ class Monitoring(Part):
     async def _write(self, is_last: bool) -> None:
         # The ledger reports each failure, and the next call makes up for it. One failure does not stop the other steps.
         with suppress(RemoteProtocolError):
-            await self._usage.write()
-        with suppress(RemoteProtocolError):
             while await self._presence.report(is_last=is_last):
                 pass
+        with suppress(RemoteProtocolError):
+            await self._usage.outbox.write()
+        try:
+            await self._connections.outbox.write()
+            self._connections.count_held()
+        except RemoteProtocolError:
+            if len(self._connections.outbox.unwritten) < _FEW_ROWS:
+                self._connections.outbox.spool()
         if self._is_running and self._ledger.health is not Health.UNREACHABLE:
             for courier in self._couriers.values():
                 courier.wake()
@@ -165,6 +190,8 @@ class Monitoring(Part):
         if now >= self._next_tidy:
             self._next_tidy = now + _TIDY_INTERVAL / 60
             has_more, given_up = await self._ledger.record(_delete_old_rows)
+            excess = await self._ledger.read(ALL_TENANTS, find_excess, timeout=MAX_DURATION)
+            has_more |= await self._ledger.record(partial(forget_old_connections, self._retention, excess))
             self._next_tidy = now if has_more else now + _TIDY_INTERVAL
             if given_up:
                 _log.warn(
@@ -180,8 +207,8 @@ class Monitoring(Part):
         await self._create_database()
         if not self._is_running or self._writing.locked or self._ledger.health is Health.UNREACHABLE:
             return
-        self._usage.add(self._collect_usage())
-        if self._usage.is_behind or self._sightings.has_news:
+        self._collect()
+        if any(outbox.unwritten for outbox in self._outboxes) or self._sightings.has_news:
             # A client that disconnects must not cancel the write.
             written: Deferred[None] = Deferred()
             background(self._locked_write().addBoth(_fire, written), _log, "writing to the database")
@@ -203,6 +230,7 @@ class Monitoring(Part):
         self._usage_timer.set(usage.INTERVAL)
         self._write_in(_BATCHING)
         self._usage.forget_old_files()
+        self._connections.outbox.forget_files(lambda row: row.seen < self._node.time_of_day() - self._retention)
         self._start_notifying()
 
     def _start_notifying(self) -> None:
@@ -220,6 +248,7 @@ class Monitoring(Part):
 
         def commit() -> None:
             self._presence.offline_after = config.fleet.offline_after
+            self._retention = config.fleet.connection_retention
             self._use_destinations(destinations)
             self._start_notifying()
 
@@ -235,7 +264,9 @@ class Monitoring(Part):
             courier.stop()
         if self._ledger.keeps_records:
             self._usage.add(self._collect_usage())
-            self._usage.spool()
+            self._connections.close_all()
+            for outbox in self._outboxes:
+                outbox.spool()
             with suppress(TimedOut):
                 await self._locked_write(is_last=True).addTimeout(_LAST_WRITE, self._node.clock)
 

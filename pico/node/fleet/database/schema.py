@@ -59,8 +59,22 @@ _RESTORES: Final = (
         id TEXT PRIMARY KEY, failures BIGINT NOT NULL, resumes DOUBLE PRECISION NOT NULL)""",
 )
 
+_CONNECTIONS: Final = (
+    # pico.node.fleet.history.connections describes the columns, and bounds the rows.
+    """CREATE TABLE IF NOT EXISTS client_connections (
+        id TEXT PRIMARY KEY, revision BIGINT NOT NULL, tenant TEXT NOT NULL, protocol TEXT NOT NULL,
+        started DOUBLE PRECISION NOT NULL, seen DOUBLE PRECISION NOT NULL, endpoint TEXT NOT NULL,
+        agent_id TEXT NOT NULL, agent TEXT NOT NULL, subject TEXT NOT NULL, token_id TEXT NOT NULL,
+        client TEXT NOT NULL, reporter TEXT NOT NULL, requests BIGINT NOT NULL, bytes_in BIGINT NOT NULL,
+        bytes_out BIGINT NOT NULL)""",
+    "CREATE INDEX IF NOT EXISTS connections_by_age ON client_connections (started, id)",
+    "CREATE INDEX IF NOT EXISTS connections_of_tenant ON client_connections (tenant, started, id)",
+    "CREATE INDEX IF NOT EXISTS connections_of_agent ON client_connections (tenant, agent, started, id)",
+    "CREATE INDEX IF NOT EXISTS dropped_connections ON client_connections (tenant) WHERE protocol = 'dropped'",
+)
+
 #: The statements of each migration. A database's version is the number of migrations that it has had.
-MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (_RECORDS, HISTORY, _RESTORES)
+MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (_RECORDS, HISTORY, _RESTORES, _CONNECTIONS)
 
 
 def columns_of(version: int) -> dict[str, list[str]]:
@@ -76,7 +90,7 @@ TABLES: Final = columns_of(len(MIGRATIONS))
 HISTORY_TABLES: Final = frozenset(
     {
         *("history", "reporters", "visits", "presence", "events", "daily_usage"),
-        *("receivers", "paused_receivers", "deliveries"),
+        *("receivers", "paused_receivers", "deliveries", "client_connections"),
     }
 )
 
@@ -84,5 +98,7 @@ HISTORY_TABLES: Final = frozenset(
 TENANT_FILTERS: Final = {
     **{table: "tenant = ?" for table, columns in TABLES.items() if "tenant" in columns},
     "visits": "EXISTS (SELECT 1 FROM presence WHERE presence.agent = visits.agent AND presence.tenant = ?)",
-    "history": "",  # It has only counters, which all tenants share.
+    # These have nothing about any tenant.
+    "history": "",
+    "reporters": "",
 }

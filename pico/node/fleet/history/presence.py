@@ -70,6 +70,7 @@ class Presence:
     """Reports the visits of agents to this process.
 
     :ivar offline_after: the setting ``fleet.offline_after``.
+    :ivar id: identifies this process in the table ``reporters``.
     """
 
     def __init__(
@@ -88,7 +89,7 @@ class Presence:
         self._node = node
         self._find_peers = peers
         self._clock = clock
-        self._id = secrets.token_hex(8)
+        self.id = secrets.token_hex(8)
         self._peers: dict[str, float] = {}
         self._reports = 0
         self._is_first = True
@@ -125,7 +126,7 @@ class Presence:
         if is_last:
             self._sightings.close_all(now)
         return _Report(
-            self._id,
+            self.id,
             self._node,
             now,
             self._reports,

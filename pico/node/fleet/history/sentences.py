@@ -44,6 +44,14 @@ def describe_state(state: str, since: datetime | None, now: float) -> str:
     return "never connected" if since is None else f"{state} for {duration(now - since.timestamp())}"
 
 
+def describe_duration(started: datetime, ended: datetime | None, state: str, requests: int, now: float) -> str:
+    """Say how long a client's connection has lasted, such as ``3 min, open`` or ``40 s, 12 requests``."""
+    text = duration((now if ended is None else ended.timestamp()) - started.timestamp())
+    if requests:
+        return f"{text}, {requests:,} request{'s' * (requests > 1)}"
+    return text if state == "closed" else f"{text}, {state}"
+
+
 def duration(seconds: float) -> str:
     """Format a duration in its largest unit of which it has at least two."""
     for unit, size in (("d", 86_400), ("h", 3600), ("min", 60)):

@@ -1,24 +1,20 @@
-"""Stores each endpoint's daily usage in the database, and in ``state_dir`` while the database cannot be reached.
+"""Stores each endpoint's daily usage in the database.
 
 Nothing is counted twice because nothing is ever added in the database. Each process keeps running totals under a random
-*writer* ID, and a row replaces the writer's earlier row if its revision is higher. So a write whose outcome is unknown
-can be repeated, and any process may upload the file that another process has left behind. Readers sum over the writers.
+*writer* ID, and a row replaces the writer's earlier row; see :mod:`.outbox`. Readers sum over the writers.
 """
 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
-from functools import partial
-from pathlib import Path
 from typing import Annotated, Final
 
 import msgspec
 
-from pico.base.state_files import StateFile, json_file, locked
 from pico.node.fleet.database.transaction import Transaction
+from pico.node.fleet.history.outbox import Outbox, Table
 from pico.node.fleet.membership.ledger import Ledger
 
 #: Seconds between two collections. A crash loses at most two of these intervals.
@@ -33,9 +29,6 @@ SPOOL: Final = "fleet/usage"
 #: The number of endpoints after which a process begins new totals, so that it can forget the former ones.
 _MAX_TOTALS: Final = 100_000
 
-#: The maximum number of rows that one transaction writes.
-_MAX_ROWS: Final = 5000
-
 
 class Totals(msgspec.Struct, frozen=True, array_like=True):
     """A row of the table ``daily_usage``."""
@@ -49,6 +42,9 @@ class Totals(msgspec.Struct, frozen=True, array_like=True):
     connections: int = 0
     bytes_in: int = 0
     bytes_out: int = 0
+
+
+_TABLE: Final = Table("daily_usage", Totals, ("day", "tenant", "endpoint", "writer"), SPOOL)
 
 
 class Usage(msgspec.Struct):
@@ -72,105 +68,30 @@ class UsageRecorder:
     """The usage at this process, on its way to the database."""
 
     def __init__(self, ledger: Ledger, state_dir: str, time_of_day: Callable[[], float]) -> None:
+        self.outbox = Outbox(_TABLE, ledger, state_dir, time_of_day)
         self._ledger = ledger
-        self._time_of_day = time_of_day
-        #: The seconds by which the database's clock was last ahead of this node's.
-        self._offset = 0.0
-        self._directory = Path(state_dir) / SPOOL if state_dir else None
-        self._file = _spool_file(self._directory / f"{secrets.token_hex(8)}.json") if self._directory else None
-        self._damaged: set[Path] = set()
         self._day = self._writer = ""
         self._totals: dict[str, Totals] = {}
-        #: The rows that the database does not have yet, by writer and endpoint.
-        self._unwritten: dict[tuple[str, str], Totals] = {}
-
-    @property
-    def is_behind(self) -> bool:
-        """Whether the database lacks some of this process's usage."""
-        return bool(self._unwritten)
 
     def add(self, amounts: Mapping[str, tuple[int, int, int, int]]) -> None:
         """Add the requests, connections, bytes in and bytes out of some endpoints to today's totals."""
-        day = day_of(self._time_of_day() + self._offset)
+        day = day_of(self.outbox.now())
         if day != self._day or len(self._totals) >= _MAX_TOTALS:
             self._day, self._writer, self._totals = day, secrets.token_hex(8), {}
             if not self._ledger.keeps_records:
-                self._unwritten.clear()
+                self.outbox.unwritten.clear()
         for name, (requests, connections, bytes_in, bytes_out) in amounts.items():
             tenant, _, endpoint = name.rpartition("/")
             old = self._totals.get(name) or Totals(day, tenant, endpoint, self._writer)
-            self._totals[name] = self._unwritten[self._writer, name] = Totals(
+            self._totals[name] = self.outbox.unwritten[self._writer, name] = Totals(
                 *(day, tenant, endpoint, self._writer, old.revision + 1),
                 *(old.requests + requests, old.connections + connections),
                 *(old.bytes_in + bytes_in, old.bytes_out + bytes_out),
             )
 
-    def spool(self) -> None:
-        """Save in ``state_dir`` what the database does not have yet."""
-        rows = list(self._unwritten.values())
-        if self._file is not None and rows and self._ledger.keeps_records:
-            self._file.save(lambda _: rows, "a restart loses the usage that the database does not have yet")
-
-    async def write(self) -> None:
-        """Write this process's rows to the database, and then the files that any process has left in ``state_dir``.
-
-        :raises pico.errors.RemoteProtocolError: the database cannot be used. Nothing is lost.
-        """
-        rows = dict(self._unwritten)
-        await self._write(list(rows.values()))
-        for key, row in rows.items():
-            if self._unwritten.get(key) is row:
-                del self._unwritten[key]
-        for path in self._spooled():
-            with suppress(OSError):  # The next call tries again.
-                await self._upload(_spool_file(path))
-
     def forget_old_files(self) -> None:
-        """Delete the files that no database has taken within the time for which usage is kept."""
-        for path in self._spooled():
-            with suppress(OSError):
-                days = [row.day for row in _spool_file(path).read() or ()]
-                if days and max(days) < day_of(self._time_of_day() - RETENTION_DAYS * 86_400):
-                    path.unlink()
-
-    def _spooled(self) -> list[Path]:
-        with suppress(OSError):
-            return sorted(set(self._directory.glob("*.json")) - self._damaged) if self._directory else []
-        return []
-
-    async def _upload(self, file: StateFile[list[Totals]]) -> None:
-        rows = file.read()
-        if file.damage:
-            self._damaged.add(file.path)
-        if rows is not None:
-            await self._write(rows)
-            with locked(file.path.parent):
-                if _spool_file(file.path).read() == rows:
-                    file.path.unlink()
-
-    async def _write(self, rows: Sequence[Totals]) -> None:
-        for start in range(0, len(rows), _MAX_ROWS):
-            self._offset = await self._ledger.record(
-                partial(_store, rows[start : start + _MAX_ROWS], self._time_of_day)
-            )
-
-
-def _spool_file(path: Path) -> StateFile[list[Totals]]:
-    return json_file(path, list[Totals])
-
-
-def _store(rows: Sequence[Totals], time_of_day: Callable[[], float], transaction: Transaction) -> float:
-    """Store rows, and return by how many seconds the database's clock is ahead."""
-    offset = transaction.now - time_of_day()
-    transaction.insert(
-        "daily_usage",
-        ", ".join(Totals.__struct_fields__),
-        list(map(msgspec.structs.astuple, rows)),
-        """(day, tenant, endpoint, writer)
-        DO UPDATE SET revision = excluded.revision, requests = excluded.requests, connections = excluded.connections,
-        bytes_in = excluded.bytes_in, bytes_out = excluded.bytes_out WHERE excluded.revision > daily_usage.revision""",
-    )
-    return offset
+        before = day_of(self.outbox.now() - RETENTION_DAYS * 86_400)
+        self.outbox.forget_files(lambda row: row.day < before)
 
 
 def select_usage(transaction: Transaction, condition: str, *values: object, limit: int) -> list[Usage]:

@@ -120,24 +120,24 @@ CREATE TABLE public.visits (
     closed double precision,
     tunnels text NOT NULL
 );
-INSERT INTO public.agents VALUES ('dkevgkg06n2fmtq69m43', 'acme', 'kept', 'Dbt9NOpqwOnZmvYNK8hq6O0ogHgd7sfKcheqX5MBXjg', '0cd2dfw46puu', '["kept"]', '{"plan":"gold"}', 0, 0, 'vm', 'linux-amd64', '0.2.0', 1798362526.867032, 1798362526.867032, 0, 3, 1798362528.168634, NULL);
-INSERT INTO public.agents VALUES ('wc90ftue9ms0n9647n3f', 'acme', 'removed', 'Bf04_7WCijwGrx92tbWiygziKJklThm94JpPyFCwT7g', 'eukfu9k4cebg', '["removed","lost"]', '{"plan":"gold"}', 0, 0, 'vm', 'linux-amd64', '0.2.0', 1798362527.655805, 1798362527.655805, 1798362529, 4, 1798362529.024995, 1798362529.024995);
-INSERT INTO public.daily_usage VALUES ('2026-12-27', 'acme', 'kept', '31db659efec17d1f', 1, 1, 0, 0, 15);
-INSERT INTO public.deliveries VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1798362526868, 'dkevgkg06n2fmtq69m43', 1798362527.263053, 1, 1798362532.304505);
-INSERT INTO public.deliveries VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1798362527656, 'wc90ftue9ms0n9647n3f', 1798362527.838901, 1, 1798362532.8625);
-INSERT INTO public.deliveries VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1798362529025, 'wc90ftue9ms0n9647n3f', 1798362529.113343, 0, 1798362529.113343);
-INSERT INTO public.events VALUES (1798362526868, 'evt_a00c88e649b1983d1cc6f5d7', 'agent.joined', 'acme', 'dkevgkg06n2fmtq69m43', 1798362526.867032, 1798362526.867032, '{"agent_id":"dkevgkg06n2fmtq69m43","tenant":"acme","name":"kept","labels":{"plan":"gold"}}');
-INSERT INTO public.events VALUES (1798362527656, 'evt_755667cf34194ae4c749e666', 'agent.joined', 'acme', 'wc90ftue9ms0n9647n3f', 1798362527.655805, 1798362527.655805, '{"agent_id":"wc90ftue9ms0n9647n3f","tenant":"acme","name":"removed","labels":{"plan":"gold"}}');
-INSERT INTO public.events VALUES (1798362529025, 'evt_7722a4728158b7ad06814304', 'agent.removed', 'acme', 'wc90ftue9ms0n9647n3f', 1798362529.024995, 1798362529.024995, '{"agent_id":"wc90ftue9ms0n9647n3f","tenant":"acme","name":"removed","labels":{"plan":"gold"}}');
-INSERT INTO public.fleet VALUES ('c97ac3f8470f95b226d617643a9cd9ab', 2, 4, '');
-INSERT INTO public.history VALUES (1798362529025, 1798362527.228499);
-INSERT INTO public.invitations VALUES ('0cd2dfw46puu', '9a869154cae2b188107d60e91be513124361a1583890660b92879edf09a39af6', 'acme', 'kept', '["kept","lost"]', '{"plan":"gold"}', 0, 0, '', 1, 1, 1798362526.484175, 1798967326.484175, NULL);
-INSERT INTO public.invitations VALUES ('eukfu9k4cebg', 'ef9f6eb5e65d3989e562a37068af031b0577667ea02dec2a6cb2aa1928826f9d', 'acme', 'removed', '["removed","lost"]', '{"plan":"gold"}', 0, 0, '', 1, 1, 1798362527.344162, 1798967327.344162, NULL);
-INSERT INTO public.invitations VALUES ('dkeq6sg8uzbe', '23563f2455e7eea1ff26ea27cacc281f60dd7fb5881f3325f965ed77cb54326b', 'acme', 'late', '["late"]', '{"plan":"gold"}', 0, 0, '', 1, 0, 1798362529.278249, 1798967329.278249, NULL);
-INSERT INTO public.presence VALUES ('dkevgkg06n2fmtq69m43', 1, 'acme', 'kept', 1, 1798362527.1600409, '127.0.0.1', 'vm', 'linux-amd64', '0.2.0', '["kept"]', 1, '{"online":true,"since":1798362527.1600409,"seen":1798362529.5121644,"absences":[0.0],"failures":[0.0]}', NULL);
-INSERT INTO public.receivers VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1798362529025, 1798362529.113343);
-INSERT INTO public.reporters VALUES ('0c6477232d53908f', 'k1suwpz', 1798362529.659075, 8);
-INSERT INTO public.visits VALUES ('0c6477232d53908f', 1, 'dkevgkg06n2fmtq69m43', 1798362527.1600409, NULL, '[{"address":"127.0.0.1","boot":"113a4bd9cc463097","endpoint":"kept","host":"vm","node":"k1suwpz","rtt_ms":2.2,"system":"linux-amd64","version":"0.2.0"}]');
+INSERT INTO public.agents VALUES ('nq4n7gwfygv40snvncb8', 'acme', 'kept', 'IzVOMbbviJDFix_oV5iEGte6zjZOBmFECoyktHFtLow', '0h008s2y5dxs', '["kept"]', '{"plan":"gold"}', 0, 0, 'vm', 'linux-amd64', '0.2.0', 1798432839.238767, 1798432839.238767, 0, 3, 1798432842.110721, NULL);
+INSERT INTO public.agents VALUES ('emr7ux3ecn2atdv32h8b', 'acme', 'removed', 'WRuWrBJKoKGTJcE4nWgUtyr4Pqfswp25IjPHyn9umxs', 'chxgzp2yhm3e', '["removed","lost"]', '{"plan":"gold"}', 0, 0, 'vm', 'linux-amd64', '0.2.0', 1798432841.242631, 1798432841.242631, 1798432842, 4, 1798432842.59888, 1798432842.59888);
+INSERT INTO public.daily_usage VALUES ('2026-12-28', 'acme', 'kept', 'b02fcfba5569f323', 1, 1, 0, 0, 15);
+INSERT INTO public.deliveries VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1798432839239, 'nq4n7gwfygv40snvncb8', 1798432839.558728, 1, 1798432844.614486);
+INSERT INTO public.deliveries VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1798432841243, 'emr7ux3ecn2atdv32h8b', 1798432841.349336, 1, 1798432846.38667);
+INSERT INTO public.deliveries VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1798432842599, 'emr7ux3ecn2atdv32h8b', 1798432843.195928, 0, 1798432843.195928);
+INSERT INTO public.events VALUES (1798432839239, 'evt_3ee5beb3fe07eb2a75c47925', 'agent.joined', 'acme', 'nq4n7gwfygv40snvncb8', 1798432839.238767, 1798432839.238767, '{"agent_id":"nq4n7gwfygv40snvncb8","tenant":"acme","name":"kept","labels":{"plan":"gold"}}');
+INSERT INTO public.events VALUES (1798432841243, 'evt_c1857252a556d54211e17763', 'agent.joined', 'acme', 'emr7ux3ecn2atdv32h8b', 1798432841.242631, 1798432841.242631, '{"agent_id":"emr7ux3ecn2atdv32h8b","tenant":"acme","name":"removed","labels":{"plan":"gold"}}');
+INSERT INTO public.events VALUES (1798432842599, 'evt_f8de79c7ce3a7b0c6f45a705', 'agent.removed', 'acme', 'emr7ux3ecn2atdv32h8b', 1798432842.59888, 1798432842.59888, '{"agent_id":"emr7ux3ecn2atdv32h8b","tenant":"acme","name":"removed","labels":{"plan":"gold"}}');
+INSERT INTO public.fleet VALUES ('f60d236dfbdbc15e578d940589c91605', 2, 4, '');
+INSERT INTO public.history VALUES (1798432842599, 1798432838.925031);
+INSERT INTO public.invitations VALUES ('0h008s2y5dxs', '9128eb75c612131421dd04856548ab600c13611c8b8fea9e686894c6522fbc31', 'acme', 'kept', '["kept","lost"]', '{"plan":"gold"}', 0, 0, '', 1, 1, 1798432838.451165, 1799037638.451165, NULL);
+INSERT INTO public.invitations VALUES ('chxgzp2yhm3e', '096e483b0a755e59a4b5462e5e14449e498cd70bc8abd610cc0f9a39899fa97c', 'acme', 'removed', '["removed","lost"]', '{"plan":"gold"}', 0, 0, '', 1, 1, 1798432840.222685, 1799037640.222685, NULL);
+INSERT INTO public.invitations VALUES ('gm0t0mdfzu4w', 'ecfa9612a318d57c368c67ce9f9bdd6ae4e3420f86a9454a498feb5d1f91115b', 'acme', 'late', '["late"]', '{"plan":"gold"}', 0, 0, '', 1, 0, 1798432843.107094, 1799037643.107094, NULL);
+INSERT INTO public.presence VALUES ('nq4n7gwfygv40snvncb8', 1, 'acme', 'kept', 1, 1798432839.8891532, '127.0.0.1', 'vm', 'linux-amd64', '0.2.0', '["kept"]', 1, '{"online":true,"since":1798432839.8891532,"seen":1798432843.5582676,"absences":[0.0],"failures":[0.0]}', NULL);
+INSERT INTO public.receivers VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1798432842599, 1798432843.195928);
+INSERT INTO public.reporters VALUES ('1db9fe6fccafa235', 'ytlag9h', 1798432843.7225912, 10);
+INSERT INTO public.visits VALUES ('1db9fe6fccafa235', 1, 'nq4n7gwfygv40snvncb8', 1798432839.8891532, NULL, '[{"address":"127.0.0.1","boot":"23b239a0b8cbe5d4","endpoint":"kept","host":"vm","node":"ytlag9h","problem":"","rtt_ms":1.6,"system":"linux-amd64","version":"0.2.0"}]');
 ALTER TABLE ONLY public.agents
     ADD CONSTRAINT agents_key_key UNIQUE (key);
 ALTER TABLE ONLY public.agents
