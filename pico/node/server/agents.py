@@ -40,6 +40,7 @@ class Agents(Part):
     ) -> None:
         config = node.config
         self._cluster = cluster
+        self._shares_database = bool(config.database.url)
         self._id = node.id
         self._view = node.view
         self._rebalancer = Rebalancer(
@@ -75,6 +76,8 @@ class Agents(Part):
     def open(self) -> None:
         self.listener.open()
         self.undrain()
+        if self._shares_database:
+            self.port.hold()  # The database may have removals that this node has missed.
 
     async def start(self) -> None:
         if not self._view.leaving:

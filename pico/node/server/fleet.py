@@ -15,6 +15,7 @@ from pico.config.fleet import FleetSettings, parse_database
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError, RemoteProtocolError
 from pico.net.pages.site import Site
+from pico.net.waiters import wait_until
 from pico.node.cluster.member_table import EndpointChanges
 from pico.node.cluster.published import NodeProperty
 from pico.node.fleet.api.callers import Callers
@@ -32,6 +33,9 @@ from pico.node.server.cluster import Cluster
 from pico.node.server.facts import SharedFacts
 from pico.node.server.tokens import PortVerifiers, cluster_keys
 from pico.wire.fleet import MAX_SIZE
+
+#: Seconds for which a node that starts alone waits for the database before it accepts agents.
+FIRST_CHECK_TIMEOUT = 2.0
 
 
 class Fleet(Part):
@@ -132,6 +136,10 @@ class Fleet(Part):
 
     async def start(self) -> None:
         self.ledger.start()
+        if self._config.database.url and not self._node.view.has_active_others:
+            # No other node has told this one which agents were removed while it was down.
+            end = self._node.clock.seconds() + FIRST_CHECK_TIMEOUT
+            await wait_until(lambda: not self.ledger.is_checking or self._node.clock.seconds() >= end, self._node.clock)
 
     def prepare(self, config: ServerConfig) -> Callable[[], None]:
         destination = load_destination(config.fleet)
@@ -176,12 +184,14 @@ def load_destination(settings: FleetSettings) -> Destination:
 
 def _reach_of(config: ServerConfig, tenant: str, endpoints: Sequence[str], private: bool) -> tuple[Reach, str]:
     """Say who can reach endpoints of a tenant, as far as the node's settings decide that."""
-    if private and not config.proxy.auth.can_verify:
+    has_no_host = tenant and not any(each.id == tenant and each.domains for each in config.tenants)
+    has_own_key = any(each.id == tenant and each.auth.can_verify for each in config.tenants)
+    if (private or has_no_host) and not (
+        config.proxy.auth.can_verify or config.upstream.auth.can_verify or has_own_key
+    ):
         return "nobody", "No one can reach them until proxy.auth has a key that verifies the clients' tokens."
-    if private or config.proxy.auth.for_everyone:
+    if private or has_no_host or config.proxy.auth.for_everyone:
         return "token", f"Only clients with a token{f' of the tenant {tenant}' if tenant else ''} can reach them."
-    if tenant and not any(each.id == tenant and each.domains for each in config.tenants):
-        return "nobody", f"No one can reach them until you set proxy.auth, or give the tenant {tenant} a domain."
     tables = make_tables(config)
     if all(find_rules(tables, EndpointKey(TenantId(tenant), each)) for each in endpoints):
         return "rules", "The node's access rules decide who can reach them."

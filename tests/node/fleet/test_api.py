@@ -187,7 +187,7 @@ class SettingsTests(FleetTestCase):
     def test_invitation_says_who_can_reach_the_endpoints(self):
         for settings, tenant, reach in [
             ({}, "", "everyone"),
-            ({}, "acme", "nobody"),
+            ({}, "acme", "token"),
             ({"proxy": Proxy(auth=ClientAuth(hmac_secret_key=SECRET))}, "acme", "token"),
         ]:
             made = self.make_fleet(**settings).api("POST", INVITATIONS, {**ALL, "tenant": tenant})

@@ -156,6 +156,11 @@ class Ledger:
         self._publish()
         self._check_due()
 
+    @property
+    def is_checking(self) -> bool:
+        """Whether a check is in progress, from which the node learns the removals that it has missed."""
+        return self._checking is not None and not self._checking.called
+
     def stop(self) -> None:
         self._is_running = False
         self._timer.cancel()
@@ -298,7 +303,7 @@ class Ledger:
     # The periodic check
 
     def _check_due(self) -> None:
-        if not self._is_running or (self._checking is not None and not self._checking.called):
+        if not self._is_running or self.is_checking:
             return
         self._timer.set(CHECK_INTERVAL)
         self._file.save()
