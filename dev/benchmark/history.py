@@ -18,6 +18,7 @@ from secrets import token_hex, token_urlsafe
 from statistics import median
 from urllib.parse import quote
 
+import jwt
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from msgspec.structs import astuple
@@ -233,25 +234,40 @@ async def _join(port: int, invitation: Invitation) -> dict[str, str]:
 def measure_instructions(bench: Bench) -> None:
     """Count the instructions of the node and the agent for small requests on one connection, with callgrind.
 
-    The node has no database. It counts usage all the same, and callgrind would magnify what it writes at intervals.
+    Except for the variants with a joined agent, the node has no database. It counts usage all the same, and callgrind
+    would magnify what it writes at intervals.
     """
     for name, program in bench.builds.items():
         if not bench.round and name != "Piko" and bench.seconds != QUICK[0]:
             counts = _count_instructions(bench, program, 500)
             for part, count in {**counts, "node and agent": sum(counts.values())}.items():
                 bench.add(f"instructions per request, {part}", name, count)
+            knows_private = "--private" in run([program, "fleet", "invite", "--help"]).stdout
+            for variant in ("public, joined", "proxy.auth", *["private"] * knows_private):
+                count = sum(_count_instructions(bench, program, 500, variant).values())
+                bench.add(f"instructions per request, node and agent, {variant}", name, count)
 
 
-def _count_instructions(bench: Bench, program: str, requests: int) -> dict[str, float]:
+def _count_instructions(bench: Bench, program: str, requests: int, variant: str = "") -> dict[str, float]:
     directory = bench.testbed.directory
     callgrind = [tool("valgrind"), "--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file={directory}/%p.out"]
     command = ["env", "PYTHONHASHSEED=0", *callgrind, program]
     quiet = {"proxy.access_log.disable": True, "cluster.gossip.interval": "10s"}
-    node = Node(bench.testbed, quiet, command=[*command, "server"])
+    home, secret = directory / token_hex(4), token_hex(32)
+    keys = {"state_dir": home, "upstream.auth.hmac_secret_key": secret} if variant else {}
+    keys |= {"proxy.auth.hmac_secret_key": secret} if variant == "proxy.auth" else {}
+    node = Node(bench.testbed, {**quiet, **keys}, command=[*command, "server"])
     config = directory / "counted.yaml"
     listener = {"endpoint_id": "e", "addr": f"127.0.0.1:{bench.origin}", "access_log": {"disable": True}}
     config.write_text(json.dumps({"listeners": [listener]}))
     settings = {"config.path": config, "connect.url": f"http://127.0.0.1:{node.upstream}"}
+    headers = []
+    if variant:
+        invite = ["fleet", "invite", "e", "--endpoint=e", "--output=json", *["--private"] * (variant == "private")]
+        invitation = json.loads(run([program, *invite, f"--server.url=127.0.0.1:{node.admin}"]).stdout)["invitation"]
+        settings |= {"connect.invitation": invitation, "connect.identity": home / "identity.json"}
+    if variant in ("proxy.auth", "private"):
+        headers = [("Authorization", "Bearer " + jwt.encode({"sub": "backend", "pico": {"endpoints": ["e"]}}, secret))]
     agent = bench.testbed.start("agent", [*command, "agent", "start", *flags(settings)])
     node.wait_for_tunnels("e")
     programs = {"node": node.program, "agent": agent}
@@ -264,7 +280,7 @@ def _count_instructions(bench: Bench, program: str, requests: int) -> dict[str, 
 
     with node.client() as client:
         for step in ("--instr=on", *["--dump"] * (1 + _BATCHES)):
-            assert {client.get("/").status for _ in range(requests)} == {200}
+            assert {client.get("/", headers=headers).status for _ in range(requests)} == {200}
             control(step)
     # The first dump is for warming up. Timers add most to the batches that other programs have slowed down.
     counts = {
