@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from math import ceil
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
@@ -19,7 +19,7 @@ from pico.agent.headers import PASSING, request_lines, response_lines, route_req
 from pico.agent.hints import ServiceHints
 from pico.agent.rewriter import HostRewriter
 from pico.base.log.text import cut, text_of, without_device_key
-from pico.base.names import GO_AWAY, READING_HEADER, SERVICE_HEADER, TIMEOUT_HEADER
+from pico.base.names import CALLER_HEADER, CALLERS, GO_AWAY, READING_HEADER, SERVICE_HEADER, TIMEOUT_HEADER
 from pico.base.native import mypyc_attr
 from pico.net.addresses import format_host_port, port_of
 from pico.net.deadlines import Deadline, Deadlines
@@ -32,6 +32,7 @@ from pico.net.http.server import HTTPServerProtocol, RequestHandler, ServerSetti
 from pico.net.http1.server import HTTP1ServerProtocol
 from pico.wire.http1.events import Framing, HTTP1Limits, RequestHead, ResponseHead
 from pico.wire.http1.headers import HeaderCache
+from pico.wire.link_streams import Caller
 
 if TYPE_CHECKING:
     from pico.access.gate import Gate
@@ -396,6 +397,9 @@ class AgentListener(Gateway):
             )
         if self._access_log.wants(exchange.status):
             exchange.request_id = received_id(exchange.head)
+            verified = _verified(exchange)
+            if verified:
+                exchange.caller = _read_caller(verified)[1]
             self._access_log.write(exchange, now, self._route_of)
         if failure is not None and failure in FAILURES:
             advice = self._advice(exchange, failure)
@@ -479,13 +483,28 @@ class AgentListener(Gateway):
         )
 
     def _route_of(self, exchange: Exchange) -> Route:
+        client = _read_caller(exchange.head.fields.value(CALLER_HEADER))[0] if exchange.caller is not None else ""
         return Route(
-            client=cut(text_of(header_value(exchange.head.headers, b"x-forwarded-for")), MAX_VALUE),
+            client=client or cut(text_of(header_value(exchange.head.headers, b"x-forwarded-for")), MAX_VALUE),
             endpoint=self._settings.endpoint,
             tunnel=exchange.server.peer_host,
             service=self._settings.service,
             route=self._settings.route,
         )
+
+
+def _verified(exchange: Exchange) -> bytes:
+    """Return the header that names a request's verified client, unless the node might have let the client send it."""
+    fields = exchange.head.fields
+    value = (fields.rest or fields).value(CALLER_HEADER)
+    tunnel = getattr(exchange.server.transport, "session", None) if value else None
+    return value if tunnel is not None and CALLERS in tunnel.capabilities else b""
+
+
+@lru_cache(maxsize=256)
+def _read_caller(value: bytes) -> tuple[str, Caller]:
+    address, _, encoded = value.partition(b" ")
+    return cut(text_of(address), MAX_VALUE), Caller.decode(encoded)
 
 
 def _describe(exchange: Exchange, kind: FailureKind) -> str:

@@ -18,7 +18,7 @@ from twisted.python.failure import Failure
 
 from pico.agent.events import ConnectionServed
 from pico.base.log.records import AccessRecord
-from pico.base.log.text import COMPLETE
+from pico.base.log.text import COMPLETE, OPENED
 from pico.base.names import ACCESS, MAX_PASSED, PROTOCOLS
 from pico.errors import describe_error
 from pico.net.addresses import format_address, id_prefix
@@ -159,17 +159,18 @@ class RawListener:
         sent: int = 0,
         rule: str = "",
     ) -> None:
-        """Report and log a connection or UDP session that has ended.
+        """Report and log a connection or UDP session that has ended, or log that it has been opened.
 
         :param preamble: the node's description of the client; ``None`` if the node sent none.
-        :param ended: the reason for a failure.
+        :param ended: the reason for a failure, or ``OPENED``.
         :param received: the bytes received from the client.
         :param sent: the bytes sent to the client.
         :param rule: the access rule that denied the client.
         """
         client = preamble.client if preamble is not None else ""
         seconds = self.clock.seconds() - started
-        if self.on_served is not None:
+        caller = preamble.caller if preamble is not None else None
+        if self.on_served is not None and ended != OPENED:
             failure = "" if ended == COMPLETE else ended
             event = ConnectionServed(self.endpoint, client, seconds, received, sent, failure, kind.name.lower())
             self.on_served(event)
@@ -188,6 +189,8 @@ class RawListener:
                 retries=0,
                 ended=ended,
                 rule=rule,
+                subject=caller.subject if caller is not None else "",
+                token_id=caller.token_id if caller is not None else "",
                 request_id=preamble.request_id.decode("ascii", "replace") if preamble is not None else "",
             )
             self.access_log.write_record(record)
@@ -316,6 +319,7 @@ class _Connection(AcceptedStream):
         self._own_address = format_address(self._splice.right.transport.getHost())
         self._listener.connected(self._own_address, self._preamble)
         self._listener.clients[self.stream] = self._preamble
+        self._record(200, OPENED)
         if self._listener.proxy_protocol:
             client, server = (self._preamble.client, self._preamble.server) if self._preamble is not None else ("", "")
             header = encode_header(self._listener.proxy_protocol, make_header(client, server))

@@ -27,7 +27,7 @@ from pico import __version__
 from pico.agent.connect.member import try_with_token
 from pico.agent.connect.post import NodeRequest, Post
 from pico.agent.connect.token import FleetToken, RenewingToken
-from pico.base.names import ACCESS, UNPROTECTED
+from pico.base.names import ACCESS, CALLERS, UNPROTECTED
 from pico.base.renamed import accept_former_order
 from pico.config.addresses import UPSTREAM_PORT, NodeURL, parse_node_url
 from pico.config.agent import NodeConnection
@@ -117,7 +117,8 @@ class DialSettings:
         """The capabilities that are offered to the node."""
         access = {ACCESS, UNPROTECTED} if self.unprotected else {ACCESS}
         renew = RENEW if isinstance(self.token, FleetToken) else ""
-        return OFFERED | ({self.protocol, renew} - {""}) | (access if self.access else frozenset())
+        callers = "" if self.protocol else CALLERS
+        return OFFERED | ({self.protocol, renew, callers} - {""}) | (access if self.access else frozenset())
 
 
 @cache

@@ -90,7 +90,6 @@ def check(which: Sequence[str], production: bool, output: str, **values: object)
     """
     from pico.config.exposure import open_client_ports, open_ports, with_addresses
     from pico.node.server.node import with_ssh
-    from pico.node.server.tokens import unreachable_tenants
     from pico.tools.doctor.machine import check_unit
     from pico.tools.doctor.ports import certificate_warnings, check_domains
 
@@ -101,7 +100,6 @@ def check(which: Sequence[str], production: bool, output: str, **values: object)
         click.echo(str(error), err=True)
         raise click.exceptions.Exit(INVALID) from None
     if isinstance(loaded.config, ServerConfig):
-        warn(unreachable_tenants(loaded.config))
         warn(f"{finding.text}; {finding.advice}" for finding in check_domains(loaded.config))
         warn(f"{each.subject}: {each.text}; {each.advice}" for each in certificate_warnings(loaded.config))
         warn(_problems_of_keys(loaded.config.ssh.authorized_keys))

@@ -34,6 +34,7 @@ ATTEMPTS: Final = 4
 
 #: What the other node is told about the last tunnel that refused a stream.
 _VERDICTS: Final = {
+    FailureKind.NO_BACKEND: Verdict.NO_ENDPOINT,
     FailureKind.OVERLOADED: Verdict.OVERLOADED,
     FailureKind.DECLINED: Verdict.NO_SERVICE,
     FailureKind.WRONG_PROTOCOL: Verdict.WRONG_PROTOCOL,

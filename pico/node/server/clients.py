@@ -173,7 +173,10 @@ class Clients(Part):
 
         See :func:`pico.node.proxy.domains.access_lines`.
         """
-        needs_token = self._verifiers.config.proxy.auth.for_everyone
+        selects_tenant = bool(key.tenant) and not self.port.domains.host_of(key, self._domain)
+        needs_token = self._verifiers.config.proxy.auth.for_everyone or (
+            selects_tenant and bool(self._verifiers.optional)
+        )
         lines = access_lines(
             key, self.port.domains, self._domain, needs_token=needs_token, has_certificate=self.has_certificate
         )

@@ -261,6 +261,7 @@ class NodeService(Service):
 
     :ivar agents: the upstream port, which holds the agents' tunnels.
     :ivar membership: the gossip membership; ``None`` in a static cluster.
+    :ivar private: reports the use of private endpoints.
     :ivar agent_command: the path of the file with the command that connects an agent. It is set only at the first start
         of a node with a domain.
     """
@@ -271,6 +272,7 @@ class NodeService(Service):
         self._node = node
         self._parts = parts
         self.agents = parts.agents.port
+        self.private = parts.clients.private
         self.membership = parts.cluster.membership
         self.view = node.view
         self.drain_manager = drain_manager

@@ -153,8 +153,6 @@ def cluster_keys(secret_keys: Sequence[str], cluster_name: str) -> tuple[bytes, 
     return tuple(hmac.digest(secret, name, "sha256") for secret in secrets or (b"no secret",))
 
 
-_auth_log = Logger(namespace="auth")
-
 _ANONYMOUS = Identity(DEFAULT_TENANT)
 
 
@@ -327,14 +325,12 @@ def _is_set(auth: Auth) -> bool:
 
 
 def check_tokens(config: ServerConfig) -> None:
-    """Validate the token and tenant settings, and log a warning for each tenant that no client can reach.
+    """Validate the token and tenant settings.
 
     :raises ConfigError: no agent can serve a tenant's endpoints, or ``revoked_tokens`` is set but no port uses tokens.
     """
     check_tenants(config)
     check_revoked_tokens(config)
-    for problem in unreachable_tenants(config):
-        _auth_log.warn("{problem}", problem=problem)
 
 
 def check_tenants(config: ServerConfig) -> None:
@@ -345,19 +341,6 @@ def check_tenants(config: ServerConfig) -> None:
                 f"tenants[{number}].auth: has no key, so no agent can prove that it belongs to {tenant.id!r}; set one "
                 "here or in upstream.auth"
             )
-
-
-def unreachable_tenants(config: ServerConfig) -> Sequence[str]:
-    """Return a warning for each tenant whose endpoints no client can reach, because the tenant has no domain and
-    clients cannot select it with a token.
-    """
-    if config.proxy.auth.for_everyone:
-        return []
-    return [
-        f"tenants[{number}]: no client can reach the endpoints of {tenant.id!r}; set its domains or proxy.auth"
-        for number, tenant in enumerate(config.tenants)
-        if not tenant.domains
-    ]
 
 
 def auth_sections(config: ServerConfig) -> Sequence[Auth]:

@@ -109,7 +109,7 @@ class DialerTests(SynchronousTestCase):
                 b"sec-websocket-version": b"13",
                 b"authorization": b"Bearer secret",
                 b"x-piko-tenant-id": b"t1",
-                b"x-pico-capabilities": b"go-away",
+                b"x-pico-capabilities": b"callers, go-away",
                 b"x-pico-version": b"1.2",
                 b"x-pico-machine": b"pc",
                 b"user-agent": b"pico/1.2",

@@ -42,7 +42,7 @@ class CheckTests(SynchronousTestCase):
     def test_tenants_of_piko_are_checked_like_a_node_does(self) -> None:
         key = f"auth: {{hmac_secret_key: {'x' * 32}}}"
         for text, status, problem in [
-            (f"{{id: acme, {key}}}", 0, "no client can reach the endpoints of 'acme'; set its domains or proxy.auth"),
+            (f"{{id: acme, {key}}}", 0, ""),
             ("{id: acme}", 2, "tenants[0].auth: has no key"),
             (f"{{id: a, {key}, domains: ['*', '*.x.com']}}", 2, "tenants[0].domains: '*' cannot be combined"),
         ]:

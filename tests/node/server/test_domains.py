@@ -100,7 +100,7 @@ class HostTests(DomainsTestCase):
 
     def test_agent_learns_how_clients_reach_its_endpoint(self) -> None:
         for auth, expected in (
-            (ClientAuth(), {"": ("", "header"), "acme": ("app.acme.example", "nothing"), "umbrella": ("", "host")}),
+            (ClientAuth(), {"": ("", "header"), "acme": ("app.acme.example", "nothing"), "umbrella": ("", "token")}),
             (
                 ClientAuth(hmac_secret_key=SECRET),
                 {"": ("", "token"), "acme": ("app.acme.example", "token"), "umbrella": ("", "token")},

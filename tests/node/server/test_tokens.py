@@ -538,8 +538,6 @@ class TokensTests(SynchronousTestCase):
 
     def test_weak_settings_are_reported(self) -> None:
         log = keep_log_events(self)
-        self.start(tenants=[Tenant(id="a", auth=TunnelAuth(hmac_secret_key=SECRET))])
-        self.assertIn("no client can reach the endpoints of 'a'; set its domains", log.messages("auth")[0])
         self.start(TunnelAuth(jwks=KeySet(endpoint="http://issuer/keys")), ClientAuth(hmac_secret_key="x" * 31))
         messages = log.messages("auth")
         self.assertTrue(any("proxy.auth.hmac_secret_key has 31 bytes" in message for message in messages), messages)
