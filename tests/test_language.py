@@ -15,6 +15,9 @@ WORDS = (
     *("a moment ago", "for ever", "under way", "by and by"),
 )
 
+#: These files record what was released, and stay as they are.
+RELEASED = ("pico.yaml", "surface.json")
+
 
 class LanguageTests(SynchronousTestCase):
     def test_no_file_contains_a_word_to_avoid(self) -> None:
@@ -23,7 +26,7 @@ class LanguageTests(SynchronousTestCase):
         paths = {path for place in PLACES for path in (ROOT / place, *(ROOT / place).rglob("*")) if path.is_file()}
         found = [
             f"{path.relative_to(ROOT)}: {match[0]}"
-            for path in paths - {Path(__file__), ROOT / "tests/released/pico.yaml"}  # that file stays as it is
+            for path in paths - {Path(__file__), *(ROOT / "tests/released" / name for name in RELEASED)}
             if path.suffix not in (".db", ".gz", ".png", ".pyc", ".so") and "_build" not in path.parts
             for match in pattern.finditer(path.read_text(encoding="utf-8"))
         ]

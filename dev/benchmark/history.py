@@ -92,7 +92,8 @@ def measure_history(bench: Bench) -> None:
 
 
 def _time_pages(node: Node, query: str) -> float:
-    began, after = time.perf_counter(), ""
+    began = time.perf_counter()
+    after: str | None = ""
     while after is not None:
         response = fetch(node.admin, f"/fleet/agents?{query}&limit=1000&after={quote(after)}", endpoint=None)
         after = json.loads(response.body)["next"]

@@ -49,7 +49,7 @@ class FleetSettings(msgspec.Struct, frozen=True, kw_only=True):
         Duration, "An agent is offline when no node has had a tunnel to it for this long.", Traits(least=1, most=86_400)
     ] = 30.0
     connection_retention: Annotated[
-        Duration, "How long the database keeps the record of who has used a private endpoint.", Traits(least=3600)
+        Duration, "How long the database keeps the record of who has used a private endpoint.", Traits(least=60)
     ] = 90 * 86_400.0
 
 

@@ -139,7 +139,7 @@ class Admin(msgspec.Struct, frozen=True, kw_only=True):
     max_connections: Annotated[
         Count,
         "Maximum number of connections to the admin port. At the limit, the connection that has been idle longest is "
-        "closed.",
+        "closed. If none is idle, the oldest request gets status 503.",
         Traits(least=1),
     ] = 256
     allow_control_from: Annotated[

@@ -288,6 +288,7 @@ def _check_log_file(path: str) -> None:
 def _checks(tree: Tree) -> Mapping[str, Callable[[str], object]]:
     """Return the validators, keyed by setting, that ``pico.config`` cannot run itself because of its import rules."""
     from pico.config.addresses import PROXY_PORT, parse_node_url
+    from pico.config.fleet import parse_database
 
     if tree is ForwardConfig:
         return {
@@ -297,7 +298,8 @@ def _checks(tree: Tree) -> Mapping[str, Callable[[str], object]]:
     if tree is not AgentConfig:
         checks = {"hmac_secret_key": _check_secret, "rsa_public_key": _check_key, "ecdsa_public_key": _check_key}
         sections = ("proxy", "upstream", "admin", "tenants")
-        return {f"{section}.auth.{name}": check for section in sections for name, check in checks.items()}
+        of_keys = {f"{section}.auth.{name}": check for section in sections for name, check in checks.items()}
+        return {**of_keys, "database.url": parse_database}
     return {"connect.url": parse_node_url, "connect.token_command": _check_command}
 
 

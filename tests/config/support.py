@@ -74,6 +74,8 @@ def samples(leaf: Leaf) -> tuple[str, str, str]:
         return "0.3", "0.5", "1"
     if kind is Kind.FORMAT:
         return "json", "text", "json"
+    if leaf.dotted == "database.url":
+        return "sqlite:///one", "none", "sqlite:///three"
     return SAMPLES[kind]
 
 

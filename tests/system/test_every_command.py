@@ -317,6 +317,7 @@ CASES: Mapping[str, Sequence[Use]] = {
     ),
     "fleet show": (Use(f"x {_ADMIN}", 1, "", "^pico: no such agent: .*\n$"), wrong("", "Missing argument 'AGENT'")),
     "fleet events": (Use(_ADMIN, out="^no events\n$"), wrong("--after=x", "Invalid value for '--after'")),
+    "fleet connections": (Use(_ADMIN, out="^no connections; "), wrong("--since=soon", "Invalid value for '--since'")),
     "fleet notify": (Use(f"--test {_ADMIN}", 1, "", "^pico: the node has no receivers; .*\n$"), wrong("", "add --")),
     "fleet usage": (Use(f"-o csv {_ADMIN}", out="^day,tenant,endpoint,"), wrong("--month=12", "--month: '12' is not")),
     "token inspect": (

@@ -156,6 +156,9 @@ class SQLiteTests(FleetTestCase):
         eventually(lambda: node.metrics()["pico_database_complete"] == 0, "the node to notice the restore")
         doctor = ("doctor", "server", f"--database.url=sqlite://{path}", f"--admin.bind-addr=127.0.0.1:{node.admin}")
         self.assertIn("a backup was restored", " ".join(pico(*doctor).stdout.split()))
+        (self.testbed.directory / "pico.yaml").write_text(f"admin: {{bind_addr: '0.0.0.0:{node.admin}'}}")
+        listed = pico("fleet", "list", "-c", str(self.testbed.directory / "pico.yaml"))
+        self.assertIn("no agents", listed.stdout)
         self.stop("a")
         with closing(sqlite3.connect(path)) as database:
             ((page,),) = database.execute("SELECT rootpage FROM sqlite_master WHERE name = 'reporters'")

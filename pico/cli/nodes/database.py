@@ -7,8 +7,8 @@ from pathlib import Path
 import click
 
 from pico.cli.command import Command, Group, option, output_flag, print_result
-from pico.cli.nodes.admin import AdminCommand, AdminURL, route
-from pico.cli.nodes.fleet_client import call, print_json
+from pico.cli.nodes.admin import AdminURL, route
+from pico.cli.nodes.fleet_client import FleetCommand, call, print_json
 from pico.cli.options import SettingsCommand, load_config, options_of, settings_in
 from pico.config.fleet import DatabaseAddress, parse_database
 from pico.config.keys import FILE_LEAVES, keys_of
@@ -89,7 +89,7 @@ def _given(flag: str, text: str) -> DatabaseAddress:
     return address
 
 
-@database.command("status", cls=AdminCommand)
+@database.command("status", cls=FleetCommand)
 @output_flag(["text", "json"], "Output format.")
 def status(url: AdminURL, output: str) -> None:
     """Show whether a running node can use its database. If not, the exit status is 1.
@@ -107,7 +107,7 @@ def status(url: AdminURL, output: str) -> None:
         click.echo("the node can use its database" if found.state is Health.OK else "the node has no fleet yet")
 
 
-@database.command("accept", cls=AdminCommand)
+@database.command("accept", cls=FleetCommand)
 @output_flag(["text", "json"], "Output format.")
 def accept(url: AdminURL, output: str) -> None:
     """Let agents join and renew their tokens again, after an older backup was restored.

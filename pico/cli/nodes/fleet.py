@@ -7,8 +7,8 @@ from collections.abc import Sequence
 import click
 
 from pico.cli.command import Decorated, Group, argument, option, output_flag, read_duration
-from pico.cli.nodes.admin import AdminCommand, AdminURL, route
-from pico.cli.nodes.fleet_client import PAGE, call, print_json, split_name, table
+from pico.cli.nodes.admin import AdminURL, route
+from pico.cli.nodes.fleet_client import PAGE, FleetCommand, call, print_json, split_name, table
 from pico.cli.nodes.fleet_connections import connections
 from pico.cli.nodes.fleet_list import list_agents, show
 from pico.cli.nodes.fleet_reports import events, notify, usage
@@ -76,7 +76,7 @@ _tenant_flag = option("--tenant", metavar="NAME", default="", help="Tenant of th
 _agent_argument = argument("agent", explanation="The agent, as NAME or TENANT/NAME.")
 
 
-@fleet.command("invite", cls=AdminCommand)
+@fleet.command("invite", cls=FleetCommand)
 @argument("name", required=False, explanation="Name of the agent. [default: its hostname with a random suffix]")
 @_tenant_flag
 @_agent_flags
@@ -98,7 +98,12 @@ _agent_argument = argument("agent", explanation="The agent, as NAME or TENANT/NA
     callback=read_duration,
     help="How long the invitation can be used.",
 )
-@option("--ephemeral", is_flag=True, help="Forget each agent after it has been offline for a day, as for CI jobs.")
+@option(
+    "--ephemeral",
+    is_flag=True,
+    common=False,
+    help="Forget each agent after it has been offline for a day, as for CI jobs.",
+)
 @option("--replace", is_flag=True, help="Let a new machine take the place of the agent that has this name.")
 @option("--url", "address", metavar="URL", default="", help="Address of the nodes for agents. [default: fleet.url]")
 @output_flag(["text", "json"], "Output format.")
@@ -151,7 +156,7 @@ def _scope(record: Invitation | Agent) -> str:
     return f"{names} of the tenant {record.tenant}" if record.tenant else names
 
 
-@fleet.command("invitations", cls=AdminCommand)
+@fleet.command("invitations", cls=FleetCommand)
 @option("--tenant", metavar="NAME", default="", help="List only this tenant's invitations. [default: all tenants]")
 @option("--all", "everything", is_flag=True, help="Also list invitations that are used up, expired or withdrawn.")
 @output_flag(["table", "json"], "Output format.")
@@ -189,7 +194,7 @@ def _endpoints(invitation: Invitation) -> str:
     return ", ".join(invitation.endpoints) + " (private)" * invitation.private
 
 
-@fleet.command("withdraw", cls=AdminCommand)
+@fleet.command("withdraw", cls=FleetCommand)
 @argument("invitation", metavar="ID", explanation="The invitation's ID, as 'pico fleet invitations' shows it.")
 @output_flag(["text", "json"], "Output format.")
 def withdraw(invitation: str, url: AdminURL, output: str) -> None:
@@ -211,12 +216,12 @@ def withdraw(invitation: str, url: AdminURL, output: str) -> None:
     click.echo(f"the invitation {invitation} {state}{joined}")
 
 
-@fleet.command("change", cls=AdminCommand)
+@fleet.command("change", cls=FleetCommand)
 @_agent_argument
 @_tenant_flag
 @_agent_flags
 @option("--remove-label", "unwanted", metavar="NAME", multiple=True, help="Label to remove; the flag can be repeated.")
-@option("--private/--public", default=None, help="Whether clients need a token to reach it. [default: no change]")
+@option("--private/--no-private", default=None, help="Whether clients need a token to reach it. [default: no change]")
 @option("--ports/--no-ports", default=None, help="Whether the agent may get public ports. [default: no change]")
 @output_flag(["text", "json"], "Output format.")
 def change(
@@ -254,7 +259,7 @@ def change(
     click.echo(printable(f"{full_name(changed.tenant, name)} may serve {_scope(changed)}{public}; labels: {shown}"))
 
 
-@fleet.command("remove", cls=AdminCommand)
+@fleet.command("remove", cls=FleetCommand)
 @_agent_argument
 @_tenant_flag
 @output_flag(["text", "json"], "Output format.")

@@ -15,8 +15,11 @@ import attrs
 import click
 import msgspec
 
-from pico.cli.nodes.admin import TIMEOUT, AdminURL, Refused, fetch
-from pico.config.addresses import is_local
+from pico.cli.command import Option
+from pico.cli.nodes.admin import TIMEOUT, AdminCommand, AdminURL, Refused, fetch
+from pico.cli.options import load_config
+from pico.config.addresses import is_local, parse_address
+from pico.config.server import ServerConfig
 from pico.errors import PicoError
 from pico.runtime.terminal import is_terminal, printable
 
@@ -24,6 +27,23 @@ _T = TypeVar("_T")
 
 #: The most items that a node sends in one page.
 PAGE = 1000
+
+
+class FleetCommand(AdminCommand):
+    """A command for the fleet's API, which can also find the admin port in the configuration file of a node."""
+
+    def __init__(self, *args: object, **kwargs: object) -> None:
+        super().__init__(*args, **kwargs)
+        explanation = "Configuration file of a node on this machine, whose admin port is used. [default: none]"
+        self.params.append(Option(["-c", "--config.path", "node_file"], metavar="FILE", common=False, help=explanation))
+
+    def invoke(self, ctx: click.Context) -> object:
+        if path := ctx.params.pop("node_file"):
+            admin = load_config(ServerConfig, {"config.path": path}).config.admin
+            address = parse_address(admin.bind_addr)
+            host = "localhost" if address.host in ("", "0.0.0.0", "::") else address.host
+            ctx.obj = {"server.url": str(AdminURL(admin.tls.enabled, host, address.port, "")), **(ctx.obj or {})}
+        return super().invoke(ctx)
 
 
 def call(url: AdminURL, method: str, path: str, result: type[_T], body: object = None) -> _T:

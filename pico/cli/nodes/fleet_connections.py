@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 import click
 
 from pico.cli.command import option, output_flag
-from pico.cli.nodes.admin import AdminCommand, AdminURL, route
-from pico.cli.nodes.fleet_client import PAGE, as_csv, call, print_json, split_name, table
+from pico.cli.nodes.admin import AdminURL, route
+from pico.cli.nodes.fleet_client import PAGE, FleetCommand, as_csv, call, print_json, split_name, table
 from pico.cli.options import warn
 from pico.config.text import parse_duration
 from pico.node.fleet.api.connections import ClientConnection, ConnectionPage
@@ -34,7 +34,7 @@ def _read_time(ctx: click.Context, param: click.Parameter, text: str | None) -> 
         raise click.BadParameter(f"{text!r}: {forms}", ctx, param) from None
 
 
-@click.command("connections", cls=AdminCommand)
+@click.command("connections", cls=FleetCommand)
 @option("--tenant", metavar="NAME", default="", help="Show only this tenant's connections. [default: all tenants]")
 @option(
     "--agent", metavar="AGENT", help="Show only the connections to this agent, as NAME or TENANT/NAME. [default: all]"

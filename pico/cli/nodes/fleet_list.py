@@ -10,8 +10,8 @@ import click
 import msgspec
 
 from pico.cli.command import argument, option, output_flag
-from pico.cli.nodes.admin import AdminCommand, AdminURL, route
-from pico.cli.nodes.fleet_client import PAGE, call, print_json, split_name, table
+from pico.cli.nodes.admin import AdminURL, route
+from pico.cli.nodes.fleet_client import PAGE, FleetCommand, call, print_json, split_name, table
 from pico.node.fleet.api.listing import AgentDetails, AgentPage, ListedAgent, Tunnel
 from pico.node.fleet.history.events import Event
 from pico.node.fleet.history.sentences import describe_event, describe_state
@@ -23,7 +23,7 @@ from pico.wire.throughput import format_round_trip
 _RECENT_EVENTS = 10
 
 
-@click.command("list", cls=AdminCommand)
+@click.command("list", cls=FleetCommand)
 @argument("search", required=False, explanation="Part of an agent's name, host, address, endpoint or label.")
 @option("--tenant", metavar="NAME", default="", help="List only this tenant's agents. [default: all tenants]")
 @option(
@@ -77,7 +77,7 @@ def _state(agent: ListedAgent) -> str:
     return describe_state(agent.state, agent.since, time.time()) + copies
 
 
-@click.command("show", cls=AdminCommand)
+@click.command("show", cls=FleetCommand)
 @argument("agent", explanation="The agent, as NAME or TENANT/NAME.")
 @option("--tenant", metavar="NAME", default="", help="Tenant of the agent. [default: the token's tenant]")
 @output_flag(["text", "json"], "Output format.")

@@ -11,8 +11,8 @@ import click
 import msgspec
 
 from pico.cli.command import option, output_flag
-from pico.cli.nodes.admin import AdminCommand, AdminURL, route
-from pico.cli.nodes.fleet_client import PAGE, as_csv, call, print_json, table
+from pico.cli.nodes.admin import AdminURL, route
+from pico.cli.nodes.fleet_client import PAGE, FleetCommand, as_csv, call, print_json, table
 from pico.cli.nodes.fleet_list import event_line, fetch_agent
 from pico.cli.options import warn
 from pico.errors import PicoError
@@ -28,7 +28,7 @@ _NEWEST = 50
 _POLL_INTERVAL = 1.0
 
 
-@click.command("events", cls=AdminCommand)
+@click.command("events", cls=FleetCommand)
 @option("--tenant", metavar="NAME", default="", help="Show only this tenant's events. [default: all tenants]")
 @option("--agent", metavar="AGENT", help="Show only the events of this agent, as NAME or TENANT/NAME. [default: all]")
 @option(
@@ -72,7 +72,7 @@ def events(tenant: str, agent: str | None, after: int | None, follow: bool, url:
             problem = str(error)
 
 
-@click.command("notify", cls=AdminCommand)
+@click.command("notify", cls=FleetCommand)
 @option("--test", is_flag=True, help="Send a test event to each receiver. Required.")
 @output_flag(["text", "json"], "Output format.")
 def notify(test: bool, url: AdminURL, output: str) -> None:
@@ -99,7 +99,7 @@ def notify(test: bool, url: AdminURL, output: str) -> None:
         raise PicoError(f"{failed} of {len(results.receivers)} receivers did not accept the test event")
 
 
-@click.command("usage", cls=AdminCommand)
+@click.command("usage", cls=FleetCommand)
 @option("--month", metavar="YYYY-MM", default="", help="Month, in UTC. [default: the current month]")
 @option("--tenant", metavar="NAME", default="", help="Show only this tenant's usage. [default: all tenants]")
 @option("--endpoint", metavar="NAME", default="", help="Show only this endpoint's usage. [default: all endpoints]")

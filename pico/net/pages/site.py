@@ -228,7 +228,7 @@ class Site(Application):
     """The protocol factory of a site, which also receives the requests of all its connections.
 
     :ivar max_connections: the limit at which a new connection evicts the connection that has been idle longest, or the
-        oldest connection if none is idle.
+        oldest connection if none is idle. A request that waits for its response then gets status 503.
     :ivar streams: the open event streams and downloads.
     """
 
@@ -246,8 +246,8 @@ class Site(Application):
         """
         self.answer = answer
         self._cache = HeaderCache(size=256)
-        #: The open connections, ordered by the time of their last request.
-        self._connections: dict[HTTPServerProtocol, None] = {}
+        #: The open connections, ordered by the time of their last request, with the handler of that request.
+        self._connections: dict[HTTPServerProtocol, _Handler | None] = {}
         self.deadlines = deadlines
         self._settings = settings or ServerSettings()
         self.kept_body = kept_body
@@ -277,8 +277,8 @@ class Site(Application):
             idle = next((each for each in self._connections if each.close_if_idle()), None)
             replaced = idle or next(iter(self._connections))
             # Closing may take a moment.
-            del self._connections[replaced]
-            if idle is None:
+            handler = self._connections.pop(replaced)
+            if idle is None and not (handler is not None and handler.give_up()):
                 replaced.abort()
         self._connections[server] = None
 
@@ -288,9 +288,11 @@ class Site(Application):
     def request_received(self, server: HTTPServerProtocol, head: RequestHead) -> RequestHandler | None:
         if head.framing is not Framing.NONE:
             server.set_deadline(BODY_TIMEOUT)
-        if self._connections.pop(server, True) is None:
-            self._connections[server] = None
-        return _Handler(self, server, head)
+        handler = _Handler(self, server, head)
+        if server in self._connections:
+            del self._connections[server]
+            self._connections[server] = handler
+        return handler
 
     def request_malformed(self, server: HTTPServerProtocol, status: int, reason: str) -> Response:
         return error_response(status, reason)
@@ -304,7 +306,7 @@ class _Handler:
         self._body = bytearray()
         self._gone = False
         self._head = head
-        self._pending: Deferred[None] | None = None
+        self._pending: Deferred[Response] | None = None
         self._server = server
         self._stream: EventStream | None = None
 
@@ -346,16 +348,30 @@ class _Handler:
             self._stream = answer
             answer.begin(server, self._site.deadlines, self._site.streams)
         else:
-            self._pending = answer.addCallback(self._respond).addErrback(self._failed)
+            self._pending = answer
+            answer.addCallback(self._respond).addErrback(self._failed)
+
+    def give_up(self) -> bool:
+        """Respond with status 503 and close, if the request waits for its response. Return whether it did."""
+        pending = self._pending
+        if pending is None:
+            return False
+        busy = error_response(503, "too many connections", "send fewer requests at the same time, and try again")
+        self._respond(attrs.evolve(busy, lines=(*busy.lines, b"Retry-After: 1"), close=True))
+        self._gone = True
+        pending.cancel()
+        return True
 
     def _header(self, name: str) -> str:
         return self._head.fields.value(name.encode("ascii")).decode("latin-1")
 
     def _respond(self, response: Response) -> None:
+        self._pending = None
         if not self._gone:
             self._server.respond(response)
 
     def _failed(self, reason: Failure) -> None:
+        self._pending = None
         if not self._gone:
             _log.failure("a request cannot be answered", reason)
             self._server.respond(error_response(500, "internal error"))

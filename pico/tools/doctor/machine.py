@@ -80,6 +80,8 @@ def fit_connections(config: ServerConfig, limit: float) -> ServerConfig:
     fits = limit >= files_of_node(config).count
     chosen = [fits and each != default for each, default in zip(given, _DEFAULTS, strict=True)]
     least = [each if keep else min(each, _FEW) for each, keep in zip(given, chosen, strict=True)]
+    # A backend's requests to the admin port must not be refused to gain a few places for others.
+    least[-1] = max(least[-1], min(given[-1], int(limit) // 40)) if fits else least[-1]
     share = max(0.0, (limit - OTHER_FILES - sum(least)) / max(1, sum(given) - sum(least)))
     clients, tunnels, handshakes, operators = (
         few + int((each - few) * share) for each, few in zip(given, least, strict=True)

@@ -124,6 +124,17 @@ class SiteTests(SynchronousTestCase):
             pipe.pump()
         self.assertTrue(second.closed and third.closed)
 
+    def test_request_that_is_evicted_while_it_waits_gets_a_response(self) -> None:
+        self.site.max_connections, cancelled = 1, []
+        self.next = Deferred(cancelled.append)
+        pipe, client = self.connect()
+        pipe.left.write(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
+        pipe.pump()
+        self.connect()
+        pipe.pump()
+        self.assertRegex(client.take(), rb"(?s)^HTTP/1.1 503 .*Retry-After: 1.*too many connections")
+        self.assertEqual(cancelled, [self.next])
+
     def test_files_have_their_type_and_the_policy(self) -> None:
         response = site.file_response("pico.net.pages", "preact.js")
         self.assertEqual(response.lines, (b"Content-Type: text/javascript; charset=utf-8", *site.PAGE_LINES))

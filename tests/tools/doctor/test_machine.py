@@ -50,11 +50,11 @@ class OpenFilesTests(SynchronousTestCase):
             admin=Admin(max_connections=4),
         )
         for given, limit, expected in (
-            (config, 20_000, (6387, 12_772, 641, 166)),
+            (config, 20_000, (6358, 12714, 638, 256)),
             (config, 256, (69, 130, 14, 9)),
             (config, 20, (8, 8, 8, 8)),
             (few, 20, (1, 2, 3, 4)),
-            (chosen, 20_000, (15_000, 4663, 238, 65)),
+            (chosen, 20_000, (15000, 4482, 229, 256)),
             (chosen, 10_000, (4120, 5491, 280, 76)),
         ):
             fitted = fit_connections(given, limit)
