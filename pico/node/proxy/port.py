@@ -64,7 +64,6 @@ from pico.node.proxy.tcp_over_websocket import (
 from pico.node.proxy.tokens import OTHER_HOST, Tokens, has_lost_token, identify, permitted
 from pico.node.tokens.audit import log_refusal
 from pico.node.tokens.authorized_connections import AuthorizedConnections
-from pico.tunnel.stream_pool import StreamPool
 from pico.wire.http1.events import RequestHead, ResponseHead
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.link_streams import Kind, Preamble
@@ -534,8 +533,8 @@ class ProxyPort(Gateway):
                 if not self._pending_requests.add(exchange):
                     continue
                 upstream = Stage.PENDING
-            if (not isinstance(upstream, StreamPool) or upstream.protocol) and exchange.caller is None:
-                # An agent for TCP passes requests on like any other bytes.
+            # An agent for TCP passes requests on like any other bytes. A pending request may still get such an agent.
+            if getattr(upstream, "protocol", True) and exchange.caller is None:
                 exchange.rule = self.streams.port_refusal(key, Kind.HTTP, self._client_of(exchange))
                 if exchange.rule:
                     if upstream is Stage.PENDING:
@@ -618,8 +617,8 @@ class ProxyPort(Gateway):
             lines += lines_for_rules(exchange.head, client, self.routed_host(exchange))
         for step in self._middleware:
             lines = step.request_lines(exchange, lines)
-        caller, backend = exchange.caller, exchange.backend
-        if caller is not None and isinstance(backend, StreamPool) and backend.logs_callers:
+        caller = exchange.caller
+        if caller is not None and getattr(exchange.backend, "logs_callers", False):
             lines.append(
                 b"%b: %b %b" % (CALLER_HEADER, self._client_of(exchange).encode("ascii", "replace"), caller.encoded)
             )
@@ -682,7 +681,7 @@ class ProxyPort(Gateway):
             step.finished(exchange)
         if exchange.head.upgrade is not None:
             self.upgrades.pop(exchange, None)
-        if exchange.caller is not None and exchange.caller.has_token:
+        if exchange.caller is not None and exchange.caller.has_token and (self._private.keys or exchange.status == 101):
             self._private.finished(exchange, exchange.caller, self._client_of(exchange))
         self._proxy_metrics.finished(exchange, now)
         self._usage.add_exchange(exchange)
