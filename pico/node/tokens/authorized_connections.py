@@ -57,14 +57,14 @@ class AuthorizedConnections(Generic[_Connection]):
         deadlines: Deadlines,
         time_of_day: Callable[[], float] = time.time,
         ask_to_renew: Callable[[_Connection], None] = lambda connection: None,
-        on_outdated: Callable[[_Connection], None] = lambda connection: None,
+        on_outdated: Callable[[_Connection, bool], None] = lambda connection, outdated: None,
     ) -> None:
         """:param on_expired: called with a connection whose token has expired.
         :param on_revoked: called with a connection whose token the verifier no longer accepts, and the reason.
         :param time_of_day: returns the seconds since the epoch. Only this clock advances while the machine is
             suspended.
         :param ask_to_renew: called with the connection of a joined agent that should send a new token.
-        :param on_outdated: called with such a connection if its present token is no longer valid.
+        :param on_outdated: called with such a connection when its present token stops being valid, or is valid again.
         """
         self._ask_to_renew = ask_to_renew
         self._on_outdated = on_outdated
@@ -246,6 +246,8 @@ class AuthorizedConnections(Generic[_Connection]):
             reason = f"{error.reason}: {error.detail}" if error.detail else error.reason
         else:
             if found.tenant == key.tenant and found.may_use(key.endpoint):
+                if self._renewing.pop(connection, None) is not None:
+                    self._on_outdated(connection, False)
                 if found.member is not None and found.member.has_former_key:
                     self._ask_to_renew(connection)
                 return True
@@ -258,6 +260,6 @@ class AuthorizedConnections(Generic[_Connection]):
         now = self._clock.seconds()
         if connection not in self._renewing:
             self._renewing[connection] = now + RENEWAL_TIMEOUT
-            self._on_outdated(connection)
+            self._on_outdated(connection, True)
             self._ask_to_renew(connection)
         return now < self._renewing[connection]

@@ -193,7 +193,7 @@ class UpstreamPort(Application):
             self._token_revoked,
             deadlines=deadlines,
             ask_to_renew=lambda upstream: upstream.notify(RENEW_NOW),
-            on_outdated=TunnelUpstream.await_token,
+            on_outdated=TunnelUpstream.set_outdated,
         )
         #: The beginning of the new token that each agent is sending.
         self._new_tokens: dict[TunnelUpstream, bytes] = {}
@@ -616,7 +616,7 @@ class UpstreamPort(Application):
             if agent.may_get_port and upstream.available and (port := self.port_for(upstream)):
                 upstream.notify(f"clients now reach this endpoint at port {port}")
             self._registry.changed(upstream.key)
-        upstream.token_renewed()
+        upstream.set_outdated(False)
 
     def _agent_leaves(self, upstream: TunnelUpstream) -> None:
         self._withdraw(upstream)

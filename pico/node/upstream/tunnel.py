@@ -133,14 +133,13 @@ class TunnelUpstream(StreamPool):
             self._retire_streams()
         self.left_out = left_out
 
-    def await_token(self) -> None:
-        """Let new clients wait until :meth:`token_renewed` is called or the tunnel closes."""
-        self.outdated = True
-        self._retire_streams()
-
-    def token_renewed(self) -> None:
-        self.outdated = False
-        self.open_waiting()
+    def set_outdated(self, outdated: bool) -> None:
+        """Let new clients wait, or serve the clients that have waited."""
+        self.outdated = outdated
+        if outdated:
+            self._retire_streams()
+        else:
+            self.open_waiting()
 
     def set_private(self, private: bool) -> None:
         """Set whether clients need a token; see :meth:`make_private`."""

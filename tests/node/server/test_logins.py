@@ -144,6 +144,13 @@ class AgentRuleTests(LoginTestCase):
         self.assertNotIn(b"__Host-pico", self.service.received)
         self.assertNotIn(b"x-pico-", self.service.received.lower())
 
+    def test_both_access_logs_name_the_visitor(self) -> None:
+        self.browser.log_in(self.provider, "https://shop.example.com/")
+        served = {
+            (bool(each.node), each.subject) for each in self.log.records() if (each.path, each.status) == ("/", 200)
+        }
+        self.assertEqual(served, {(True, "ada@example.com"), (False, "ada@example.com")})
+
     def test_only_pages_are_redirected(self) -> None:
         for lines in (SCRIPT, ("Accept: application/json",), (*SOCKET, "Origin: https://shop.example.com")):
             client = self.browser.get("https://shop.example.com/", *lines)

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import implementer
 
 from pico.base.names import EndpointKey, TenantId
-from pico.errors import RemoteProtocolError, TokenExpired
+from pico.errors import RemoteProtocolError, TokenExpired, TokenOutdated
 from pico.net.deadlines import Deadlines
 from pico.node.interfaces import Identity, IVerifier, SeenToken
 from pico.node.tokens.authorized_connections import (
@@ -36,10 +36,13 @@ class Verifier:
     known: dict[bytes, Identity]
     missing: set[bytes] = attrs.field(factory=set)
     expired: bool = False
+    outdated: bool = False
     asked: list[bytes] = attrs.field(factory=list)
 
     def verify(self, header: Callable[[bytes], bytes]) -> Identity:
         self.asked.append(header(b"x-pico-tenant-id"))
+        if self.outdated:
+            raise TokenOutdated(401, "invalid token")
         if self.expired:
             raise TokenExpired(401, "expired token")
         if header(b"authorization") in self.missing:
@@ -55,6 +58,7 @@ class AuthorizedConnectionsTests(SynchronousTestCase):
         self.clock = Clock()
         self.expired: list[str] = []
         self.revoked: list[tuple[str, str]] = []
+        self.outdated: list[bool] = []
         self.verifier = Verifier({})
         #: How far the time of day is ahead of the clock.
         self.ahead = 1e9
@@ -64,6 +68,7 @@ class AuthorizedConnectionsTests(SynchronousTestCase):
             lambda name, reason: self.revoked.append((name, reason)),
             deadlines=Deadlines(self.clock),
             time_of_day=lambda: self.ahead + self.clock.seconds(),
+            on_outdated=lambda name, outdated: self.outdated.append(outdated),
         )
 
     def add(self, name: str, *, expires: float = float("inf"), ends: bool = True) -> Identity:
@@ -71,6 +76,14 @@ class AuthorizedConnectionsTests(SynchronousTestCase):
         self.verifier.known[identity.authorization] = identity
         self.connections.add(name, EndpointKey(OURS, "e"), identity, expires=ends)
         return identity
+
+    def test_outdated_token_may_become_valid_again(self) -> None:
+        self.add("a")
+        self.verifier.outdated = True
+        self.connections.use_verifier(self.verifier)
+        self.verifier.outdated = False
+        self.clock.pump([RETRY_INTERVAL] * 10)
+        self.assertEqual((self.outdated, self.revoked), ([True, False], []))
 
     def test_token_was_last_used_when_its_connection_ended(self) -> None:
         token = SeenToken(OURS, "bob", "", (), None, None)
