@@ -94,7 +94,7 @@ class AcceptTests(PortTestCase):
         self.port.proxy_port, self.port.proxy_secure = 8000, True
         tunnel = self.dial()
         self.assertEqual((tunnel.node, tunnel.proxy), ("node-1", ProxyAddress(8000, secure=True)))
-        self.assertEqual(tunnel.capabilities, frozenset({"go-away"}))
+        self.assertEqual(tunnel.capabilities, frozenset({"callers", "go-away"}))
         (upstream,) = self.registry
         stream, echo = upstream.session.open_stream(), RecordingProtocol()
         stream.attach(echo)
