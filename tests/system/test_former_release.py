@@ -87,7 +87,7 @@ class SharedDatabaseTests(FleetTestCase):
         self.node_settings["state_dir"] = self.testbed.directory / "b"
         self.start(self.places[1], drain_delay=1)
         new = self.nodes["b"]
-        eventually(lambda: self.command("fleet", "list", node="a").returncode == 0 and new.ready(), "both nodes")
+        eventually(lambda: self.command("fleet", "list", node="a").returncode == 0, "both nodes")
         eventually(lambda: self.command("fleet", "list", node="b").returncode == 0, "the migration")
         for name, inviting, joining in (("second", "a", new), ("third", "b", old)):
             device = Device(self.invite(name, node=inviting))

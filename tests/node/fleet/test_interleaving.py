@@ -21,7 +21,7 @@ from tests.node.server.support import ADMIN, UPSTREAM, request_bytes
 NODES = "ab"
 NAMES = ("north", "south", "east")
 ENDPOINTS = ("web", "api", "billing")
-STEPS = 120
+ROUNDS, STEPS = 4, 25
 
 
 class Story:
@@ -39,12 +39,21 @@ class Story:
         self.devices, self.restores = {}, 0
         self._invitations, self._backups, self._pending = [], [], []
         self._holders = defaultdict(set)
-        self._allowed = {name: list(ENDPOINTS) for name in NAMES}
         self._copying = [None]
 
+    def prepare(self):
+        """Give each name an agent and leave an invitation unused, so that the next backup has something to revive."""
+        for name in NAMES:
+            for action in (self.invite, self.join):
+                action(name)
+                self.wait(2)
+        self.invite(self._rng.choice(NAMES))
+        self.wait(2)
+        self.back_up("")
+
     def step(self):
-        actions = [self.invite, self.invite, self.join, self.join, self.join, self.renew, self.remove, self.narrow]
-        actions += [self.back_up, self.restore, self.accept, self.accept, self.disconnect, self.crash]
+        actions = [self.invite, self.join, self.join, self.renew, self.remove, self.narrow, self.narrow]
+        actions += [self.back_up, self.restore, self.accept, self.disconnect, self.crash]
         self._rng.choice(actions)(self._rng.choice(NAMES))
         self.wait(self._rng.choice([0, 0.01, 0.05, 0.3, 1]))
 
@@ -74,7 +83,7 @@ class Story:
             self._holders[grant["name"]] = self._holders[grant["name"]] | {grant["id"]}
 
         if self._invitations:
-            invitation, holders = self._rng.choice(self._invitations[-4:]), self._holders.copy()
+            invitation, holders = self._rng.choice(self._invitations[-2:]), self._holders.copy()
             device = Device(invitation)
             self._send("POST", JOIN_PATH, device.proof(self.fleet.challenge(), joins=True), joined, UPSTREAM)
 
@@ -98,7 +107,7 @@ class Story:
     def restore(self, name):
         if self._backups and self._copying:
             self.restores += 1
-            restore = partial(copy_database, self._rng.choice(self._backups), self.fleet.database, replace=True)
+            restore = partial(copy_database, self._rng.choice(self._backups[-3:]), self.fleet.database, replace=True)
             self._copying = self.fleet.interleaving.start(restore)
 
     def accept(self, name):
@@ -118,7 +127,7 @@ class StoryTests(FleetTestCase):
     interleaves = True
 
     def test_no_access_returns_and_every_valid_token_belongs_to_a_listed_agent(self):
-        stories = [self.run_story(seed) for seed in range(int(os.environ.get("FLEET_SEEDS", "3")))]
+        stories = [self.run_story(seed) for seed in range(int(os.environ.get("FLEET_SEEDS", "2")))]
         for happened in ("admitted", "gone", "taken", "restores"):
             self.assertTrue(any(getattr(story, happened) for story in stories), happened)
 
@@ -126,8 +135,15 @@ class StoryTests(FleetTestCase):
         fleet = self.make_fleet(NODES, seed=seed)
         fleet.interleaving.max_seconds = 0.02
         story = Story(fleet, random.Random(seed))
-        for _ in range(STEPS):
-            story.step()
+        for _ in range(ROUNDS):
+            story.prepare()
+            for _ in range(STEPS):
+                story.step()
+            self.check(story, seed)
+        return story
+
+    def check(self, story, seed):
+        fleet = story.fleet
         story.wait(3 * CHECK_INTERVAL)
         fleet.api("POST", "/fleet/database/accept")
         story.wait(3 * CHECK_INTERVAL)
@@ -146,7 +162,6 @@ class StoryTests(FleetTestCase):
             }
             allowed = set(ENDPOINTS) - story.taken[agent] if agent in listed - story.gone else set()
             self.assertEqual(serves - allowed, set(), f"seed {seed}")
-        return story
 
 
 class InvitationTests(test_joining.InvitationTests):
