@@ -70,7 +70,7 @@ class TrustedProxies:
         This is the peer's address, unless the peer is a trusted proxy. In that case it is the last address in
         ``X-Forwarded-For`` that is not a trusted proxy.
         """
-        if peer not in self:
+        if not self._networks or peer not in self:
             return peer
         chain = b",".join(header.value for header in headers if header.name == b"x-forwarded-for")
         client = peer

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import cast
 
 from pico.base.names import EndpointKey
 from pico.net.http.exchange import Exchange, Stage
@@ -57,7 +58,7 @@ class PrivateUses:
 
     def finished(self, exchange: Exchange, caller: Caller, client: str) -> None:
         """Report the end of a request or an upgraded connection."""
-        if exchange in self._open:
+        if self._open and exchange in self._open:
             self.closed(exchange)
         elif exchange.connection is not None and exchange.endpoint in self.keys:
             agent_id, _, name = _agent_of(exchange).partition(" ")
@@ -70,6 +71,5 @@ class PrivateUses:
 
 def _agent_of(exchange: Exchange) -> str:
     connection = exchange.connection
-    if connection is None or not isinstance(connection.backend, StreamPool):
-        return ""
-    return connection.backend.agent_of(connection.tunnel_number)
+    # Every upstream is a pool. Checking that would be slow, because its class is abstract.
+    return cast(StreamPool, connection.backend).agent_of(connection.tunnel_number) if connection is not None else ""

@@ -109,8 +109,7 @@ class Tokens(Middleware):
         value = authorization_of(head.fields.value)
         if self.optional is None or (owner and not needed) or value[:7].lower() != b"bearer ":
             return None
-        known = hash((owner, value, tenant_header(head.fields.value)))
-        refused = self._refused.get(known) if self._refused else None
+        refused = self._refused.get(_hash_of(owner, value, head)) if self._refused else None
         if refused is not None and now < refused[0]:
             _pass_over(refused[1], owner, head, endpoint, client, needed)
             return None
@@ -120,7 +119,7 @@ class Tokens(Middleware):
             if error.code != 503:
                 # A copy, because the traceback holds the token.
                 copy = RemoteProtocolError(error.code, error.reason, error.detail, error.sender)
-                self._refused.put(known, (now + _REFUSED_SECONDS, copy))
+                self._refused.put(_hash_of(owner, value, head), (now + _REFUSED_SECONDS, copy))
             _pass_over(error, owner, head, endpoint, client, needed)
             return None
         if not needed and identity.tenant == owner:
@@ -183,6 +182,11 @@ def identify(verifier: IVerifier, owner: TenantId, head: RequestHead) -> Identit
         sender = identity
     detail = "this host belongs to another tenant than the token; use a host of its tenant, or another token"
     raise RemoteProtocolError(401, "unknown tenant", detail, sender)
+
+
+def _hash_of(owner: TenantId, authorization: bytes, head: RequestHead) -> int:
+    """Return a hash of everything that decides whether a token is valid, so that no secret has to be kept."""
+    return hash((owner, authorization, tenant_header(head.fields.value)))
 
 
 def _pass_over(
