@@ -28,6 +28,10 @@ AGENT_PATHS: Final = (PREFIX.encode("ascii"),)
 #: The capability of a tunnel whose token can be replaced while the tunnel stays open.
 RENEW: Final = "renew"
 
+#: The capability of an agent that keeps the connection for an endpoint which its token does not permit, to hear when
+#: its permissions change. A node agrees to it only in that case.
+WAIT: Final = "wait"
+
 #: The beginnings of the notices in which an agent sends a new token for its open tunnel; see :func:`token_notices`.
 TOKEN_PART: Final = "token part: "
 NEW_TOKEN: Final = "new token: "

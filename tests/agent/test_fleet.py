@@ -172,11 +172,12 @@ class RenewalTests(FleetTestCase):
         self.assert_serves("f")
         self.assertEqual(sorted(event.endpoint for event in self.events(AgentConnected)), ["e", "f", "f"])
 
-    def test_endpoint_that_is_not_permitted_causes_few_renewals(self):
-        self.start(self.invite(), "e/4000,f/4000", keepalive_interval="0")
+    def test_endpoint_that_is_not_permitted_causes_no_further_attempts(self):
+        self.start(self.invite(), "e/4000,f/4000,g/4000", keepalive_interval="0")
         self.net.advance(HOUR)
-        renewals = value_of(self.send("GET", "/metrics"), 'pico_fleet_requests_total{route="token",status="200"}')
-        self.assertIn(renewals, range(10, 40))
+        metrics = self.send("GET", "/metrics")
+        self.assertLessEqual(value_of(metrics, 'pico_fleet_requests_total{route="token",status="200"}'), 1)
+        self.assertLessEqual(value_of(metrics, 'pico_upstreams_refused_total{status="401",reason="endpoint"}'), 4)
         self.assertEqual(len(self.events(AgentConnected)), 1)
 
     def test_agent_keeps_renewing_if_its_file_cannot_be_used(self):

@@ -50,7 +50,7 @@ from pico.tunnel.handshake import (
 )
 from pico.tunnel.session import TunnelSession, TunnelSettings
 from pico.tunnel.stream import TunnelStream
-from pico.wire.fleet import RENEW_NOW
+from pico.wire.fleet import RENEW_NOW, WAIT
 from pico.wire.websocket.connection import ByteStream
 from pico.wire.yamux.session import Role
 
@@ -62,6 +62,8 @@ PATHS = (TUNNEL_PATH, "/pico/v1/upstream/")
 
 #: Seconds without a response from a node after which the next node is tried in parallel.
 ATTEMPT_DELAY = 1.5
+
+_NOT_PERMITTED = "401: endpoint not permitted"
 
 _NO_STANDBY = "this node is too old for standby agents, or is a Piko server; update it"
 
@@ -257,6 +259,9 @@ class Dialer:
         return () if isinstance(token, str) else (token,)
 
     async def _dial(self, endpoint: str, user: TunnelUser) -> Tunnel:
+        token = self._settings.token
+        if isinstance(token, FleetToken) and token.waiting is not None and endpoint in token.refused:
+            raise DialError(_NOT_PERMITTED, 401)
         first, other = self._paths
         try:
             return await self._try(first, endpoint, user)
@@ -280,9 +285,13 @@ class Dialer:
         def start(accepted: Accepted, stream: ByteStream) -> tuple[Tunnel, WebSocketTransport]:
             return self._start_session(accepted, stream, endpoint, user)
 
-        offered = self._offered
+        offered, token = self._offered, self._settings.token
         target = path + quote(endpoint, safe="") + (STANDBY_SUFFIX if STANDBY in offered else "")
-        tunnel = await self._client.request(target, offered, start, lines=self._lines)
+        waits = {WAIT} if isinstance(token, FleetToken) and token.can_wait else set()
+        tunnel = await self._client.request(target, offered | waits, start, lines=self._lines)
+        if WAIT in tunnel.capabilities and isinstance(token, FleetToken):
+            token.wait(endpoint, tunnel.session)
+            raise DialError(_NOT_PERMITTED, 401)
         if STANDBY in offered - tunnel.capabilities:
             tunnel.session.close()
             raise DialError(_NO_STANDBY, 501)
@@ -296,14 +305,19 @@ class Dialer:
     def _start_session(
         self, accepted: Accepted, stream: ByteStream, endpoint: str, user: TunnelUser
     ) -> tuple[Tunnel, WebSocketTransport]:
+        def waiting_ended(reason: Failure) -> None:
+            if isinstance(self._settings.token, FleetToken):
+                self._settings.token.waiting_ended(session)
+
+        waits = WAIT in accepted.capabilities
         session = TunnelSession(
             Role.CLIENT,
             clock=self.clock,
             turn=self._turn,
             settings=self._settings.tunnel,
-            on_stream=user.stream_opened,
-            on_going_away=user.node_leaves,
-            on_closed=user.tunnel_closed,
+            on_stream=None if waits else user.stream_opened,
+            on_going_away=(lambda: None) if waits else user.node_leaves,
+            on_closed=waiting_ended if waits else user.tunnel_closed,
         )
         session.capabilities = accepted.capabilities
         carrier = WebSocketTransport(session, stream)

@@ -4,6 +4,7 @@ the nodes of its fleet.
 
 from __future__ import annotations
 
+import random
 import time
 from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
@@ -22,8 +23,14 @@ from pico.config.agent import NodeConnection
 from pico.errors import ConfigError, PicoError
 from pico.net.waiters import Waiters, background
 from pico.tunnel.handshake import NOT_IN_HEADER, is_valid_header_value
+from pico.tunnel.session import TunnelSession
+from pico.wire.backoff import Backoff
 
 _log = Logger(namespace="client")
+
+
+#: Seconds after which a connection that waits for a permission counts as steady, and is replaced at once if it ends.
+_STEADY = 900.0
 
 
 class RenewingToken:
@@ -178,6 +185,8 @@ class FleetToken(RenewingToken):
 
     :ivar member: decides when to renew the token, and renews it.
     :ivar environment: the variables that may name a proxy for the fleet's next address.
+    :ivar waiting: the connection over which a node announces new permissions; see :meth:`wait`.
+    :ivar refused: the endpoints that the token does not permit, which are not dialled while that connection is open.
     :ivar on_change: is called when there is a new token, before the tunnels get it. The agent may have a new name.
     """
 
@@ -186,6 +195,10 @@ class FleetToken(RenewingToken):
         self.member = member
         self.environment = environment
         self.on_change: Callable[[], None] = lambda: None
+        self.waiting: TunnelSession | None = None
+        self.refused: set[str] = set()
+        self._backoff = Backoff(maximum=_STEADY)
+        self._redial: IDelayedCall | None = None
         #: The last token that the watchers know of.
         self._told = member.identity.token
 
@@ -204,7 +217,42 @@ class FleetToken(RenewingToken):
         self.member.plan.renew_now(self._clock.seconds())
         self._schedule()
 
+    @property
+    def can_wait(self) -> bool:
+        """Whether a connection should be kept if a node refuses an endpoint."""
+        return bool(self._watchers)
+
+    def wait(self, endpoint: str, session: TunnelSession) -> None:
+        """Take the connection that a node has kept open instead of a tunnel. One is enough for all endpoints."""
+        self.refused.add(endpoint)
+        if self.waiting is None and self.can_wait and not session.closed:
+            self.waiting = session
+        else:
+            session.close()
+
+    def waiting_ended(self, session: TunnelSession) -> None:
+        """Dial the refused endpoints again, because a change could now be missed."""
+        if session is self.waiting:
+            self._stop_waiting()
+            if self._clock.seconds() > session.opened_at + _STEADY:
+                self._backoff.reset()
+            self._redial = self._clock.callLater(self._backoff.next_delay(random.random()), self._notify)
+
+    def _stop_waiting(self) -> None:
+        session, self.waiting = self.waiting, None
+        self.refused.clear()
+        if self._redial is not None and self._redial.active():
+            self._redial.cancel()
+        if session is not None:
+            session.close()
+
+    def unwatch(self, renewed: Callable[[], None]) -> None:
+        super().unwatch(renewed)
+        if not self._watchers:
+            self._stop_waiting()
+
     def _notify(self) -> None:
+        self._stop_waiting()
         self.on_change()
         super()._notify()
 

@@ -101,7 +101,8 @@ class AuthorizedConnections(Generic[_Connection]):
         expires: bool = True,
         verified: float = inf,
     ) -> None:
-        """Start tracking a connection that was authorized for the endpoint ``key``.
+        """Start tracking a connection that was authorized for the endpoint ``key``, or for no endpoint if the key
+        has no name.
 
         :param reached: the endpoint that actually serves the connection, if that differs from ``key``.
         :param expires: whether to report the connection when its token expires.
@@ -245,7 +246,7 @@ class AuthorizedConnections(Generic[_Connection]):
                 return error.code != 503
             reason = f"{error.reason}: {error.detail}" if error.detail else error.reason
         else:
-            if found.tenant == key.tenant and found.may_use(key.endpoint):
+            if found.tenant == key.tenant and (not key.endpoint or found.may_use(key.endpoint)):
                 if self._renewing.pop(connection, None) is not None:
                     self._on_outdated(connection, False)
                 if found.member is not None and found.member.has_former_key:

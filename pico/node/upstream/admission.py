@@ -92,7 +92,7 @@ def endpoint_of(head: RequestHead) -> str:
     """
     path = head.path.partition(b"?")[0]
     name = next((path[len(prefix) :] for prefix in TUNNEL_PATHS if path.startswith(prefix)), b"")
-    if STANDBY in _offered(head):
+    if STANDBY in offered_by(head):
         name = name.removesuffix(STANDBY_SUFFIX.encode())
     if not name or b"/" in name:
         raise RemoteProtocolError(
@@ -116,7 +116,7 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
 
     :param known: the capabilities that this node supports.
     """
-    offered = _offered(head)
+    offered = offered_by(head)
     sticky_id = header_value(head.headers, REPLICA_HEADER) if STICKY in offered else b""
     version = header_value(head.headers, b"x-pico-version")[:MAX_VERSION].decode("latin-1")
     machine = header_value(head.headers, b"x-pico-machine")
@@ -154,7 +154,7 @@ def keepalive_for(head: RequestHead, usual: float, longest: float) -> float:
     return max(usual, min(int(asked[:9]) + USUAL_KEEPALIVE, longest))
 
 
-def _offered(head: RequestHead) -> set[str]:
+def offered_by(head: RequestHead) -> set[str]:
     """Return the capabilities that an agent offers. The result is empty only if the header is missing."""
     values = [header.value.decode("latin-1") for header in head.headers if header.name == CAPABILITIES_HEADER]
     return {name.strip() for value in values for name in value.split(",")}

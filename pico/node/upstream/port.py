@@ -60,18 +60,20 @@ from pico.node.upstream.admission import (
     endpoint_of,
     keepalive_for,
     may_get_port,
+    offered_by,
     read_agent,
 )
 from pico.node.upstream.metrics import Traffic
 from pico.node.upstream.rebalancer import Rebalancer, close_idle
 from pico.node.upstream.registry import Registry
 from pico.node.upstream.tunnel import StallCheck, TunnelUpstream
+from pico.node.upstream.waiting import WaitingAgents
 from pico.tunnel.bandwidth import Bandwidth
 from pico.tunnel.errors import describe_disconnect
 from pico.tunnel.handshake import shown
 from pico.tunnel.session import STALL_CHECK_INTERVAL, TunnelSession, TunnelSettings
 from pico.tunnel.stream_pool import StreamPoolSettings
-from pico.wire.fleet import AGENT_PATHS, MAX_SIZE, NEW_TOKEN, RENEW, RENEW_NOW, TOKEN_PART
+from pico.wire.fleet import AGENT_PATHS, MAX_SIZE, NEW_TOKEN, RENEW, RENEW_NOW, TOKEN_PART, WAIT
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import Header, HeaderCache
 from pico.wire.websocket.connection import ByteStream, Side
@@ -195,6 +197,7 @@ class UpstreamPort(Application):
             ask_to_renew=lambda upstream: upstream.notify(RENEW_NOW),
             on_outdated=TunnelUpstream.set_outdated,
         )
+        self._waiting = WaitingAgents(verifier, deadlines)
         #: The beginning of the new token that each agent is sending.
         self._new_tokens: dict[TunnelUpstream, bytes] = {}
         self.fleet: Application | None = None
@@ -327,6 +330,10 @@ class UpstreamPort(Application):
                     "get a token for it" if identity.member is None else "an operator can add it with pico fleet change"
                 )
                 detail = f"pico.endpoints of the token does not contain {endpoint!r}; {advice}"
+                if self._let_wait(server, head, identity):
+                    self._count_refusal(401, step)
+                    log_refusal("upstream", host, "endpoint not permitted", detail, endpoint=endpoint, sender=identity)
+                    return None
                 raise RemoteProtocolError(401, "endpoint not permitted", detail, identity)
             step = "path"
             key = EndpointKey(identity.tenant, endpoint)
@@ -352,6 +359,19 @@ class UpstreamPort(Application):
             self._authorized.add(upstream, key, identity, expires=limits.end_with_token)
         return None
 
+    def _let_wait(self, server: HTTPServerProtocol, head: RequestHead, identity: Identity) -> bool:
+        """Keep the connection of an agent that wants to wait for a permission, and return whether there was room."""
+        is_full = len(self._upstreams) + len(self._waiting) >= self._settings.max_tunnels
+        if WAIT not in offered_by(head) or self._stage is not _Stage.OPEN or is_full:
+            return False
+        if not self._waiting.has_room_for(identity):
+            return False
+        lines = [b"Upgrade: websocket", b"Connection: Upgrade", *response_lines(check_request(head))]
+        self._handshakes.pop(server)
+        lines.append(CAPABILITIES_HEADER + b": " + WAIT.encode())
+        self._waiting.accept(server, identity, lines, self._settings.tunnel_for(head))
+        return True
+
     def _check_capacity(self, key: EndpointKey, *, is_internal: bool) -> None:
         """Check whether another tunnel can be accepted.
 
@@ -373,6 +393,7 @@ class UpstreamPort(Application):
         """
         self._verifier = verifier
         self._authorized.use_verifier(verifier)
+        self._waiting.use_verifier(verifier)
 
     def identities(self) -> list[Identity]:
         """Return the identity of the agent of each tunnel."""
@@ -393,6 +414,7 @@ class UpstreamPort(Application):
         tunnels until :meth:`end`, because they reconnect only after losing a tunnel and may know no other node.
         """
         self._stage = _Stage.DRAINING
+        self._waiting.close()
         for upstream in list(self._movable()):
             if upstream.session is not None and not upstream.session.going_away:
                 upstream.session.go_away()
@@ -418,6 +440,7 @@ class UpstreamPort(Application):
 
     def close(self) -> None:
         """Close every tunnel now."""
+        self._waiting.close()
         for upstream in list(self._upstreams):
             upstream.close()
 

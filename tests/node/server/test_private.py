@@ -322,6 +322,29 @@ class ChangeTests(PrivateTestCase):
         self.change(endpoints=["ssh", "web"])
         self.assertEqual(self.statuses(), [200, 200])
 
+    def test_agent_without_any_tunnel_hears_of_a_new_endpoint_within_seconds(self) -> None:
+        self.begin(private=False, endpoints=["other"])
+        for restarts in (False, True, False):
+            if restarts:
+                self.net.restart("a")
+            self.net.advance(600)
+            self.assertEqual(self.statuses(), [502, 502])
+            self.change(endpoints=["web"])
+            self.assertEqual(self.statuses(), [200, 200])
+            self.change(endpoints=["other"])
+
+    def test_agent_that_waits_for_an_endpoint_holds_few_connections_and_loses_them_when_removed(self) -> None:
+        self.net = self.make_fleet()
+        _, token = self.net.member(endpoints=["other"])
+        lines = (*UPGRADE, f"Authorization: Bearer {token}", "x-pico-capabilities: wait")
+        request = request_bytes("GET", "/pico/v1/upstream/web", *lines)
+        waiting = [self.net.request(request, UPSTREAM, node="a") for _ in range(5)]
+        self.assertEqual([each.status for each in waiting], [101] * 4 + [401])
+        self.assertEqual(json.loads(self.net.api("GET", "/status/upstream/endpoints").body), {})
+        self.net.api("DELETE", "/fleet/agents/hq")
+        self.net.advance(30)
+        self.assertTrue(all(each.lost for each in waiting))
+
     def test_connections_end_with_their_token(self) -> None:
         self.begin()
         self.service.response = SWITCHING
