@@ -129,6 +129,10 @@ class SharedDatabaseTests(FleetTestCase):
         private = ask(new, device).json()["token"]
         self.assertEqual([opens(old, earlier), opens(old, private), opens(new, private)], [False, False, True])
         self.assertEqual(ask(old, device).status, 410)
+        successor = Device(self.invite("first", "--replace", node="a"))
+        self.assertEqual(ask(old, successor, joins=True).status, 200)
+        eventually(lambda: ask(old, successor).status == 410, "the successor to become private")
+        self.assertTrue(json.loads(self.output("fleet", "show", "first", "-o", "json", node="b"))["private"])
         invited = Device(self.invite("fourth", "--private", node="b"))
         self.assertEqual([ask(node, invited, joins=True).status for node in (old, new)], [403, 200])
 

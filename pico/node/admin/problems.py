@@ -18,7 +18,7 @@ _ADVICE = {
 _GAUGES = {
     "pico_config_last_reload_successful": "the changed configuration was not applied; 'pico config check' says why",
     "pico_log_writable": "the log cannot be written; free some disk space",
-    "pico_database_up": "it cannot use the database, which agents need to renew; 'pico database status' says why",
+    "pico_database_up": "it cannot use the database, or some work there keeps failing; 'pico database status' says why",
     "pico_database_complete": "the database has lost changes, so agents cannot renew; see 'pico database status'",
 }
 

@@ -52,7 +52,7 @@ def _check(address: DatabaseAddress) -> list[Finding]:
         advice = "check the database and database.url; until then, agents cannot join or renew their tokens"
         return [fail(_SUBJECT, f"cannot use {address!r}: {error}", advice)]
     if transaction.problems:
-        return [fail(_SUBJECT, f"in {address!r}, {transaction.problems[0]}", "correct or delete that record")]
+        return [fail(_SUBJECT, f"in {address!r}, {transaction.problems[0]}", "correct or remove that record")]
     return [ok(_SUBJECT, f"{address!r} responds, and has {agents} agent{'' if agents == 1 else 's'}")]
 
 

@@ -11,6 +11,18 @@ from tests.node.fleet.support import Device, json_of
 from tests.node.server.support import UPSTREAM, request_bytes
 
 
+class SQLiteTests(HistoryTestCase):
+    def test_value_of_the_wrong_type_in_a_changed_agents_record_stops_no_other_agent(self):
+        for assignment in ("restricted = 'x'", "revision = 'x'", "name = CAST(x'ff' AS TEXT)", "key = x'ff00'"):
+            fleet = self.start()
+            fleet.member("bad")
+            fleet.api("PATCH", "/fleet/agents/bad", {"endpoints": ["e"]})
+            fleet.store.execute(f"UPDATE agents SET {assignment}")
+            fleet.restart()
+            self.assertEqual(fleet.renew(fleet.member("good")[0]).status, 200, assignment)
+            self.assertIn("good", fleet.names())
+
+
 class FailureTests(HistoryTestCase):
     def assert_reported(self, text):
         self.fleet.advance(3 * CHECK_INTERVAL)
@@ -44,6 +56,8 @@ class FailureTests(HistoryTestCase):
         self.assertIn("events", str(self.log.messages("fleet")))
         fleet.store.execute("ALTER TABLE hidden RENAME TO events")
         self.assertEqual(fleet.join(Device(device.invitation.format())).status, 200)
+        fleet.advance(2 * CHECK_INTERVAL)
+        self.assertEqual(fleet.call("/fleet/database")["state"], "ok")
 
     def test_damaged_row_stops_only_its_own_agent_and_can_be_repaired(self):
         fleet = self.start()
@@ -60,12 +74,24 @@ class FailureTests(HistoryTestCase):
         self.assertEqual([each.status for each in batch], [200, 200, 503, 200])
         self.assertEqual(sorted(fleet.names()), list("abcdx"))
         self.assertEqual(fleet.receiver.types("x"), [JOINED, OFFLINE])
-        self.assert_reported("the column labels of the agent")
+        self.assert_reported("the column labels of the agent c ")
         for name in "cx":
             self.assertEqual(fleet.api("PATCH", f"/fleet/agents/{name}", {"labels": {}}).status, 200)
         self.assertEqual(fleet.renew(devices[2]).status, 200)
+        fleet.advance(CHECK_INTERVAL)
+        self.assertNotIn("labels", fleet.call("/fleet/database")["problem"])
         fleet.skip(MEMORY)
         self.assertEqual(fleet.call("/fleet/database")["state"], "ok")
+
+    def test_impossible_times_hide_no_record(self):
+        fleet = self.start()
+        for name in "ab":
+            fleet.member(name)
+        columns = {"agents": "joined", "presence": "since", "invitations": "expires", "events": "happened"}
+        fleet.store.execute(*(f"UPDATE {table} SET {column} = 1e300" for table, column in columns.items()))
+        for name in ("agents", "invitations", "events"):
+            self.assertEqual(len(fleet.call(f"/fleet/{name}")[name]), 2)
+        self.assert_reported("is damaged")
 
     def test_text_that_a_database_cannot_store_fails_nothing(self):
         fleet = self.start()

@@ -153,7 +153,7 @@ class RestoreTests(FleetTestCase):
             "narrowed": ({"endpoints": ["web", "billing"]}, [{"endpoints": ["web"]}], ["web"]),
             "patterns": ({"endpoints": ["a-*", "db"]}, [{"endpoints": ["*"]}, {"endpoints": ["a-1"]}], ["a-1"]),
             "widened": ({"endpoints": ["web"]}, [{"endpoints": ["*"]}], ["web"]),
-            "long": ({"endpoints": many}, [{"endpoints": many[1:]}], many[1:3]),
+            "long": ({"endpoints": many}, [{"endpoints": many[1:]}], many[1:]),
             "closed": ({"ports": True}, [{"ports": False}, {"private": True}], ["*"]),
         }
         for name, (terms, _, _) in changes.items():

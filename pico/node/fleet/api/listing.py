@@ -159,13 +159,14 @@ def _listed(transaction: Transaction, row: Row) -> ListedAgent:
     *described, joined, online, since, address, serves, machines = row
     fields = from_columns(transaction, "agent", _Described.__struct_fields__, tuple(described))
     fields["private"] = is_private(fields["private"])
+    where = f"the record of the agent {full_name(fields['tenant'], fields['name'])} (ID {row[0]})"
     return ListedAgent(
         **fields,
-        joined=None if joined is None else time_of(joined),
+        joined=None if joined is None else time_of(transaction.time(joined, where)),
         state="online" if online else "offline",
-        since=None if since is None else time_of(since),
+        since=None if since is None else time_of(transaction.time(since, where)),
         address=address,
-        serves=transaction.decode(serves, list[str], f"the presence of the agent {row[0]}"),
+        serves=transaction.decode(serves, list[str], where),
         machines=machines,
     )
 

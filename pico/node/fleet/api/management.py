@@ -122,6 +122,7 @@ class Management:
             return update_agent(transaction, agent, **columns), "revision" in columns
 
         agent, needs_new_token = await self._ledger.change(tenant, update)
+        self._ledger.note_repair(agent.id)
         if needs_new_token:
             await self._order(*fact_of(agent))
         return describe_agent(agent)
@@ -155,7 +156,9 @@ class Management:
                 detail = "until it is back, removing needs a token for the endpoint * with the rights fleet and ports"
                 raise RemoteProtocolError(503, error.reason, detail) from None
             agent, withdrawn = None, []
-        if withdrawn and agent is None:
+        if agent is not None:
+            self._ledger.note_repair(agent.id)
+        elif withdrawn:
             return Removal(tenant, named.name, "", [], [], [each.id for each in withdrawn])
         problems = await self._order(key, period.merge(fact_of(agent)[1]) if agent is not None else period)
         if agent is None and all(problems.values()):

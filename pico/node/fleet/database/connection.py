@@ -9,6 +9,7 @@ import socket
 import sqlite3
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -230,6 +231,7 @@ class _SQLite(Connection):
         # To read a file in WAL mode, SQLite creates two files beside it, unless it is told that nothing writes.
         uri = f"{self._path.as_uri()}?{'immutable=1' if is_frozen else 'mode=rw'}"
         self._driver = sqlite3.connect(uri, _TIMEOUT, isolation_level=None, check_same_thread=False, uri=True)
+        self._driver.text_factory = partial(str, encoding="utf-8", errors="replace")
         if create:
             # Two processes that switch the mode at the same time do not wait for each other.
             with locked(self._path.parent):

@@ -35,6 +35,9 @@ ALL_TENANTS: Final = ""
 _TABLE: Final = re.compile(
     rf"(?:\b(DELETE FROM|FROM|JOIN|INTO|UPDATE)\s+)?\b({'|'.join(TABLES)})\b(?!\.)(?=(\s+AS\b)?)"
 )
+#: The seconds from the epoch to the year 9000, after which dates soon cannot be formatted.
+_END_OF_TIME: Final = 2.2e11
+
 _WRITES: Final = ("DELETE FROM", "INTO", "UPDATE")
 
 
@@ -88,8 +91,8 @@ class Transaction:
         self.tenant = ALL_TENANTS
         self.problems: list[str] = []
         rows = driver.execute("SELECT id, version, changes, replaces FROM fleet")
-        if len(rows) != 1:
-            raise DatabaseUnavailable("its table fleet must have exactly one row; restore it from a backup")
+        if [tuple(map(type, row)) for row in rows] != [(str, int, int, str)]:
+            raise DatabaseUnavailable("its table fleet is malformed, so restore a backup into a new, empty database")
         self.id: str = rows[0][0]
         self.version: int = rows[0][1]
         self.changes: int = rows[0][2]
@@ -191,6 +194,15 @@ class Transaction:
         except (ValueError, TypeError, RecursionError):
             self.problems.append(f"{where} is damaged")
             return kind()
+
+    def time(self, value: object, where: str) -> float:
+        """Check a time from a column, which in SQLite can hold anything. A damaged time counts as 0, like in
+        :meth:`decode`.
+        """
+        if isinstance(value, int | float) and 0 <= value < _END_OF_TIME:
+            return value
+        self.problems.append(f"{where} is damaged")
+        return 0.0
 
     def prefer_index_order(self) -> None:
         """Read the next pages of a list along an index, instead of filtering and sorting all rows for each page."""

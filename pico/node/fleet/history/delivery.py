@@ -162,7 +162,8 @@ class Courier:
     def _report(self, problem: str) -> None:
         if problem and not self.problem:
             _log.warn(
-                "{receiver}: cannot deliver an event: {problem}; it is retried for three days",
+                "{receiver}: cannot deliver an event: {problem}; it is retried for three days, at growing "
+                "intervals; 'pico fleet notify --test' tries the receiver now",
                 receiver=self.destination.name,
                 problem=problem,
             )

@@ -124,10 +124,12 @@ def record_failed_renewal(transaction: Transaction, name: str, expires: str, pro
 def select_events(transaction: Transaction, condition: str, *values: object) -> list[Event]:
     """Return the events that an SQL condition selects."""
     rows = transaction.execute(f"SELECT id, number, type, happened, data FROM events WHERE {condition}", *values)
-    return [
-        Event(event_id, number, kind, time_of(happened), transaction.decode(data, EventData, f"the event {event_id}"))
-        for event_id, number, kind, happened, data in rows
-    ]
+    events = []
+    for event_id, number, kind, happened, data in rows:
+        where = f"the event {event_id}"
+        timestamp = time_of(transaction.time(happened, where))
+        events.append(Event(event_id, number, kind, timestamp, transaction.decode(data, EventData, where)))
+    return events
 
 
 def last_event(transaction: Transaction) -> int:

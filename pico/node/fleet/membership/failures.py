@@ -28,14 +28,14 @@ class Failures:
         self._failures: dict[str, _Failure] = {}
 
     def failed(self, work: str, problem: str, now: float, *, is_lasting: bool = False) -> bool:
-        """Note and log a failure, and return whether it was logged. A problem is logged only once.
+        """Note a failure, and return whether it was logged. Neither a problem nor some work is logged twice.
 
         :param is_lasting: whether the problem is known to stay. Otherwise, that is assumed after the second failure.
         """
         self._forget_old(now)
         if work not in self._failures and len(self._failures) >= _MAX_FAILURES:
             return False
-        is_new = all(each.problem != problem for each in self._failures.values())
+        is_new = work not in self._failures and all(each.problem != problem for each in self._failures.values())
         self._failures[work] = _Failure(problem, now, is_lasting or work in self._failures)
         if is_new:
             _log.warn("{problem}", problem=problem)
@@ -43,6 +43,10 @@ class Failures:
 
     def succeeded(self, work: str) -> None:
         self._failures.pop(work, None)
+
+    def forget(self, text: str) -> None:
+        """Forget the failures whose description contains a text."""
+        self._failures = {work: each for work, each in self._failures.items() if text not in each.problem}
 
     def clear(self) -> None:
         self._failures.clear()

@@ -92,8 +92,8 @@ class _Request:
     answer: Deferred[AgentRecord]
 
 
-#: An agent and whether it is new, or the refusal of its request.
-_Outcome = tuple[AgentRecord, bool] | RemoteProtocolError
+#: An agent and whether it is new, or why its request was refused or has failed.
+_Outcome = tuple[AgentRecord, bool] | Exception
 
 
 class Joining:
@@ -223,15 +223,17 @@ class Joining:
                     if len(transaction.problems) > problems:
                         raise RemoteProtocolError(503, "database unavailable", _SEE_LOG)
                     return found
-            except RemoteProtocolError as error:
-                return error
-            except (DatabaseUnavailable, TypeError, ValueError) as error:  # SQLite's columns can have any type.
-                transaction.problems.append(f"an agent's record cannot be used: {error}")
-                return RemoteProtocolError(503, "database unavailable", _SEE_LOG)
+            except (RemoteProtocolError, DatabaseUnavailable, TypeError, ValueError) as error:
+                return error  # SQLite's columns can have values of any type.
 
         return list(map(outcome, proofs))
 
     def _deliver(self, request: _Request, outcome: _Outcome) -> None:
+        if not isinstance(outcome, RemoteProtocolError):
+            error = outcome if isinstance(outcome, Exception) else None
+            self._ledger.note_outcome("joining" if request.proof.secret else "renewing", error)
+            if isinstance(outcome, Exception):
+                outcome = RemoteProtocolError(503, "database unavailable", _SEE_LOG)
         if isinstance(outcome, RemoteProtocolError):
             if outcome.reason == "unknown invitation" and self._guess_rate.begin(request.client, self._clock.seconds()):
                 outcome = RemoteProtocolError(429, "too many attempts", outcome.detail)

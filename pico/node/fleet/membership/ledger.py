@@ -21,6 +21,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
+from twisted.python.failure import Failure
 
 from pico.config.fleet import DatabaseAddress
 from pico.config.text import format_duration
@@ -34,7 +35,13 @@ from pico.node.fleet.membership.failures import Failures
 from pico.node.fleet.membership.invitations import withdraw_invitations
 from pico.node.fleet.membership.mark import ACCEPT, NOTHING, Mark, MarkFile
 from pico.node.fleet.membership.records import AgentRecord, Observer, forget_old
-from pico.node.fleet.membership.removals import Removals, changes_since, record_facts, record_restore
+from pico.node.fleet.membership.removals import (
+    Removals,
+    changes_since,
+    keep_successors_private,
+    record_facts,
+    record_restore,
+)
 
 _log: Final = Logger(namespace="fleet")
 
@@ -173,6 +180,17 @@ class Ledger:
         for observer in self.observers:
             observer(transaction, agent)
 
+    def note_outcome(self, work: str, error: Exception | None) -> None:
+        """Report the result of a part of a transaction, which can fail while the transaction goes on."""
+        if error is None:
+            self._failures.succeeded(work)
+        else:
+            self._failed(work, error)
+
+    def note_repair(self, record_id: str) -> None:
+        """Stop reporting a damaged record, because it was rewritten or removed."""
+        self._failures.forget(record_id)
+
     # Transactions
 
     async def read(self, tenant: str, work: Callable[[Transaction], _T], *, timeout: float = TIMEOUT) -> _T:
@@ -234,7 +252,10 @@ class Ledger:
             known, learned = self.mark, self._learned
             result = work(transaction, known)
             since = learned.changes if learned.id == transaction.id else 0
-            return result, known, Mark(transaction.id, transaction.changes), changes_since(transaction, since)
+            changes = changes_since(transaction, since)
+            if keep_successors_private(transaction, changes[0]):
+                changes = changes_since(transaction, since)
+            return result, known, Mark(transaction.id, transaction.changes), changes
 
         result, known, mark, changes = await self._run(name, run, Mode.CHANGE, timeout, create)
         self._removals.learn(*changes)
@@ -272,7 +293,7 @@ class Ledger:
             raise self._failed(name, error) from None
         finally:
             for problem in problems:
-                detail = f"in the database {self.address!r}, {problem}; correct or delete that record"
+                detail = f"in the database {self.address!r}, {problem}; correct or remove that record"
                 self._failures.failed(problem, detail, self._clock.seconds(), is_lasting=True)
             self._publish()
         self._failures.succeeded(name)
@@ -289,11 +310,12 @@ class Ledger:
         is_expected = isinstance(error, DatabaseUnavailable)
         reason = error if is_expected else f"a record has a value that Pico cannot use ({type(error).__name__})"
         advice = "check state_dir" if self._is_default else "check the database and database.url"
+        advice = advice if is_expected else "correct the record, or restore a backup"
         detail = f"cannot use the database {self.address!r}: {reason}; {advice}"
         # While the periodic check fails, its message stands for all other failures.
         is_own = self._is_running and self.health is not Health.UNREACHABLE and name != _name_of(_probe)
         if is_own and self._failures.failed(name, detail, self._clock.seconds()) and not is_expected:
-            _log.failure("{work} failed", work=name)
+            _log.failure("{work} failed", Failure(error), work=name)
         return DatabaseProblem(503, "database unavailable", detail)
 
     def _lost(self, reason: str) -> str:

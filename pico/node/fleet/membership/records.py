@@ -27,6 +27,10 @@ _MAX_FORGOTTEN: Final = 5000
 #: an ordinary token for such a record, and this keeps them from finding it.
 _PRIVATE: Final = "private:"
 
+#: The columns of agents and invitations that have times, and those that have whole numbers.
+_TIMES: Final = frozenset({"joined", "renewed", "restricted", "removed", "created", "expires", "withdrawn"})
+_COUNTS: Final = frozenset({"generation", "revision", "uses", "used"})
+
 Time = Annotated[datetime, msgspec.Meta(tz=True)]
 
 
@@ -118,8 +122,15 @@ def from_columns(transaction: Transaction, what: str, names: Sequence[str], row:
     :param what: the kind of record, for the message about a damaged value.
     """
     fields = dict(zip(names, row, strict=True))
+    where = f"of the {what} {full_name(fields['tenant'], fields['name'])} (ID {row[0]})"
+    for name in fields.keys() & _TIMES:
+        fields[name] = None if fields[name] is None else transaction.time(fields[name], f"the column {name} {where}")
+    for name, value in fields.items():
+        if isinstance(value, bytes) or (name in _COUNTS and not isinstance(value, int)):
+            transaction.problems.append(f"the column {name} {where} is damaged")
+            fields[name] = 0 if name in _COUNTS else ""
     for name, kind in (("endpoints", list[str]), ("labels", dict[str, str])):
-        fields[name] = transaction.decode(fields[name], kind, f"the column {name} of the {what} {row[0]}")
+        fields[name] = transaction.decode(fields[name], kind, f"the column {name} {where}")
     return fields | {name: bool(fields[name]) for name in ("ports", "ephemeral")}
 
 

@@ -7,8 +7,8 @@ Invariants:
   token's time of issue is involved, so a renewal that races with the removal gains nothing.
 - When an agent's permissions change, a second kind of fact refuses its tokens with a lower *revision*. After a
   restore, such a fact covers all agents, so that agents which the database no longer has cannot keep their tokens.
-- Beside the revision, the nodes remember the permissions themselves, in the name of a further fact. A restored record
-  keeps only what both allow. Without that fact, it keeps nothing.
+- Beside the revision, the nodes remember the permissions themselves, in the names of further facts. A restored record
+  keeps only what both allow. Without those facts, it keeps nothing.
 - Facts and database complete each other. Whichever of them has a change passes it to the other, so a node that is
   killed between the two steps loses nothing.
 - A fact outlasts every token that it covers, and does not expire while the database lacks the change.
@@ -113,7 +113,7 @@ class Removals:
             keys = [key]
             if count + len(found) < _FEW:
                 period = period._replace(expires=period.expires - LIFETIME + LONG_LIFETIME)
-                keys += [key._replace(name=_write_permissions(agent))] if agent.removed is None else []
+                keys += [key._replace(name=name) for name in _write_permissions(agent) if agent.removed is None]
             found |= {each: period.merge(found.get(each)) for each in keys}
         self._facts.learn(found)
         self.recorded(found)
@@ -159,12 +159,37 @@ def fact_of(agent: AgentRecord) -> tuple[FactKey, Period]:
     return FactKey(FactKind.RESTRICTED_AGENT, agent.tenant, agent.id), Period(agent.revision, expires)
 
 
-def _write_permissions(agent: AgentRecord) -> str:
-    """Return the name of the fact with an agent's permissions, such as ``ID ports public api db``. It lists what is
-    allowed, so the endpoints that do not fit can be left out.
+def _write_permissions(agent: AgentRecord) -> list[str]:
+    """Return the names of the facts with an agent's permissions, such as ``ID ports public api db``. The endpoints are
+    spread over as many names as they need.
     """
-    words = [agent.id, "ports" if agent.ports else "-", "-" if agent.private else "public", *agent.endpoints]
-    return (" ".join(words) + " ")[: MAX_NAME + 1].rpartition(" ")[0]
+    start = f"{agent.id} {'ports' if agent.ports else '-'} {'-' if agent.private else 'public'}"
+    names = [start]
+    for endpoint in agent.endpoints:
+        if len(f"{names[-1]} {endpoint}") > MAX_NAME:
+            names.append(start)
+        names[-1] += f" {endpoint}"
+    return [name for name in names if len(name) <= MAX_NAME]
+
+
+def keep_successors_private(transaction: Transaction, agents: Sequence[AgentRecord]) -> bool:
+    """Make the agents private with which a node of 0.2.0 has replaced private agents. Return whether there were any.
+
+    :param agents: those that were recently removed or changed.
+    """
+    replacing = "SELECT 1 FROM invitations WHERE id = ? AND replaces = ?"
+    found = [
+        successor
+        for agent in agents
+        if agent.private and agent.removed is not None
+        if (successor := find_agent(transaction, agent.tenant, agent.name)) is not None
+        if not (successor.private or successor.revision)
+        and transaction.execute(replacing, successor.invitation, agent.id)
+    ]
+    for agent in found:
+        key, revision = stored_as(agent.key or "", private=True), transaction.count_change()
+        update_agent(transaction, agent, key=key, revision=revision, restricted=transaction.now)
+    return bool(found)
 
 
 def changes_since(transaction: Transaction, changes: int) -> tuple[list[AgentRecord], list[tuple[int, float]]]:
@@ -209,7 +234,7 @@ def record_facts(
             agent_id, *words = key.name.split(" ")
             revisions[agent_id] = max(period.recorded, revisions.get(agent_id, 0))
             if words:
-                permissions[agent_id, period.recorded] = words
+                permissions.setdefault((agent_id, period.recorded), words[:2]).extend(words[2:])
     restricted = [
         agent.full_name
         for agent_id, revision in revisions.items()
