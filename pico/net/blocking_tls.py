@@ -25,6 +25,12 @@ _BUNDLES = (
 
 BAD_FLEET_CA = "the certificate of the fleet's CA is not valid; check fleet.ca_file on the node"
 
+#: Every cipher that encrypts and that authenticates the server, with keys and signatures of any strength.
+LEGACY_CIPHERS = "ALL:!aNULL:!eNULL:!PSK:!SRP:@SECLEVEL=0"
+
+#: OpenSSL's option for servers without secure renegotiation, which :mod:`ssl` names only since Python 3.12.
+_LEGACY_SERVER_CONNECT = 0x4
+
 #: OpenSSL's reason for certificates that the application refuses.
 _REFUSED_BY_APPLICATION = 50
 
@@ -157,14 +163,19 @@ def default_context() -> ssl.SSLContext:
     return context
 
 
-def make_context(tls: ClientTLS, setting: str) -> ssl.SSLContext:
+def make_context(tls: ClientTLS, setting: str, *, legacy: bool = False) -> ssl.SSLContext:
     """Create a client SSL context from TLS settings.
 
     :param setting: the name of the TLS section, for error messages.
+    :param legacy: whether to allow outdated versions and ciphers of TLS. Only connections to services do.
     :raises ConfigError: a certificate or key file cannot be used.
     """
     context = _ClientContext(ssl.PROTOCOL_TLS_CLIENT)
     context.server_name, context.pinned_keys, context.settings = tls.server_name, tls.pinned_keys, tls
+    if legacy:
+        context.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
+        context.set_ciphers(LEGACY_CIPHERS)
+        context.options |= _LEGACY_SERVER_CONNECT
     try:
         if tls.root_cas:
             context.load_verify_locations(tls.root_cas)

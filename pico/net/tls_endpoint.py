@@ -57,7 +57,7 @@ from zope.interface import implementer
 from pico.base.log.text import printable as printable_text
 from pico.config.sections import ClientTLS
 from pico.errors import ConfigError, PicoError, describe_error
-from pico.net.blocking_tls import BAD_FLEET_CA, load_system_authorities, overlooked_bundle
+from pico.net.blocking_tls import BAD_FLEET_CA, LEGACY_CIPHERS, load_system_authorities, overlooked_bundle
 from pico.net.certificate_files import name_in, printable, read_certificates, read_key_pair, reason_of
 from pico.net.http.transport import IStreamTransport, hand_over
 from pico.net.pinned_keys import explain_mismatch
@@ -73,9 +73,6 @@ _HEADER = 5
 
 #: Bytes by which encrypting a record enlarges it, at most, and what may precede it, such as session tickets.
 _OVERHEAD = 1024
-
-#: Every cipher that encrypts and that authenticates the server, with keys and signatures of any strength.
-_LEGACY_CIPHERS = b"ALL:!aNULL:!eNULL:!PSK:!SRP:@SECLEVEL=0"
 
 
 @implementer(ITCPTransport, IConsumer, IPushProducer)
@@ -296,7 +293,7 @@ def _load_options(tls: ClientTLS, setting: str, legacy: bool) -> CertificateOpti
         known = [TLSCertificate(X509.from_cryptography(each)) for each in _system_authorities()]
         options = make(trustRoot=trustRootFromCertificates(known) if known else platformTrust())
     if legacy:
-        options.getContext().set_cipher_list(_LEGACY_CIPHERS)
+        options.getContext().set_cipher_list(LEGACY_CIPHERS.encode())
         options.getContext().set_options(OP_LEGACY_SERVER_CONNECT)
     if tls.cert or tls.key:
         try:

@@ -51,6 +51,10 @@ class ConnectError(Exception):
         self.finding = finding
 
 
+class _HandshakeError(ConnectError):
+    """A server has accepted the connection, but the TLS handshake has failed for a reason other than a timeout."""
+
+
 def _connect(
     host: str,
     port: int,
@@ -126,7 +130,7 @@ def _start_tls(
         connection.close()
         issuer = find_issuer() if error.verify_code in UNKNOWN_ISSUER else ""
         text = f"the certificate of {where}{issuer} is not trusted: {error.verify_message.rstrip('.')}"
-        raise ConnectError(fail(subject, text, advice_for(error, settings_of(tls), setting))) from None
+        raise _HandshakeError(fail(subject, text, advice_for(error, settings_of(tls), setting))) from None
     except TimeoutError:
         connection.close()
         advice = "check that the port has TLS, and that no packet filter on the way drops the handshake"
@@ -136,9 +140,9 @@ def _start_tls(
         reason = describe_tls_error(error) if isinstance(error, ssl.SSLError) else reason_of(error)
         if "alert" in reason or "unrecognized name" in reason:
             advice = handshake_advice(reason, settings_of(tls), setting) or "look for the cause in the server's log"
-            raise ConnectError(fail(subject, f"{where} refuses the TLS handshake: {reason}", advice)) from None
+            raise _HandshakeError(fail(subject, f"{where} refuses the TLS handshake: {reason}", advice)) from None
         text = f"{where} does not speak TLS: {reason}"
-        raise ConnectError(fail(subject, text, "use http:// in the URL if the port has no TLS")) from None
+        raise _HandshakeError(fail(subject, text, "use http:// in the URL if the port has no TLS")) from None
 
 
 def check_service(listener: ListenerConfig, limit: float) -> Iterator[Finding]:
@@ -151,13 +155,27 @@ def check_service(listener: ListenerConfig, limit: float) -> Iterator[Finding]:
     if not service.is_on_network:
         yield _check_path(subject, service, limit)
         return
-    effect = "get 502" if service.protocol == "http" else "cannot connect"
-    secure = service.scheme == "https"
     try:
-        tls = make_context(listener.tls, "tls") if secure else None
+        failure = _try_service(listener, service, subject, limit, legacy=listener.tls.legacy)
+        may_be_outdated = isinstance(failure, _HandshakeError) and not listener.tls.legacy
+        if may_be_outdated and _try_service(listener, service, subject, limit, legacy=True) is None:
+            yield fail(subject, f"{service} only has outdated TLS", "allow that with --tls-legacy (tls.legacy)")
+        else:
+            yield ok(subject, f"{service} accepts connections") if failure is None else failure.finding
     except ConfigError as error:
         yield fail(subject, str(error), "correct the paths or files")
-        return
+
+
+def _try_service(
+    listener: ListenerConfig, service: ServiceAddress, subject: str, limit: float, *, legacy: bool
+) -> ConnectError | None:
+    """Connect to a service with each of its server names, and return the first failure unless a name works.
+
+    :raises ConfigError: a certificate or key file cannot be used.
+    """
+    effect = "get 502" if service.protocol == "http" else "cannot connect"
+    secure = service.scheme == "https"
+    tls = make_context(listener.tls, "tls", legacy=legacy) if secure else None
     failures = []
     for name in listener.server_names(service) if secure else ("",):
         try:
@@ -172,11 +190,10 @@ def check_service(listener: ListenerConfig, limit: float) -> Iterator[Finding]:
                 server_name=name,
             ).close()
         except ConnectError as error:
-            failures.append(error.finding)
+            failures.append(error)
         else:
-            yield ok(subject, f"{service} accepts connections")
-            return
-    yield failures[0]
+            return None
+    return failures[0]
 
 
 def _check_path(subject: str, service: ServiceAddress, limit: float) -> Finding:

@@ -1,11 +1,16 @@
 from __future__ import annotations
 
+import contextlib
 import socket
+import ssl
+import threading
+import warnings
 from collections.abc import Sequence
 
+import trustme
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.config.agent import ListenerConfig
+from pico.config.agent import ListenerConfig, ServiceTLS
 from pico.tools.doctor.finding import Finding, Level
 from pico.tools.doctor.probe import Reply
 from pico.tools.doctor.remote import check_seeds, check_service, judge_reply
@@ -113,6 +118,46 @@ class ServiceTests(SynchronousTestCase):
                 listener = ListenerConfig(endpoint_id="e", addr=addr, protocol=protocol)
                 (finding,) = check_service(listener, 1.0)
                 self.assertEqual((finding.level, finding.advice[-len(effect) :]), (FAIL, effect))
+
+    def serve_old_tls(self, ca: trustme.CA) -> str:
+        """Start a service that only has TLS 1.0, and return its URL."""
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.set_ciphers("ALL:@SECLEVEL=0")
+        with warnings.catch_warnings(action="ignore"):
+            context.minimum_version = context.maximum_version = ssl.TLSVersion.TLSv1
+        ca.issue_cert("127.0.0.1").configure_cert(context)
+        server = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        address, stopped = server.getsockname(), threading.Event()
+
+        def serve() -> None:
+            while True:
+                with server.accept()[0] as connection, contextlib.suppress(OSError):
+                    if stopped.is_set():
+                        return
+                    context.wrap_socket(connection, server_side=True).close()
+
+        def stop() -> None:
+            stopped.set()
+            with contextlib.suppress(OSError):
+                socket.create_connection(address, 1).close()
+            thread.join()
+
+        thread = threading.Thread(target=serve, daemon=True)
+        thread.start()
+        self.addCleanup(stop)
+        return f"https://127.0.0.1:{address[1]}"
+
+    def test_service_with_outdated_tls_needs_the_legacy_setting_and_is_still_verified(self) -> None:
+        ca = trustme.CA()
+        url, root = self.serve_old_tls(ca), self.enterContext(ca.cert_pem.tempfile())
+        for tls, level, advice in (
+            (ServiceTLS(root_cas=root, legacy=True), OK, ""),
+            (ServiceTLS(root_cas=root), FAIL, "--tls-legacy"),
+            (ServiceTLS(legacy=True), FAIL, "tls.root_cas"),
+        ):
+            (finding,) = check_service(ListenerConfig(endpoint_id="e", addr=url, tls=tls), 30.0)
+            self.assertEqual(finding.level, level, finding)
+            self.assertIn(advice, finding.advice)
 
     def test_service_that_uses_udp_is_not_tried_by_tcp(self) -> None:
         with socket.socket(type=socket.SOCK_DGRAM) as service:
