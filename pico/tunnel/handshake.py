@@ -327,9 +327,12 @@ class Upgrade:
         error = error_message(self._body, with_detail=self._with_detail or head.status == 401) if is_json else ""
         message = error or shown(head.reason.decode("latin-1")) or "refused"
         location = header_value(head.headers, b"location")
+        is_typical_of_filters = head.status < 300 or head.status in (403, 511)
+        # A node's error may be too long to be parsed.
+        may_be_node = is_json and (b'"error"' in self._body or not is_typical_of_filters)
         if 300 <= head.status < 400 and self._is_own_https(location):
             message += "; use https://"
-        elif not is_json and (self._body or location or head.status < 300 or head.status in (403, 511)):
+        elif not may_be_node and (self._body or location or is_typical_of_filters):
             message += f"; {describe_page(head, self._body)}"
         wait = retry_after(head.status, header_value(head.headers, b"retry-after"))
         return Refused(f"{head.status}: {message}", head.status, wait)

@@ -135,6 +135,10 @@ CASES: dict[str, tuple[bytes, Outcome]] = {
         answer(b"403 Forbidden", b"<html><style>p {}</style><TITLE>Blocked &amp;\n\x1b logged</TITLE><p>Policy 7"),
         Refused(f'403: Forbidden{OTHER}; it says "Blocked &   logged"', 403),
     ),
+    "a web filter that responds in JSON": (
+        json(b"403 Forbidden", b'{"blocked":"tunnels"}'),
+        Refused(f'403: Forbidden{OTHER}; it says "{{"blocked":"tunnels"}}"', 403),
+    ),
     "a page that repeats secrets": (
         answer(b"403 No", b"<script>x()</script><p>Denied /?key=1 Bearer <b>" + b"t" * 40 + b"</b><a href="),
         Refused(f'403: No{OTHER}; it says "Denied ... Bearer ..."', 403),
