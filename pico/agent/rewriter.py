@@ -252,9 +252,11 @@ def origins_of(service: ServiceAddress) -> frozenset[bytes]:
     authority = service.authority.lower().encode("ascii")
     name = _split_port(authority)[0]
     authorities = [authority, b"%b:%d" % (name, service.port)]
-    if is_lan_address(service.host) or service.port == int(_DEFAULT_PORTS.get(service.scheme.encode(), b"0")):
-        authorities.append(name)
-    return frozenset(service.scheme.encode("ascii") + b"://" + each for each in authorities)
+    scheme = service.scheme.encode("ascii")
+    default_port = _DEFAULT_PORTS.get(scheme, b"0")
+    if is_lan_address(service.host) or service.port == int(default_port):
+        authorities += [name, b"%b:%b" % (name, default_port)]
+    return frozenset(start + each for start in (scheme + b"://", b"//") for each in authorities)
 
 
 def is_lan_address(host: str) -> bool:

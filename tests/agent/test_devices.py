@@ -154,7 +154,7 @@ class RedirectTests(DeviceCase):
 
     def test_rewriting_the_host_covers_the_address_of_the_service(self):
         for settings in ({"rewrite_host": True}, {"host_header": "device.lan"}):
-            for origin in (f"http://{LAN}:82", f"http://{LAN}"):
+            for origin in (f"http://{LAN}:82", f"http://{LAN}", f"http://{LAN}:80", f"//{LAN}"):
                 self.assertEqual((self.redirect(f"{origin}/a", **settings), self.warnings), ("http://e.test/a", ""))
 
     def test_redirect_to_https_is_not_turned_into_a_loop(self):
