@@ -115,7 +115,7 @@ class Invitation(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         which word the invitation ends.
         """
         encoded = b""
-        for word in re.findall(r"\\[nr]|([A-Za-z0-9_-]+)", text[: 2 * MAX_SIZE])[:_MAX_LINES]:
+        for word in re.findall(r"\\[nrt]|([A-Za-z0-9_-]+)", text[: 2 * MAX_SIZE])[:_MAX_LINES]:
             encoded += word.encode("ascii")
             with suppress(ValueError):
                 data = decode_segment(encoded[:MAX_SIZE])

@@ -23,6 +23,7 @@ class InvitationTests(SynchronousTestCase):
             f"\N{LEFT DOUBLE QUOTATION MARK}{TEXT}\N{RIGHT DOUBLE QUOTATION MARK}",
             json.dumps({"invitation": TEXT, "command": f"pico join {TEXT}"}),
             json.dumps("\n".join([*LINES, "Thanks"])),
+            json.dumps("\n\t".join(LINES)),
             "".join(f"> > {line}\r\n" for line in (*LINES, "Thanks")),
             f"It begins with pico1_ and is {TEXT}",
             f"{TEXT[:3]}\n{TEXT[3:]}",
