@@ -15,7 +15,7 @@ import click
 from click.core import ParameterSource
 from msgspec.structs import replace
 
-from pico.base.names import DEVICE_KEY_LENGTH, MAX_LABEL, device_host, is_host
+from pico.base.names import DEVICE_KEY_LENGTH, MAX_LABEL, OWN_NAME, device_host, is_host
 from pico.cli.command import Command, argument, option, output_flag, print_result, read_duration
 from pico.errors import PicoError
 
@@ -87,6 +87,8 @@ def link(
     if "://" in endpoint:
         name = endpoint.partition("://")[2].partition(".")[0].lower()
         raise click.UsageError(f"write the name of the endpoint instead of its URL; it is probably {name!r}")
+    if OWN_NAME in endpoint:
+        raise click.UsageError(f"replace {OWN_NAME} with the agent's name, as in the URL that the agent prints")
     store = store_of(tenant, endpoint)
     record = store.load(tenant, endpoint)
     if record is not None and not record.url:

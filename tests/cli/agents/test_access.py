@@ -205,6 +205,7 @@ class LinkTests(AccessCase):
         self.assertIn("has served 'shop' with a password; start one: ", self.run_pico("link", "shop").stderr)
         for words in (["shop"], ["end", "shop"]):
             self.assertIn("--device: it is empty", self.run_pico("link", *words, "--device", "").stderr)
+        self.assertIn("replace {name} with the agent's name", self.run_pico("link", "{name}-api").stderr)
         for words in ([], ["end"], ["a", "b"]):
             self.assertIn("name one endpoint", self.run_pico("link", *words).stderr)
         for words in (["http://shop.localhost:8000/"], ["end", "https://shop.example.com"]):
