@@ -58,6 +58,9 @@ SETTING: Final = "the local address"
 #: The statuses after which the next node is tried: no response at all, or a node that is draining or overloaded.
 _TRY_ANOTHER: Final = (None, 503)
 
+#: A node's response for an endpoint that does not exist, and for a private endpoint without a valid token.
+_NO_ENDPOINT: Final = "502: no available upstreams"
+
 
 @implementer(IStreamClientEndpoint)
 class ClientEndpoint:
@@ -109,6 +112,9 @@ class ClientEndpoint:
                     path + quote(self.name, safe=""), frozenset({HALF_CLOSE}), start, with_detail=True, lines=lines
                 )
             except DialError as error:
+                if str(error).startswith(_NO_ENDPOINT):
+                    hint = "if the endpoint is private or belongs to a tenant, connect.token must be valid for it"
+                    raise DialError(f"{error}; {hint}", error.status, error.retry_after) from None
                 if error.status not in _TRY_ANOTHER or attempt == count - 1:
                     raise
         raise AssertionError("there is no node")

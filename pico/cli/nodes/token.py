@@ -286,9 +286,11 @@ def _read(path: str) -> str:
         return bare(decode_secret(Path(path).read_bytes()))
     except OSError as error:
         reason = (error.strerror or "").lower()
-        raise PicoError(
-            f"cannot read {path}: {reason}; name a key with --key, or make one with 'pico token keys'"
-        ) from None
+        advice = (
+            "use --key to name a file with the node's key, such as its hmac_secret_key, "
+            "or generate a key with 'pico token keys' and configure the node with it"
+        )
+        raise PicoError(f"cannot read {path}: {reason}; {advice}") from None
 
 
 def _write(path: Path, text: str, *, is_private: bool) -> None:

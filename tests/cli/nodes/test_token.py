@@ -57,6 +57,11 @@ class TokenTests(SynchronousTestCase):
             result.stderr, "^pico: (not verified, because .*; name the key with --key|invalid token: .*)\n$"
         )
 
+    def test_error_for_a_missing_key_says_that_the_node_must_have_the_key(self) -> None:
+        result = invoke("issue", f"--key={self.name}.key", "--endpoint=e")
+        self.assertEqual(result.status, 1)
+        self.assertRegex(result.stderr, "cannot read .* hmac_secret_key, .* configure the node with it")
+
     def test_existing_keys_are_not_replaced(self) -> None:
         invoke("keys", self.name)
         before = (self.folder / "token.key").read_text()

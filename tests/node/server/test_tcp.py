@@ -156,7 +156,11 @@ class ClientEndpointTests(TCPTestCase):
     def test_reason_is_told_if_there_is_no_connection(self) -> None:
         self.begin(listener=ListenerConfig(endpoint_id="e", addr="4001", protocol="tcp"))
         for name, expected in (
-            ("x", "502: no available upstreams: no agent serves this endpoint now; start one, or check its name"),
+            (
+                "x",
+                "502: no available upstreams: no agent serves this endpoint now; start one, or check its name; "
+                "if the endpoint is private or belongs to a tenant, connect.token must be valid for it",
+            ),
             (
                 "e",
                 "502: upstream unreachable: the agent could not reach its service; "
