@@ -118,7 +118,9 @@ class OperatorsTests(ClusterTestCase):
         keys = {entry["key"]: entry["value"] for entry in entries(a)}
         self.assertEqual(keys["admin_addr"], f"127.0.0.1:{c.admin}")
         machine = machine_name()
-        self.assertRegex(keys["endpoint:e"], rf"^1 0 {re.escape(machine)}:\d+$" if machine else "^1 0$")
+        self.assertRegex(
+            keys["endpoint:e"], rf"^1 0 {re.escape(machine)}:\d+ +callers$" if machine else "^1 0 +callers$"
+        )
 
     def test_nodes_are_listed_by_status(self) -> None:
         a, b, c = self.start()

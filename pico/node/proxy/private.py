@@ -54,7 +54,8 @@ class PrivateUses:
             more_in, more_out = (splice.left.received, splice.right.received) if splice is not None else (0, 0)
             return exchange.bytes_in + more_in, exchange.bytes_out + more_out
 
-        self.opened(exchange, exchange.endpoint, _agent_of(exchange), caller, client, "upgrade", transferred)
+        if exchange.endpoint in self.keys:
+            self.opened(exchange, exchange.endpoint, _agent_of(exchange), caller, client, "upgrade", transferred)
 
     def finished(self, exchange: Exchange, caller: Caller, client: str) -> None:
         """Report the end of a request or an upgraded connection."""
