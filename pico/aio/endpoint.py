@@ -254,7 +254,7 @@ class Listener:
         if final and self._connected is not None and not self._connected.done():
             self._connected.set_exception(error)
             return
-        delay = self._plan.failed(refusal.status, refusal.retry_after, *self._now())
+        delay = self._plan.failed(refusal.status, refusal.retry_after, *self._now(), is_from_node=refusal.is_from_node)
         self._follow_plan()
         if final or self._plan.serving is Serving.NOTHING:
             self._warn(str(refusal), delay)

@@ -68,6 +68,11 @@ class DialError(PicoError):
         self.status = status
         self.retry_after = retry_after
 
+    @property
+    def is_from_node(self) -> bool:
+        """See :attr:`Refused.is_from_node`."""
+        return Refused(str(self), self.status).is_from_node
+
 
 class Stalled(DialError):
     """An address has accepted the TCP connection, but the TLS handshake or the proxy's response has timed out."""

@@ -203,15 +203,18 @@ class TunnelPlan:
         self._enter(State.WAITING, now + self._search.next_delay(jitter))
         return Placement.SHARED
 
-    def failed(self, status: int | None, retry_after: float, now: float, jitter: float) -> float:
+    def failed(
+        self, status: int | None, retry_after: float, now: float, jitter: float, *, is_from_node: bool = True
+    ) -> float:
         """Record that the attempt to connect has failed, and schedule the next attempt.
 
         :param status: the status of the HTTP response, if there was a response.
         :param retry_after: see :func:`pico.wire.backoff.retry_after`.
+        :param is_from_node: false for the page of a portal or filter, which may be gone at any moment.
         :return: the seconds until the next attempt.
         """
         delay = self._policy.after_refusal(status, retry_after, jitter)
-        if is_permanent(status) or status == 429:
+        if is_from_node and (is_permanent(status) or status == 429):
             # Waiting as long as the refusals have lasted doubles the delay. A limit may be reached only briefly.
             self._refused_since = min(self._refused_since, now)
             least = max(now - self._refused_since, 0.0 if status == 429 else self._refusals.first)

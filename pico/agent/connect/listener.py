@@ -268,7 +268,7 @@ class ReconnectingTunnel:
         if not isinstance(error, DialError):
             _log.failure("connecting a tunnel failed", failure)
             error = DialError("internal error")
-        delay = self._plan.failed(error.status, error.retry_after, *self._now())
+        delay = self._plan.failed(error.status, error.retry_after, *self._now(), is_from_node=error.is_from_node)
         self._follow_plan()
         serving = self._plan.serving
         if serving is not Serving.NOTHING:

@@ -94,6 +94,14 @@ class MeteredLineTests(SynchronousTestCase):
                     second_day = [each for each in times if DAY <= each < 2 * DAY]
                     self.assertLessEqual(45 * connections * len(second_day), DAY / interval)
 
+    def test_page_of_a_portal_does_not_prolong_the_delay(self):
+        plan, usual = (
+            TunnelPlan(ReconnectPolicy(Backoff()), refusal_delays(120, joined=True)),
+            ReconnectPolicy(Backoff()),
+        )
+        for now in (0, DAY):
+            self.assertEqual(plan.failed(403, 0.0, now, 0.0, is_from_node=False), usual.after_refusal(403, 0.0, 0.0))
+
     def test_delays_are_short_again_after_a_connection_or_an_outage(self):
         for recover in (methodcaller("connected", "n", (), DAY, 0.0), methodcaller("failed", None, 0.0, DAY, 0.0)):
             plan = TunnelPlan(ReconnectPolicy(Backoff()), refusal_delays(5, joined=False))
