@@ -163,10 +163,11 @@ def _pinned_name(parsed: _Parsed, config: AgentConfig | None) -> Sequence[str]:
     if parsed.name == "http" and parsed.params["endpoint"] is not None and parsed.params["addr"] is None:
         with suppress(ValueError):  # The service reports an invalid address.
             name = default_name(parse_service_of("http", str(parsed.params["endpoint"])))
-            if config is None or config.connect.token or config.connect.token_command:
+            path = (config.connect.identity or identity_path(os.environ)) if config else ""
+            if config is None or config.connect.token or config.connect.token_command or not path:
                 return [name]
             # Under sudo, the service gets root's identity if its user has none.
-            identity = read_identity(config.connect.identity or identity_path(os.environ), must_be_valid=False)
+            identity = read_identity(path, must_be_valid=False)
             return [] if config.connect.invitation and not identity.id else [default_endpoint(identity, name)]
     return []
 
