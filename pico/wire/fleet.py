@@ -16,6 +16,7 @@ from typing import Annotated, Final
 
 import msgspec
 
+from pico.wire.check_in import Instructions, Report
 from pico.wire.jwt import decode_segment
 
 #: The routes on the port for agents. Each takes POST with a JSON body.
@@ -139,6 +140,7 @@ class Proof(msgspec.Struct, frozen=True, kw_only=True):
     :ivar secret: the invitation's secret; only for joining.
     :ivar host: the name of the agent's machine.
     :ivar system: the operating system and processor, such as ``linux-arm64``.
+    :ivar report: ``None`` from an agent of 0.2.0.
     """
 
     database: _Short
@@ -149,6 +151,7 @@ class Proof(msgspec.Struct, frozen=True, kw_only=True):
     host: _Short = ""
     system: _Short = ""
     version: _Short = ""
+    report: Report | None = None
 
     def __repr__(self) -> str:
         return "<proof>"
@@ -169,6 +172,8 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True):
     :ivar ca: the DER certificates of the private CAs to trust from now on; empty for the system's CAs if ``url`` is
         set, and for no change otherwise.
     :ivar ephemeral: whether the fleet forgets the agent when it has been offline for a while.
+    :ivar instructions: only for an agent whose report has a revision. Without them, as from a node of 0.2.0, the agent
+        keeps its stored instructions.
     """
 
     id: str
@@ -180,6 +185,7 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True):
     url: str = ""
     ca: list[bytes] = []
     ephemeral: bool = False
+    instructions: Instructions | None = None
 
     def __repr__(self) -> str:
         return f"<grant for {self.id}>"

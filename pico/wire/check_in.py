@@ -1,0 +1,171 @@
+"""The report that an agent sends when it renews its token, and the instructions that it gets in return.
+
+This module does no I/O. ``docs/internals/fleet.md`` describes the exchange. Instructions are a desired state, so one
+check-in brings any agent up to date. Both sides ignore fields that they do not know, and neither trusts the other: the
+agent checks instructions against its own limits, and the node keeps reports as bounded text.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+import msgspec
+
+#: The capability of a process that follows instructions. The node sends it :data:`REVISION` notices. With this
+#: capability, a tunnel may be requested without an endpoint; such a *control tunnel* carries only pings and notices.
+CHECK_IN: Final = "check-in"
+
+#: The beginning of the notice with the revision of an agent's instructions. A node sends it when a tunnel opens and
+#: when the revision changes, and the agent checks in if it has another revision.
+REVISION: Final = "revision: "
+
+#: The capability of a tunnel whose endpoint only clients with a token may reach, whatever the agent's token says.
+PRIVATE: Final = "private"
+
+#: The request header with :attr:`ManagedService.expires`. The node closes the tunnel at that time, and then refuses it
+#: with status 410.
+EXPIRES_HEADER: Final = b"x-pico-expires"
+
+#: Ends the path of a tunnel that is private or expires. A node that would ignore either responds with 404.
+RESTRICTED_SUFFIX: Final = "/restricted"
+
+#: The capability of a tunnel on which the agent says whether its service was last seen to work, with these notices.
+#: The reason follows :data:`SERVICE_FAILS`. Unlike a failed health check, it does not stop requests.
+SERVICE_STATE: Final = "service-state"
+SERVICE_WORKS: Final = "service works"
+SERVICE_FAILS: Final = "service fails: "
+
+#: The maximum number of one agent's managed services, and their maximum size together, as JSON.
+MAX_SERVICES: Final = 32
+MAX_SERVICES_BYTES: Final = 6000
+
+#: The maximum size of a report as JSON. With it, the request stays within what nodes of 0.2.0 accept.
+MAX_REPORT_BYTES: Final = 14_000
+
+#: The maximum number of an agent's targets.
+MAX_TARGETS: Final = 64
+
+#: The states of a service in a report. A service is *refused* if the agent's limits or listeners forbid it, and has
+#: *failed* if it is allowed but has no tunnel.
+APPLIED: Final = "applied"
+REFUSED: Final = "refused"
+FAILED: Final = "failed"
+
+Text = Annotated[str, msgspec.Meta(max_length=255)]
+_Number = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
+
+
+class ManagedService(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A service that an operator has asked an agent to expose.
+
+    :ivar address: a URL with the scheme http, https, tcp or udp, such as ``tcp://10.0.5.7:5432``.
+    :ivar expires: when the service closes, in seconds since the epoch on the nodes' clocks; 0 for never.
+    :ivar host: the ``Host`` header that an HTTP service gets, as in a listener's setting of that name.
+    :ivar insecure: whether the certificate of an HTTPS service is accepted without verification.
+    :ivar legacy_tls: whether an HTTPS service may use obsolete protocol versions and ciphers.
+    :ivar max_conns: the maximum number of connections to an HTTP service; 0 for any number.
+    :ivar by: the subject of the operator's token.
+    """
+
+    endpoint: Text
+    address: Text
+    public: bool = False
+    expires: _Number = 0
+    host: Text = ""
+    insecure: bool = False
+    legacy_tls: bool = False
+    max_conns: _Number = 0
+    by: Text = ""
+
+
+class CheckRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Asks an agent to test its services once, or else one address, which is a URL like a service's."""
+
+    id: Text
+    address: Text = ""
+    by: Text = ""
+
+
+class Instructions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What the operators want of an agent.
+
+    :ivar revision: grows with each change. An agent refuses a revision below the one that it has stored.
+    :ivar now: the time on the node's clock, which lets an agent with a wrong clock close a service on time.
+    :ivar by: the subject of the operator who last changed the services.
+    """
+
+    revision: _Number
+    now: float = 0.0
+    by: Text = ""
+    services: Annotated[tuple[ManagedService, ...], msgspec.Meta(max_length=MAX_SERVICES)] = ()
+    check: CheckRequest | None = None
+
+
+class ServiceReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What has become of a service in an agent's stored instructions.
+
+    :ivar service: the service as the agent got it. After a restore, this is how the database learns it again.
+    :ivar state: :data:`APPLIED`, :data:`REFUSED` or :data:`FAILED`.
+    :ivar problem: why the service is not applied. For a refusal, it completes a sentence that begins with the agent's
+        name, such as ``does not allow 10.0.9.9:445``.
+    """
+
+    service: ManagedService
+    state: Text
+    problem: Text = ""
+
+
+class CheckResult(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The result of testing one address. It has no content of the service.
+
+    :ivar endpoint: empty for the address of a :class:`CheckRequest`.
+    :ivar step: the last step that was tried: ``limits``, ``name``, ``connection``, ``tls`` or ``http``.
+    :ivar problem: why that step failed; empty if it succeeded.
+    :ivar status: the HTTP status; 0 if there is none.
+    :ivar last_worked: seconds since the service was last seen to work; ``None`` if the agent has never seen that.
+    """
+
+    endpoint: Text = ""
+    address: Text
+    step: Text
+    problem: Text = ""
+    status: _Number = 0
+    milliseconds: _Number = 0
+    last_worked: _Number | None = None
+
+
+class Diagnosis(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The response to a :class:`CheckRequest`.
+
+    :ivar proxy: the host and port of the proxy through which the agent reaches the nodes; empty without one.
+    :ivar clock_error: the seconds by which the agent's clock is ahead of the node's.
+    :ivar rtt_ms: the round-trip time of a tunnel.
+    :ivar warnings: the agent's most recent warnings, the oldest first.
+    :ivar omitted: the number of results that did not fit into the report.
+    """
+
+    id: Text
+    results: Annotated[tuple[CheckResult, ...], msgspec.Meta(max_length=100)] = ()
+    proxy: Text = ""
+    clock_error: float = 0.0
+    rtt_ms: float | None = None
+    warnings: Annotated[tuple[Text, ...], msgspec.Meta(max_length=10)] = ()
+    omitted: _Number = 0
+
+
+class Report(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What an agent says about itself. The node writes it only when it has changed, so it has nothing that changes by
+    itself, such as the time.
+
+    :ivar url: the address that the agent dials.
+    :ivar revision: the revision of the stored instructions, which is 0 before the first. It is ``None`` if this process
+        does not follow instructions, and the node then ignores the fields below.
+    :ivar targets: the customer's limits, as the customer wrote them.
+    :ivar diagnosis: the response to the latest request for a check.
+    """
+
+    url: Text = ""
+    revision: _Number | None = None
+    targets: Annotated[tuple[Text, ...], msgspec.Meta(max_length=MAX_TARGETS)] = ()
+    services: Annotated[tuple[ServiceReport, ...], msgspec.Meta(max_length=MAX_SERVICES)] = ()
+    diagnosis: Diagnosis | None = None
