@@ -51,6 +51,15 @@ APPLIED: Final = "applied"
 REFUSED: Final = "refused"
 FAILED: Final = "failed"
 
+#: The states through which an update passes until it is applied, refused or has failed. An agent is *waiting* for its
+#: update window, or to try again after a temporary problem.
+WAITING: Final = "waiting"
+DOWNLOADING: Final = "downloading"
+ON_TRIAL: Final = "on trial"
+
+#: The maximum number of an agent's update keys.
+MAX_UPDATE_KEYS: Final = 8
+
 Text = Annotated[str, msgspec.Meta(max_length=255)]
 _Number = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 
@@ -86,6 +95,17 @@ class CheckRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     by: Text = ""
 
 
+class UpdateRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Asks an agent to run a version. Without a request, an agent stays on its version, and abandons an update.
+
+    :ivar attempt: an ID. After a refusal or a failure, the agent tries again only when the ID or the version changes.
+    """
+
+    version: Text
+    attempt: Text
+    by: Text = ""
+
+
 class Instructions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What the operators want of an agent.
 
@@ -99,6 +119,7 @@ class Instructions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     by: Text = ""
     services: Annotated[tuple[ManagedService, ...], msgspec.Meta(max_length=MAX_SERVICES)] = ()
     check: CheckRequest | None = None
+    update: UpdateRequest | None = None
 
 
 class ServiceReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -153,11 +174,37 @@ class Diagnosis(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     omitted: _Number = 0
 
 
+class UpdateReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Whether an agent can update itself, and what has become of the latest :class:`UpdateRequest`.
+
+    :ivar unable: why the agent cannot update itself, which completes a sentence that begins with the agent's name,
+        such as ``has no update key`` or ``was installed with pip``; empty if it can.
+    :ivar keys: the fingerprints of the update keys.
+    :ivar installed: the installed version, below which the agent never goes. The running version is in the proof.
+    :ivar previous: the only version below the running one to which the agent goes back; empty if there is none.
+    :ivar version: the request's version; empty before the first request.
+    :ivar attempt: the request's ID.
+    :ivar state: :data:`WAITING`, :data:`DOWNLOADING`, :data:`ON_TRIAL`, :data:`APPLIED`, :data:`REFUSED` or
+        :data:`FAILED`. An applied update still fails if the version keeps crashing.
+    :ivar problem: why the update waits, was refused or has failed.
+    """
+
+    unable: Text = ""
+    keys: Annotated[tuple[Text, ...], msgspec.Meta(max_length=MAX_UPDATE_KEYS)] = ()
+    installed: Text = ""
+    previous: Text = ""
+    version: Text = ""
+    attempt: Text = ""
+    state: Text = ""
+    problem: Text = ""
+
+
 class Report(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What an agent says about itself. The node writes it only when it has changed, so it has nothing that changes by
     itself, such as the time.
 
     :ivar url: the address that the agent dials.
+    :ivar update: sent by every agent, whether or not it follows instructions.
     :ivar revision: the revision of the stored instructions, which is 0 before the first. It is ``None`` if this process
         does not follow instructions, and the node then ignores the fields below.
     :ivar targets: the customer's limits, as the customer wrote them.
@@ -165,6 +212,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """
 
     url: Text = ""
+    update: UpdateReport | None = None
     revision: _Number | None = None
     targets: Annotated[tuple[Text, ...], msgspec.Meta(max_length=MAX_TARGETS)] = ()
     services: Annotated[tuple[ServiceReport, ...], msgspec.Meta(max_length=MAX_SERVICES)] = ()
