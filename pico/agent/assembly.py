@@ -34,9 +34,9 @@ from pico.agent.connect.dialer import (
     make_agent_token,
     make_dialers,
 )
-from pico.agent.connect.listener import Listener
+from pico.agent.connect.listener import Listener, Watcher
 from pico.agent.connect.settings import keep_private
-from pico.agent.connect.token import RenewingToken
+from pico.agent.connect.token import FleetToken, RenewingToken
 from pico.agent.connector import ServiceConnector, make_service_endpoint
 from pico.agent.endpoint_set import Endpoint, EndpointSet, LocalService, StreamServer
 from pico.agent.endpoints import EndpointStatus
@@ -155,6 +155,10 @@ def make_agent(
         return factory.make(listener, local.get(listener.endpoint_id))
 
     agent = AgentService(EndpointSet([*map(make, config.listeners)], make, runtime.deadlines, config.grace_period))
+    if isinstance(factory.token, FleetToken):
+        from pico.agent.connect.check_in import CheckIn  # Only agents of a fleet need it.
+
+        agent.check_in = CheckIn(factory.token, factory.make_control, runtime.clock, runtime.time_of_day)
     if observers.inspector is not None:
         _add_inspector(agent, observers.inspector, config.connect.tenant_id)
     if config.server.enabled:
@@ -246,7 +250,7 @@ class EndpointFactory:
         self._runtime = runtime
         self._state = state
         self._wait_for_folders = wait_for_folders
-        self._token = dial.token or make_agent_token(
+        self.token = dial.token or make_agent_token(
             config.connect,
             dial.token_file,
             dial.environment,
@@ -299,12 +303,26 @@ class EndpointFactory:
             check=check,
         )
 
+    def make_control(self, watcher: Watcher) -> Listener:
+        """Create the listener of a control tunnel, which has no endpoint and accepts no streams."""
+        runtime, connect = self._runtime, self._config.connect
+        nodes = self._dialers_for(ListenerConfig(endpoint_id="", addr=""))
+        return Listener(
+            "",
+            dialer=RoundRobinDialer(nodes, clock=runtime.clock, first=runtime.rng.randrange(len(nodes))),
+            clock=runtime.clock,
+            on_stream=lambda stream: stream.abortConnection(),
+            watcher=watcher,
+            rng=runtime.rng,
+            refusals=refusal_delays(connect.keepalive_interval, joined=True),
+        )
+
     def _dialers_for(self, config: ListenerConfig) -> Sequence[Dialer]:
         key = config.protocol, bool(config.rules), config.is_protected
         if key not in self._dialers:
             self._dialers[key] = make_dialers(
                 self._config.connect,
-                self._token,
+                self.token,
                 self._dial.environment,
                 machine=self._dial.machine,
                 protocol=config.protocol if config.protocol in PROTOCOLS else "",

@@ -10,6 +10,7 @@ from twisted.internet.defer import Deferred, gatherResults, maybeDeferred
 from pico.agent.endpoint_set import EndpointSet
 
 if TYPE_CHECKING:
+    from pico.agent.connect.check_in import CheckIn
     from pico.agent.inspector.service import Inspector
     from pico.agent.port import AgentPort
 
@@ -26,6 +27,8 @@ class AgentService(Service):
         self.inspector: Inspector | None = None
         #: Changes the listeners while the agent runs. It is started after the endpoints, and stopped before them.
         self.source: Service | None = None
+        #: Follows the fleet's instructions once it has a part; ``None`` for an agent without an identity.
+        self.check_in: CheckIn | None = None
 
     @property
     def ready(self) -> bool:
@@ -49,6 +52,8 @@ class AgentService(Service):
     def startService(self) -> None:
         self._open_port()
         Service.startService(self)
+        if self.check_in is not None:
+            self.check_in.startService()
         self.endpoints.start()
         if self.source is not None:
             self.source.startService()
@@ -72,7 +77,7 @@ class AgentService(Service):
             closing = [self.port.close()] if self.port is not None else []
             return gatherResults([*closing, *(service.stop() for service in services)]).addCallback(lambda _: None)
 
-        stopping = [maybeDeferred(self.source.stopService)] if self.source is not None else []
+        stopping = [maybeDeferred(each.stopService) for each in (self.source, self.check_in) if each is not None]
         stopping.append(self.endpoints.stop())
         if self.inspector is not None:
             # An agent that takes the place of this one needs the port.

@@ -305,6 +305,29 @@ def locked(directory: Path) -> Iterator[None]:
             os.close(descriptor)
 
 
+def try_lock(path: Path) -> int | None:
+    """Lock a file, which is created if necessary, until the returned descriptor is closed or the process ends.
+
+    :return: ``None`` if another process holds the lock.
+    :raises OSError: the file cannot be used.
+    """
+    _make_directory(path.parent)
+    with suppress(FileExistsError), os.fdopen(create_private(path), "wb") as file:
+        _give_to_owner(file.fileno(), path.parent)
+    descriptor = os.open(path, os.O_RDWR)
+    try:
+        if sys.platform == "win32":
+            msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
+        else:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError as error:
+        os.close(descriptor)
+        if isinstance(error, BlockingIOError | PermissionError):
+            return None
+        raise
+    return descriptor
+
+
 def _wait_for(lock: Callable[[], object]) -> None:
     deadline = time.monotonic() + _LOCK_TIMEOUT
     while True:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import os
+import re
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from hashlib import sha256
@@ -50,6 +51,7 @@ from pico.tunnel.handshake import (
 )
 from pico.tunnel.session import TunnelSession, TunnelSettings
 from pico.tunnel.stream import TunnelStream
+from pico.wire.check_in import CHECK_IN, REVISION
 from pico.wire.fleet import RENEW_NOW, WAIT
 from pico.wire.websocket.connection import ByteStream
 from pico.wire.yamux.session import Role
@@ -66,6 +68,9 @@ ATTEMPT_DELAY = 1.5
 _NOT_PERMITTED = "401: endpoint not permitted"
 
 _NO_STANDBY = "this node is too old for standby agents, or is a Piko server; update it"
+_NO_CONTROL = "this node is too old to manage agents; update it"
+
+_REVISION = re.compile(REVISION + "([0-9]{1,16})")
 
 
 @accept_former_attributes
@@ -272,8 +277,9 @@ class Dialer:
         try:
             tunnel = await self._try(other, endpoint, user)
         except DialError as error:
-            if error.status == 404 and STANDBY in self._offered:
-                raise DialError(f"{not_found}; if the URL is right, {_NO_STANDBY}", 404) from None
+            too_old = _NO_STANDBY if STANDBY in self._offered else "" if endpoint else _NO_CONTROL
+            if error.status == 404 and too_old:
+                raise DialError(f"{not_found}; if the URL is right, {too_old}", 404) from None
             if error.status == 404:
                 raise not_found from None
             self._paths = (other, first)
@@ -287,8 +293,10 @@ class Dialer:
 
         offered, token = self._offered, self._settings.token
         target = path + quote(endpoint, safe="") + (STANDBY_SUFFIX if STANDBY in offered else "")
-        waits = {WAIT} if isinstance(token, FleetToken) and token.can_wait else set()
-        tunnel = await self._client.request(target, offered | waits, start, lines=self._lines)
+        if isinstance(token, FleetToken):
+            offered |= {WAIT} if token.can_wait and endpoint else set()
+            offered |= {CHECK_IN} if token.follower is not None else set()
+        tunnel = await self._client.request(target, offered, start, lines=self._lines)
         if WAIT in tunnel.capabilities and isinstance(token, FleetToken):
             token.wait(endpoint, tunnel.session)
             raise DialError(_NOT_PERMITTED, 401)
@@ -309,6 +317,9 @@ class Dialer:
             if isinstance(self._settings.token, FleetToken):
                 self._settings.token.waiting_ended(session)
 
+        def stop_waiting() -> None:
+            self.clock.callLater(0, session.close)
+
         waits = WAIT in accepted.capabilities
         session = TunnelSession(
             Role.CLIENT,
@@ -316,7 +327,7 @@ class Dialer:
             turn=self._turn,
             settings=self._settings.tunnel,
             on_stream=None if waits else user.stream_opened,
-            on_going_away=(lambda: None) if waits else user.node_leaves,
+            on_going_away=stop_waiting if waits else user.node_leaves,
             on_closed=waiting_ended if waits else user.tunnel_closed,
         )
         session.capabilities = accepted.capabilities
@@ -331,11 +342,14 @@ class Dialer:
         )
 
         def report_notice(text: bytes) -> None:
-            notice = text.decode("utf-8", "replace")
+            notice, token = text.decode("utf-8", "replace"), self._settings.token
             if notice.startswith(NO_REQUESTS) and isinstance(user, ProtectionObserver):
                 user.endpoint_protected()
-            elif notice == RENEW_NOW and isinstance(self._settings.token, FleetToken):
-                self._settings.token.renew_now()
+            elif notice == RENEW_NOW and isinstance(token, FleetToken):
+                token.renew_now()
+            elif revision := _REVISION.fullmatch(notice):
+                if isinstance(token, FleetToken) and token.follower is not None:
+                    token.follower.revision_announced(int(revision[1]))
             elif self._notices.is_new(endpoint, notice):
                 self._report(endpoint, shown(notice))
 

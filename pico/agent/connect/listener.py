@@ -119,6 +119,8 @@ class ReconnectingTunnel:
         self._timer: IDelayedCall | None = None
         #: The reason why the service is down; empty while the service works.
         self._problem = ""
+        #: Whether the latest attempt got an HTTP response other than a tunnel.
+        self._was_refused = False
         #: Former tunnels that still have streams.
         self._draining: dict[_Link, SessionDrain] = {}
         self._stopped: Waiters[None] = Waiters()
@@ -127,6 +129,11 @@ class ReconnectingTunnel:
     def tunnel(self) -> Tunnel | None:
         """The tunnel, if it is connected."""
         return self._link.tunnel if self._link is not None else None
+
+    @property
+    def is_connecting(self) -> bool:
+        """Whether the tunnel is about to be connected, or else would be if a node could be reached."""
+        return self.tunnel is None and self._plan.state is not State.STOPPED and not self._was_refused
 
     def start(self) -> None:
         """Connect now, unless started already."""
@@ -212,6 +219,7 @@ class ReconnectingTunnel:
         """Start or cancel the reconnect timer and the connection attempt, to match what the reconnect state machine
         (``TunnelPlan``) currently asks for.
         """
+        self._listener._tunnels_changed()
         timer, self._timer = self._timer, None
         if timer is not None:
             timer.cancel()
@@ -239,6 +247,7 @@ class ReconnectingTunnel:
             tunnel.session.close()
             return
         self._attempt = None
+        self._was_refused = False
         link.tunnel = tunnel
         if link.new_token:
             link.extend(link.new_token)
@@ -268,6 +277,7 @@ class ReconnectingTunnel:
         if not isinstance(error, DialError):
             _log.failure("connecting a tunnel failed", failure)
             error = DialError("internal error")
+        self._was_refused = error.status is not None
         delay = self._plan.failed(error.status, error.retry_after, *self._now(), is_from_node=error.is_from_node)
         self._follow_plan()
         serving = self._plan.serving
@@ -362,7 +372,8 @@ class Listener:
         self._refusals = refusals
         self._rng = rng or random.Random()
         self._tokens = dialer.tokens()
-        self._member = next((token.member for token in self._tokens if isinstance(token, FleetToken)), None)
+        self._fleet = next((token for token in self._tokens if isinstance(token, FleetToken)), None)
+        self._member = self._fleet.member if self._fleet is not None else None
         self._moves = self._member.moves if self._member is not None else 0
         self._watcher = watcher
         self._tunnels = [ReconnectingTunnel(self, reconnect_policy()) for _ in range(connections)]
@@ -382,8 +393,20 @@ class Listener:
         """Whether a tunnel is connected."""
         return any(each.tunnel is not None for each in self._tunnels)
 
+    @property
+    def is_connecting(self) -> bool:
+        """See :attr:`ReconnectingTunnel.is_connecting`."""
+        return any(each.is_connecting for each in self._tunnels)
+
+    def replace(self) -> None:
+        """Replace the tunnels soon, without losing a request."""
+        for each in self._tunnels:
+            each.replace()
+
     def start(self) -> None:
         """Connect all tunnels."""
+        if self._fleet is not None:
+            self._fleet.listeners[self] = None
         for token in self._tokens:
             token.watch(self._renew)
         for each in self._tunnels:
@@ -408,6 +431,8 @@ class Listener:
         :param grace: seconds after which streams that are still open are cut.
         :return: fires when no tunnel is left.
         """
+        if self._fleet is not None:
+            self._fleet.listeners.pop(self, None)
         for token in self._tokens:
             token.unwatch(self._renew)
         return gatherResults([each.stop(grace) for each in self._tunnels]).addCallback(lambda _: None)
@@ -426,6 +451,10 @@ class Listener:
                 each.replace()
         if member is not None:
             self._moves = member.moves
+
+    def _tunnels_changed(self) -> None:
+        if self._fleet is not None and self._fleet.follower is not None:
+            self._fleet.follower.tunnels_changed()
 
     def _nodes(self, but: ReconnectingTunnel) -> Collection[str]:
         """Return the node IDs of all connected tunnels except ``but``."""

@@ -18,7 +18,7 @@ import os
 import random
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final, Protocol, TypeVar
 
 import attrs
 import msgspec
@@ -36,6 +36,7 @@ from pico.config.agent import Connect
 from pico.errors import ConfigError, PicoError
 from pico.tunnel.handshake import DialError, is_valid_header_value, shown
 from pico.wire.backoff import is_permanent
+from pico.wire.check_in import MAX_REPORT_BYTES, Report
 from pico.wire.fleet import (
     CHALLENGE_PATH,
     JOIN_PATH,
@@ -69,6 +70,16 @@ class Reports:
 
     info: Callable[[str], object] = lambda text: None
     warn: Callable[[str], object] = lambda text: None
+
+
+class Reporter(Protocol):
+    """Turns the renewals of a process that follows instructions into check-ins."""
+
+    def report(self, agent: str) -> Report:
+        """Return the report for the agent with this ID, which is empty for a join."""
+
+    def granted(self, grant: Grant) -> None:
+        """Take the response to that report. The new token is already in use."""
 
 
 class Member:
@@ -106,6 +117,7 @@ class Member:
         self.moves = 0
         self.plan = RenewalPlan(now(), jitter(), refusal_delays(connect.keepalive_interval, joined=True).longest)
         self.unsaved = ""
+        self.reporter: Reporter | None = None
 
     def check_invitation(self) -> None:
         """Raise :class:`ConfigError` if the agent has joined another fleet than the invitation's."""
@@ -240,6 +252,8 @@ class Member:
         if identity.id != self.identity.id:
             self._reports.info(f"joined {parse_node_url(connect.url[0]).text} as {identity.full_name}")
         self._save(identity, joined=bool(secret))
+        if self.reporter is not None:
+            self.reporter.granted(grant)
         url = grant.url if grant.url and connect.follows_fleet else identity.url
         ca = tuple(grant.ca) if grant.url or grant.ca else identity.ca
         if (url, ca) != (identity.url, identity.ca):
@@ -258,6 +272,8 @@ class Member:
             return
         self._reports.info(f"the agent uses the fleet's new {what} from now on")
         self._save(self._granted(identity, grant, connect))
+        if self.reporter is not None:
+            self.reporter.granted(grant)
 
     def _granted(self, identity: Identity, grant: Grant, connect: Connect) -> Identity:
         """Return the identity with the content of a node's response."""
@@ -282,20 +298,22 @@ class Member:
         :return: the identity, with a new key if it had none, and the node's response.
         """
         *first, last = connect.url
+        dialled = parse_node_url(connect.url[0]).text[:255]
         for url in first:
             try:
                 quick = replace(connect, url=(url,), timeout=min(connect.timeout, SLOW_NODE_TIMEOUT))
-                return await self._ask(identity, quick, secret)
+                return await self._ask(identity, quick, secret, dialled)
             except DialError as error:
                 if is_permanent(error.status):
                     raise
-        return await self._ask(identity, replace(connect, url=(last,)), secret)
+        return await self._ask(identity, replace(connect, url=(last,)), secret, dialled)
 
-    async def _ask(self, identity: Identity, connect: Connect, secret: str) -> tuple[Identity, Grant]:
+    async def _ask(self, identity: Identity, connect: Connect, secret: str, dialled: str) -> tuple[Identity, Grant]:
         challenge = _decode(await self._send(connect, CHALLENGE_PATH, b""), Challenge).challenge
         if not identity.key and self._invitation is not None:
             identity = replace(identity, key=self._next_key(self._invitation))
         key = Ed25519PrivateKey.from_private_bytes(identity.key)
+        report = self.reporter.report("" if secret else identity.id) if self.reporter is not None else Report()
         proof = Proof(
             database=identity.database,
             key=encode(key.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)),
@@ -305,6 +323,7 @@ class Member:
             host=host_name(),
             system=system_name(),
             version=__version__,
+            report=shortened(replace(report, url=dialled)),
         )
         try:
             body = await self._send(connect, JOIN_PATH if secret else TOKEN_PATH, msgspec.json.encode(proof))
@@ -367,6 +386,25 @@ class Member:
             self.unsaved = ""
             if self._file.content is not None and self._file.content.key == identity.key:
                 self._stored = self._file.content
+
+
+def shortened(report: Report) -> Report:
+    """Return a report of at most :data:`~pico.wire.check_in.MAX_REPORT_BYTES`. It still lists every service."""
+    while len(msgspec.json.encode(report)) > MAX_REPORT_BYTES:
+        diagnosis, longest = report.diagnosis, max((len(each.problem) for each in report.services), default=0)
+        if diagnosis is not None and diagnosis.warnings:
+            report = replace(report, diagnosis=replace(diagnosis, warnings=diagnosis.warnings[1:]))
+        elif diagnosis is not None and diagnosis.results and longest < 64:
+            diagnosis = replace(diagnosis, results=diagnosis.results[:-1], omitted=diagnosis.omitted + 1)
+            report = replace(report, diagnosis=diagnosis)
+        elif longest:
+            services = tuple(replace(each, problem=each.problem[: longest // 2]) for each in report.services)
+            report = replace(report, services=services)
+        elif report.targets:
+            report = replace(report, targets=report.targets[:-1])
+        else:
+            break
+    return report
 
 
 def _decode(body: bytes, kind: type[_T]) -> _T:

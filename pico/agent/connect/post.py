@@ -12,13 +12,15 @@ from pico.net.http.headers import header_value
 from pico.tunnel.handshake import STALLED, Refused, describe_page, error_message, shown
 from pico.wire.backoff import is_permanent, retry_after
 from pico.wire.events import Failed
-from pico.wire.fleet import MAX_SIZE
 from pico.wire.http1.client import ClientConnection
 from pico.wire.http1.events import Data, EndOfMessage, Event, ResponseHead
 from pico.wire.http1.headers import HeaderCache
 
 #: The statuses with which a node refuses a proof. A 401 means that the challenge was too old.
 _REFUSALS: Final = frozenset({400, 401, 403, 409, 410})
+
+#: The maximum size of a response's body, in bytes.
+MAX_RESPONSE: Final = 65_536
 
 
 _Result = TypeVar("_Result", covariant=True)
@@ -80,7 +82,7 @@ class Post:
                 self._head = event
             elif isinstance(event, Data):
                 self._body += event.data
-                if len(self._body) > MAX_SIZE:
+                if len(self._body) > MAX_RESPONSE:
                     if self._head is not None and not self._is_json:
                         return self._refused(self._head)
                     return Refused("its response is too large")

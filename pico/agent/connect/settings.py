@@ -254,7 +254,7 @@ def with_identity(
     """
     connect, copies = loaded.config.connect, environment.get("CREDENTIALS_DIRECTORY", "")
     path = os.path.abspath(connect.identity) if connect.identity else identity_path(environment)
-    keep_private([path, f"{path}.former"] if path else [])
+    keep_private([path, f"{path}.former", f"{path}.instructions", f"{path}.lock"] if path else [])
     credential = os.path.join(copies, IDENTITY_CREDENTIAL)
     # A unit passes a line break if there is no identity.
     is_passed = bool(copies) and os.path.isfile(credential) and os.path.getsize(credential) > 1

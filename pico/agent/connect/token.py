@@ -6,10 +6,10 @@ from __future__ import annotations
 
 import random
 import time
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from math import inf
-from typing import Any
+from typing import Any, Protocol
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -180,6 +180,37 @@ class RenewingToken:
             )
 
 
+class _HasCapabilities(Protocol):
+    @property
+    def capabilities(self) -> frozenset[str]: ...
+
+
+class TunnelOwner(Protocol):
+    """The part of :class:`pico.agent.connect.listener.Listener` that a :class:`Follower` uses."""
+
+    @property
+    def tunnels(self) -> Sequence[_HasCapabilities]: ...
+    @property
+    def is_connecting(self) -> bool: ...
+    def replace(self) -> None: ...
+
+
+class Follower(Protocol):
+    """Decides when a process that follows instructions checks in; see :mod:`pico.agent.connect.check_in`."""
+
+    def revision_announced(self, revision: int) -> None:
+        """Called when a node names the revision of the agent's instructions."""
+
+    def tunnels_changed(self) -> None:
+        """Called when a tunnel that uses the token may have connected, failed or ended."""
+
+    def next_check_in(self) -> float:
+        """Return when to renew the token at the latest; may be infinite."""
+
+    def begin(self) -> None:
+        """Called when a renewal begins, for whatever reason."""
+
+
 class FleetToken(RenewingToken):
     """The token of an agent that has joined a fleet. Open tunnels get each new token, instead of being replaced.
 
@@ -188,6 +219,8 @@ class FleetToken(RenewingToken):
     :ivar waiting: the connection over which a node announces new permissions; see :meth:`wait`.
     :ivar refused: the endpoints that the token does not permit, which are not dialled while that connection is open.
     :ivar on_change: is called when there is a new token, before the tunnels get it. The agent may have a new name.
+    :ivar follower: is set while this process follows the fleet's instructions.
+    :ivar listeners: the running listeners that use the token.
     """
 
     def __init__(self, member: Member, clock: IReactorTime, environment: Mapping[str, str]) -> None:
@@ -195,6 +228,8 @@ class FleetToken(RenewingToken):
         self.member = member
         self.environment = environment
         self.on_change: Callable[[], None] = lambda: None
+        self.follower: Follower | None = None
+        self.listeners: dict[TunnelOwner, None] = {}
         self.waiting: TunnelSession | None = None
         self.refused: set[str] = set()
         self._backoff = Backoff(maximum=_STEADY)
@@ -215,6 +250,10 @@ class FleetToken(RenewingToken):
     def renew_now(self) -> None:
         """Renew the token, because a node has asked for that."""
         self.member.plan.renew_now(self._clock.seconds())
+        self._schedule()
+
+    def reschedule(self) -> None:
+        """Ask the follower again when to check in."""
         self._schedule()
 
     @property
@@ -257,9 +296,14 @@ class FleetToken(RenewingToken):
         super()._notify()
 
     def _next_read(self) -> float:
-        return max(0.0, self.member.plan.deadline - self._clock.seconds()) if self._reading is None else inf
+        if self._reading is not None:
+            return inf
+        deadline = min(self.member.plan.deadline, self.follower.next_check_in() if self.follower is not None else inf)
+        return max(0.0, deadline - self._clock.seconds())
 
     async def _read_again(self) -> None:
+        if self.follower is not None:
+            self.follower.begin()
         try:
             await self.member.refresh()
         finally:

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.post import Answered, Post
+from pico.agent.connect.post import MAX_RESPONSE, Answered, Post
 from pico.config.addresses import parse_node_url
 from pico.tunnel.handshake import Refused
-from pico.wire.fleet import MAX_SIZE
 from tests.tunnel.test_handshake import OTHER
 
 _ERROR = b'{"error": "no", "detail": "a\\u001b[2Jreason"}'
@@ -40,7 +39,7 @@ class PostTests(SynchronousTestCase):
                 self.assertEqual((post.receive_data(data[:cut]), post.receive_data(data[cut:])), (None, expected))
 
     def test_old_node_and_large_or_truncated_responses_are_temporary_failures(self):
-        for data in (response(404, _ERROR), response(200, b"x" * (MAX_SIZE + 1)), response(200, b"{}")[:-1], b"x"):
+        for data in (response(404, _ERROR), response(200, b"x" * (MAX_RESPONSE + 1)), response(200, b"{}")[:-1], b"x"):
             post = self.post()
             outcome = post.receive_data(data) or post.receive_eof()
             self.assertEqual((type(outcome), outcome.status), (Refused, None))
