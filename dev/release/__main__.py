@@ -15,7 +15,8 @@ from pathlib import Path
 from unittest import SkipTest
 
 from dev.release import checks, install
-from dev.release.build import Builder, write_checksums
+from dev.release.build import Builder
+from dev.release.checksums import write_checksums
 from dev.release.steps import Interpreter, ReleaseError, announce, find_interpreters
 from pico import __version__
 from tests.system.processes import ROOT

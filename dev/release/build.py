@@ -6,7 +6,6 @@ which proves that it is complete. The image is built by ``make image`` in the cl
 
 from __future__ import annotations
 
-import hashlib
 import json
 import os
 import shutil
@@ -113,12 +112,3 @@ class Builder:
         if len(found) != 1:
             raise ReleaseError(f"expected one file {pattern} in {self._dist}, but found {len(found)}")
         return found[0]
-
-
-def write_checksums(folder: Path) -> None:
-    """Write ``SHA256SUMS``, which ``sha256sum --check`` reads."""
-    target, lines = folder / "SHA256SUMS", []
-    for path in sorted(set(folder.iterdir()) - {target}):
-        with path.open("rb") as file:
-            lines.append(f"{hashlib.file_digest(file, 'sha256').hexdigest()}  {path.name}\n")
-    target.write_text("".join(lines), encoding="utf-8")

@@ -28,6 +28,7 @@ from pathlib import Path
 
 import attrs
 
+from dev.release.checksums import write_checksums, write_manifest
 from dev.release.steps import ReleaseError, announce, run
 from pico import __version__
 from pico.base.standalone import PACKAGES
@@ -294,7 +295,7 @@ def _write_archive(folder: Path, path: Path) -> Path:
 
 
 def build_all(source: Path, dist: Path, names: Iterable[str] = RELEASED, *, compiled: bool = True) -> list[Path]:
-    """Write the archives of some platforms, and the scripts that install them."""
+    """Write the archives of some platforms, the scripts that install them, and ``release.json``."""
     dist.mkdir(parents=True, exist_ok=True)
     archives = []
     with tempfile.TemporaryDirectory(prefix="pico-standalone-") as scratch:
@@ -304,12 +305,11 @@ def build_all(source: Path, dist: Path, names: Iterable[str] = RELEASED, *, comp
             archives.append(builder.build(PLATFORMS[name], dist, compiled=compiled))
     for script in ("install.sh", "install.ps1"):
         shutil.copy(source / "etc/standalone" / script, dist)
+    write_manifest(dist, __version__)
     return archives
 
 
 def main() -> None:
-    from dev.release.build import write_checksums
-
     parser = argparse.ArgumentParser(prog="python -m dev.release.standalone", description="Build standalone programs.")
     parser.add_argument("dist", type=Path, metavar="DIRECTORY")
     parser.add_argument(

@@ -5,8 +5,8 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from dev.release.build import write_checksums
 from dev.release.checks import require_clean_tree, require_debian_python, require_version
+from dev.release.checksums import write_checksums
 from dev.release.steps import Interpreter, ReleaseError, run
 from pico import __version__
 from tests.system.processes import ROOT
