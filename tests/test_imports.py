@@ -37,7 +37,7 @@ LEVELS: dict[str, list[set[str]]] = {
         {"proxy", "admin", "ssh"},
         {"server"},
     ],
-    "pico.node.fleet": [{"database"}, {"membership"}, {"history"}, {"api"}],
+    "pico.node.fleet": [{"database"}, {"membership"}, {"history"}, {"remote"}, {"releases"}, {"api"}],
     "pico.agent": [{"apps", "connect", "inspector", "mcp"}, {"*"}, {"docker"}],
     "pico.base": [{"*"}, {"log", "metrics", "renamed"}],
 }

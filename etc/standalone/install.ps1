@@ -4,7 +4,13 @@
 #
 # The address is that of a directory with the archives and SHA256SUMS of a release. An administrator installs into
 # Program Files, which a service needs. Other users install into their own folder.
-param([string]$Address, [string]$Directory, [switch]$KeepPath)
+#
+# The line from "pico fleet invite" adds an invitation, the checksum of release.json, and the arguments for curl and for
+# the agent. The script then also joins the fleet, and starts the service.
+param(
+    [string]$Address, [string]$Directory, [switch]$KeepPath,
+    [string]$Invitation, [string]$Checksum, [string[]]$Curl, [string[]]$Agent
+)
 
 $ErrorActionPreference = 'Stop'
 $ProgressPreference = 'SilentlyContinue'
@@ -21,7 +27,31 @@ function Save-Download($Name) {
     if ($response.BaseResponse.ResponseUri.Scheme -eq 'http') { throw "$Name was redirected to plain HTTP" }
 }
 
-if ($Address -notmatch '^https://.') {
+# Unlike PowerShell, curl can resume a download, and can trust a CA without installing it.
+function Save-FromNode($Name) {
+    foreach ($attempt in 1..5) {
+        curl.exe @Curl --speed-time 120 --continue-at - --output (Join-Path $scratch $Name) "$Address/$Name"
+        if ($LASTEXITCODE -eq 0) { return }
+    }
+    throw "cannot download $Address/$Name, so nothing was changed; paste the line again"
+}
+
+function Get-Checksum($Path) { (Get-FileHash -LiteralPath $Path -Algorithm SHA256).Hash }
+
+# Replaces the files of an installed version that are missing or damaged. The other files may be in use.
+function Repair-Runtime($Good, $Installed) {
+    foreach ($file in @(Get-ChildItem -LiteralPath $Good -Recurse -File)) {
+        $target = $Installed + $file.FullName.Substring($Good.Length)
+        if (-not (Test-Path -LiteralPath $target) -or (Get-Checksum $target) -ne (Get-Checksum $file.FullName)) {
+            $null = [IO.Directory]::CreateDirectory([IO.Path]::GetDirectoryName($target))
+            [IO.File]::Copy($file.FullName, $target, $true)
+        }
+    }
+}
+
+if ($Invitation) {
+    if (-not $Directory -and -not (Test-Administrator)) { throw 'paste the line into a PowerShell that runs as administrator' }
+} elseif ($Address -notmatch '^https://.') {
     throw "give the HTTPS address of the release's directory, as in: install.ps1 https://example.com/pico"
 }
 if (-not $Directory) {
@@ -32,17 +62,27 @@ $Directory = (New-Item -ItemType Directory -Force $Directory).FullName
 $scratch = (New-Item -ItemType Directory (Join-Path $Directory "download-$([guid]::NewGuid())")).FullName
 try {
     [Net.ServicePointManager]::SecurityProtocol = [Net.ServicePointManager]::SecurityProtocol -bor 'Tls12'
-    Save-Download 'SHA256SUMS'
-    Save-Download $archive
-    $checksum = (Get-FileHash -LiteralPath (Join-Path $scratch $archive) -Algorithm SHA256).Hash
-    if ((Get-Content -LiteralPath (Join-Path $scratch 'SHA256SUMS')) -notcontains "$checksum  $archive") {
-        throw "$archive does not have the checksum in SHA256SUMS, so nothing was changed; try again"
+    if ($Invitation) {
+        Save-FromNode 'release.json'
+        Save-FromNode $archive
+        $manifest = Join-Path $scratch 'release.json'
+        if ((Get-Checksum $manifest) -ne $Checksum -or
+            (Get-Checksum (Join-Path $scratch $archive)) -ne (Get-Content -LiteralPath $manifest -Raw | ConvertFrom-Json).files.$archive.sha256) {
+            throw 'the download does not have the checksum in the line, so nothing was changed; ask for a new line'
+        }
+    } else {
+        Save-Download 'SHA256SUMS'
+        Save-Download $archive
+        if ((Get-Content -LiteralPath (Join-Path $scratch 'SHA256SUMS')) -notcontains "$(Get-Checksum (Join-Path $scratch $archive))  $archive") {
+            throw "$archive does not have the checksum in SHA256SUMS, so nothing was changed; try again"
+        }
     }
     Add-Type -AssemblyName System.IO.Compression.FileSystem
     [IO.Compression.ZipFile]::ExtractToDirectory((Join-Path $scratch $archive), $scratch)
 
     $runtime = Get-ChildItem -LiteralPath (Join-Path $scratch 'pico') -Filter 'runtime-*'
-    if (-not (Test-Path -LiteralPath (Join-Path $Directory $runtime.Name))) { $runtime | Move-Item -Destination $Directory }
+    $installed = Join-Path $Directory $runtime.Name
+    if (Test-Path -LiteralPath $installed) { Repair-Runtime $runtime.FullName $installed } else { $runtime | Move-Item -Destination $Directory }
     # A running program cannot be replaced, but it can be renamed.
     $program = Join-Path $Directory 'pico.exe'
     if (Test-Path -LiteralPath $program) { Rename-Item -LiteralPath $program "former-$([guid]::NewGuid()).exe" }
@@ -70,3 +110,10 @@ if (-not $KeepPath) {
     }
 }
 "installed $program; open a new terminal to use it. Running agents use it after their next restart."
+
+if ($Invitation) {
+    $Invitation | & $program join -
+    if ($LASTEXITCODE -ne 0) { throw 'this machine has not joined the fleet; correct the problem above, and paste the line again' }
+    & $program service install agent managed @Agent
+    if ($LASTEXITCODE -ne 0) { throw 'the service was not installed; correct the problem above, and paste the line again' }
+}

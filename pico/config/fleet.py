@@ -45,6 +45,14 @@ class FleetSettings(msgspec.Struct, frozen=True, kw_only=True):
         "PEM file of the private CAs that sign the nodes' certificates. Invitations contain them, and joined agents "
         "adopt them when they next renew their token.",
     ] = ""
+    releases: Annotated[
+        Text,
+        "Directory or HTTPS address with a folder for each version of the standalone program. Nodes forward these "
+        "files to the agents that install or update themselves.",
+    ] = ""
+    release_bandwidth: Annotated[
+        int, Kind.BANDWIDTH, "Maximum bandwidth of all downloads of releases from one node (0 = unlimited)."
+    ] = 12_500_000
     offline_after: Annotated[
         Duration, "An agent is offline when no node has had a tunnel to it for this long.", Traits(least=1, most=86_400)
     ] = 30.0

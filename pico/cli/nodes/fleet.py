@@ -105,6 +105,27 @@ _agent_argument = argument("agent", explanation="The agent, as NAME or TENANT/NA
     help="Forget each agent after it has been offline for a day, as for CI jobs.",
 )
 @option("--replace", is_flag=True, help="Let a new machine take the place of the agent that has this name.")
+@option(
+    "--target",
+    "targets",
+    metavar="HOST|NETWORK",
+    multiple=True,
+    help="What the agent may reach, for the line that installs it; the flag can be repeated. [default: localhost]",
+)
+@option(
+    "--update-key",
+    "update_keys",
+    metavar="KEY",
+    multiple=True,
+    help="Public SSH key that signs releases, for the line that installs the agent; the flag can be repeated.",
+)
+@option(
+    "--release",
+    metavar="VERSION",
+    default="",
+    common=False,
+    help="Version that the line installs, from fleet.releases. [default: the node's version]",
+)
 @option("--url", "address", metavar="URL", default="", help="Address of the nodes for agents. [default: fleet.url]")
 @output_flag(["text", "json"], "Output format.")
 def invite(
@@ -118,13 +139,17 @@ def invite(
     expires: float,
     ephemeral: bool,
     replace: bool,
+    targets: Sequence[str],
+    update_keys: Sequence[str],
+    release: str,
     address: str,
     url: AdminURL,
     output: str,
 ) -> None:
     """Create an invitation, with which a machine joins the fleet.
 
-    The invitation is shown only once. Anyone who has it can join, so send it as you would send a password.
+    The invitation is shown only once. Anyone who has it can join, so send it as you would send a password. If the node
+    has releases, you also get one line for Linux and one for Windows that install the agent and start its service.
 
     \b
     Examples:
@@ -137,8 +162,10 @@ def invite(
         raise click.UsageError("--expires: must be at least 1s; every invitation expires")
     tenant, name = split_name(name, tenant) if name is not None else (tenant, None)
     wanted = {"name": name, "tenant": tenant, "endpoints": endpoints, "labels": labels, "ports": ports, "uses": uses}
-    terms = {"expires_in": int(expires), "ephemeral": ephemeral, "replace": replace, "url": address}
+    terms: dict[str, object] = {"expires_in": int(expires), "ephemeral": ephemeral, "replace": replace, "url": address}
     terms |= {"private": True} if private else {}  # Nodes of 0.2.0 refuse the field.
+    install = {"targets": targets, "update_keys": update_keys, "release": release}
+    terms |= {"install": install} if any(install.values()) else {}
     made = call(url, "POST", route("fleet", "invitations"), CreatedInvitation, {**wanted, **terms})
     if output == "json":
         print_json(made)
@@ -147,6 +174,11 @@ def invite(
     days, rest = divmod(int(expires), _DAY)
     within = f"{days} days" if days > 1 and not rest else format_duration(expires)
     click.echo(f"On {where}, run this within {within}:\n  pico join {printable(made.invitation)}\n")
+    if (lines := made.install) is not None:
+        for shell, line in (("a Linux shell", lines.linux), ("an administrator's PowerShell", lines.windows)):
+            if line:
+                click.echo(printable(f"Or, to install Pico {lines.release} as a service, paste this into {shell}:"))
+                click.echo(f"  {printable(line)}\n")
     click.echo(printable(f"The agent connects to {made.url}, and may serve {_scope(made)}."))
     click.echo(printable(made.explanation))
 

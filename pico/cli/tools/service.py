@@ -5,14 +5,15 @@ from __future__ import annotations
 import json
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import click
 
+from pico.base.standalone import RUNTIME
 from pico.cli.command import Command, Group, argument, option, output_flag
 from pico.cli.options import FILE_FLAGS, warn
 from pico.config.agent import AgentConfig
-from pico.config.directories import AGENT_FILE, configuration_directory
+from pico.config.directories import AGENT_FILE, configuration_directory, state_directory
 from pico.config.keys import FILE_LEAVES, FORWARD, PROFILE
 from pico.errors import PicoError
 from pico.tools.service.systemd import Manager, is_root, require_systemd
@@ -85,6 +86,7 @@ def install(arguments: Sequence[str], file: str) -> None:
 
 
 if sys.platform == "win32":
+    from pico.base.windows_files import service_directory
     from pico.tools.service import windows
     from pico.tools.service.windows_host import serve
 
@@ -232,9 +234,29 @@ def uninstall(program: str | None) -> None:
     if sys.platform == "win32":
         windows.uninstall()
         click.echo("removed the service; the configuration and the state are kept")
+        _explain_removal(os.environ, str(service_directory()))
         return
     unit, manager = _one_to_change(program)
+    from pico.tools.service.install import Caller
     from pico.tools.service.install import uninstall as uninstall_service
 
     uninstall_service(unit, manager)
     click.echo(f"removed {manager.directory / unit}; the configuration and the state are kept")
+    if unit == UNIT_NAMES["agent"]:
+        _explain_removal(Caller.find(os.environ).environment(os.environ))
+
+
+def _explain_removal(environment: Mapping[str, str], *others: str) -> None:
+    """Say what else belongs to an agent of the standalone program, which no package manager removes.
+
+    :param environment: the variables of the service's user.
+    """
+    from pico.agent.connect.settings import identity_path
+
+    if RUNTIME is None:
+        return
+    state = [state_directory(environment, os.path.exists)[0], identity_path(os.environ), *others]
+    links = [RUNTIME.parents[2] / "bin/pico"] if RUNTIME.parent.match("*/lib/pico") else []
+    paths = [*map(str, (RUNTIME.parent, *links)), *state, configuration_directory(environment, os.path.exists)]
+    click.echo("to remove the program too, with the identity, state and configuration of all its commands, delete:")
+    click.echo("\n".join(f"  {path}" for path in dict.fromkeys(paths) if os.path.lexists(path)))

@@ -6,11 +6,13 @@ import hmac
 import secrets
 from collections.abc import Callable, Iterator, Sequence
 from hashlib import sha256
-from itertools import permutations
+from itertools import permutations, product
 from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
+from pico import __version__
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import Caller
 from pico.node.fleet.api.listing import get_agent
@@ -31,8 +33,13 @@ from pico.node.fleet.membership.invitations import (
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import Time, find_agent, full_name, stored_as, time_of
 from pico.node.fleet.membership.tokens import MemberTokens
+from pico.node.fleet.releases.downloads import tickets_of
+from pico.node.fleet.releases.lines import Installation
+from pico.node.fleet.releases.store import Release, Store
+from pico.wire.check_in import MAX_TARGETS, MAX_UPDATE_KEYS
 from pico.wire.fleet import Invitation as InvitationText
 from pico.wire.fleet import encode
+from pico.wire.releases import ReleaseKey
 
 _ENDPOINT_RULE: Final = "up to 100 letters, digits and the characters _ . - *, and may contain {name}"
 
@@ -71,6 +78,35 @@ class Terms(NamedTuple):
     explanation: str
 
 
+class InstallRequest(Arguments, frozen=True):
+    """What the lines that install the agent say. The customer can read and change the targets and the keys."""
+
+    release: Annotated[str, msgspec.Meta(max_length=40, description="The version; by default, the node's.")] = ""
+    targets: Annotated[
+        list[Annotated[str, matching(r"[A-Za-z0-9*\[:][A-Za-z0-9*\[\]:.,/_-]{0,254}", "a host or a network")]],
+        msgspec.Meta(max_length=MAX_TARGETS, description="The values of `--target`; by default, `localhost`."),
+    ] = []
+    update_keys: Annotated[
+        list[str], msgspec.Meta(max_length=MAX_UPDATE_KEYS, description="The public SSH keys for `--update-key`.")
+    ] = []
+
+    def flags(self) -> list[str]:
+        try:
+            keys = [ReleaseKey.parse(each).format() for each in self.update_keys]
+        except ValueError as error:
+            raise RemoteProtocolError(409, "invalid update key", str(error)) from None
+        pairs = [*product(["--target"], self.targets or ["localhost"]), *product(["--update-key"], keys)]
+        return [word for pair in pairs for word in pair]
+
+
+class InstallLines(msgspec.Struct):
+    """Lines that install the program, join, and start the service. They contain the invitation."""
+
+    release: str
+    linux: Annotated[str | None, msgspec.Meta(description="For a shell; `null` if the release has no such program.")]
+    windows: Annotated[str | None, msgspec.Meta(description="For an administrator's PowerShell, or `null`.")]
+
+
 class InvitationRequest(Arguments, frozen=True):
     """An invitation to create."""
 
@@ -95,6 +131,7 @@ class InvitationRequest(Arguments, frozen=True):
             description="The address at which the agent reaches the nodes, if they do not know it.",
         ),
     ] = ""
+    install: InstallRequest | UnsetType = UNSET
 
 
 class Invitation(msgspec.Struct, kw_only=True):
@@ -123,6 +160,7 @@ class CreatedInvitation(Invitation, kw_only=True):
     url: str
     reachable_by: Annotated[Reach, msgspec.Meta(description="Who will be able to reach the agent's endpoints.")]
     explanation: str
+    install: Annotated[InstallLines | None, msgspec.Meta(description="`null` if the node has no release.")] = None
 
 
 class InvitationPage(msgspec.Struct):
@@ -157,13 +195,18 @@ class Inviting:
     """Handles the API routes that create, list and withdraw invitations."""
 
     def __init__(
-        self, ledger: Ledger, tokens: MemberTokens, terms_of: Callable[[str, Sequence[str], str, bool], Terms]
+        self,
+        ledger: Ledger,
+        tokens: MemberTokens,
+        terms_of: Callable[[str, Sequence[str], str, bool], Terms],
+        store: Store | None = None,
     ) -> None:
         """:param terms_of: takes an invitation's tenant, endpoints, URL and whether it is private. It raises
         :class:`RemoteProtocolError` if the node's settings do not allow the invitation.
         """
         self._ledger = ledger
         self._tokens = tokens
+        self._store = store
         self._terms_of = terms_of
         key = {"idempotency_key": "Idempotency-Key"}
         self.routes = [
@@ -184,6 +227,7 @@ class Inviting:
             raise RemoteProtocolError(409, "nothing to replace", "replacing needs the agent's name, and a single use")
         self._terms_of(tenant, widest, wanted.url, wanted.private)
         self._ledger.check_shared()
+        flags, (release, no_release) = (wanted.install or InstallRequest()).flags(), await self._release_for(wanted)
         key = retry.idempotency_key
         invitation_id = sha256(f"{tenant}/{key}".encode()).hexdigest()[:20] if key else random_text(12)
         # The database has only the hash of a secret, so a secret that must be shown again is derived. It depends on the
@@ -203,13 +247,29 @@ class Inviting:
 
         invitation, database, secret, overlaps = await self._ledger.change(tenant, add, create=True)
         terms = self._terms_of(tenant, widest, wanted.url, invitation.private)
+        text, lines = InvitationText(terms.url, database, secret, terms.ca).format(), None
+        if release is not None:
+            plan = Installation(release, terms.url, terms.ca, text, tickets_of(self._tokens, invitation.id)[0], flags)
+            lines = InstallLines(release.manifest.version, plan.for_linux(), plan.for_windows())
         return CreatedInvitation(
             **msgspec.structs.asdict(invitation),
-            invitation=InvitationText(terms.url, database, secret, terms.ca).format(),
+            invitation=text,
             url=terms.url,
             reachable_by=terms.reach,
-            explanation=" ".join([terms.explanation, *overlaps[:1]]),
+            explanation=" ".join([terms.explanation, *overlaps[:1], *no_release]),
+            install=lines,
         )
+
+    async def _release_for(self, wanted: InvitationRequest) -> tuple[Release | None, list[str]]:
+        """Return the release to install, or a sentence about its absence. Only a request for the lines is refused."""
+        if self._store is None:
+            return None, []
+        try:
+            return await self._store.release((wanted.install or InstallRequest()).release or __version__), []
+        except RemoteProtocolError as error:
+            if wanted.install:
+                raise
+            return None, [f"There is no line that installs the agent: {error.detail}."] * bool(self._store.location)
 
     async def list_invitations(self, caller: Caller, wanted: InvitationFilter) -> InvitationPage:
         """List the invitations, without their secrets."""

@@ -171,7 +171,8 @@ class MemberTokens:
         :raises RemoteProtocolError: with status 401, or 503 if the key cannot be read.
         """
         token = authorization.removeprefix(b"Bearer ")
-        texts = (prefix + token.decode("latin-1") for prefix in ("", _PRIVATE) if len(token) <= MAX_TOKEN)
+        is_ours = authorization.startswith(_PREFIX) and len(token) <= MAX_TOKEN
+        texts = (prefix + token.decode("latin-1") for prefix in ("", _PRIVATE) if is_ours)
         signer = next((each for each in map(self._signer_of, texts) if each is not None), None)
         if signer is None:
             raise TokenOutdated(401, "invalid token", "no key of this fleet has signed it; get a new token")

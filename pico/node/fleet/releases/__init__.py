@@ -1,0 +1,3 @@
+"""Releases of the standalone program: where nodes find them, who may download them, the line that installs one, and the
+rollouts that update agents. Nodes only forward files, and each agent checks the signature. Start with :mod:`.store`.
+"""

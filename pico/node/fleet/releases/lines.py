@@ -1,0 +1,95 @@
+"""Writes the lines that install the standalone program, join the fleet and start the service. Pure.
+
+A line downloads the release's own script from a node, and runs it only if it has the checksum in the line. The script
+checks ``release.json`` against the line, and the archive against ``release.json``. The whole line is one compound
+command, so a paste that was cut off runs nothing. Only built-in commands get the invitation as an argument.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import shlex
+import ssl
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+import attrs
+
+from pico.node.fleet.releases.store import Release
+from pico.wire.releases import RELEASES_PATH
+
+_CURL: Final = ("-fsSg", "--retry", "5")
+
+
+@attrs.frozen
+class Installation:
+    """What a line installs.
+
+    :ivar url: the address of the nodes' port for agents.
+    :ivar ca: the DER certificates of the nodes' private CAs.
+    :ivar flags: the arguments of ``pico agent managed``.
+    """
+
+    release: Release
+    url: str
+    ca: Sequence[bytes]
+    invitation: str = attrs.field(repr=False)
+    ticket: str = attrs.field(repr=False)
+    flags: Sequence[str]
+
+    @property
+    def _address(self) -> str:
+        return f"{self.url.rstrip('/')}{RELEASES_PATH}{self.release.manifest.version}"
+
+    @property
+    def _checksum(self) -> str:
+        return hashlib.sha256(self.release.data).hexdigest()
+
+    @property
+    def _pem_lines(self) -> list[str]:
+        return "".join(map(ssl.DER_cert_to_PEM_cert, self.ca)).splitlines()
+
+    def _script_checksum(self, script: str, system: str) -> str:
+        """Return the checksum of a script; empty if the release lacks it, or has no program for the system."""
+        files = self.release.manifest.files
+        return files[script].sha256 if script in files and any(system in name for name in files) else ""
+
+    def for_linux(self) -> str | None:
+        if not (checksum := self._script_checksum("install.sh", "-linux-")):
+            return None
+        curl = ["curl", *_CURL, *(["--cacert", "ca.pem"] if self.ca else []), "-H", "@headers"]
+        script = ["sh", "install.sh", "--join", self._address, self._checksum, *self.flags]
+        steps = [
+            'd=$(mktemp -d) && trap \'rm -rf "$d"\' EXIT && cd "$d"',
+            f"echo 'Authorization: Bearer {self.ticket}' >headers",
+            *([f"printf '%s\\n' {shlex.join(self._pem_lines)} >ca.pem"] if self.ca else []),
+            shlex.join([*curl, "-O", f"{self._address}/install.sh"]),
+            f"echo '{checksum}  install.sh' | sha256sum -c --quiet",
+            f"echo {self.invitation} | {shlex.join(script)}",
+        ]
+        return f"({' && '.join(steps)})"
+
+    def for_windows(self) -> str | None:
+        if not (checksum := self._script_checksum("install.ps1", "-windows-")):
+            return None
+        # A private CA rarely has a revocation list, on which Windows would insist.
+        trust = ",'--ssl-no-revoke','--cacert',\"$d/ca.pem\"" if self.ca else ""
+        steps = [
+            f"[IO.File]::WriteAllText(\"$d/headers\", 'Authorization: Bearer {self.ticket}')",
+            *([f'[IO.File]::WriteAllLines("$d/ca.pem", @({_quote(self._pem_lines)}))'] if self.ca else []),
+            f'$c = {_quote([*_CURL, "-H"])},"@$d/headers"{trust}',
+            f'curl.exe @c -o "$d/install.ps1" {_quote([f"{self._address}/install.ps1"])}',
+            f"if ($LASTEXITCODE -or (Get-FileHash -LiteralPath \"$d/install.ps1\").Hash -ne '{checksum}') "
+            "{ throw 'the download has failed, or has another checksum' }",
+            f'& ([scriptblock]::Create([IO.File]::ReadAllText("$d/install.ps1"))) {_quote([self._address])} -Curl $c '
+            f"-Checksum '{self._checksum}' -Invitation '{self.invitation}' -Agent {_quote(self.flags)}",
+        ]
+        scratch = "$d = [IO.Directory]::CreateDirectory([IO.Path]::GetTempPath() + [guid]::NewGuid()).FullName"
+        tidy = "[IO.Directory]::Delete($d, $true)"
+        return f"& {{ $ErrorActionPreference = 'Stop'; {scratch}; try {{ {'; '.join(steps)} }} finally {{ {tidy} }} }}"
+
+
+def _quote(words: Iterable[str]) -> str:
+    """Write a list of literal strings for PowerShell, to which typographic apostrophes are quotes too."""
+    return ",".join("'" + re.sub("['\u2018-\u201b]", r"\g<0>\g<0>", word) + "'" for word in words)
