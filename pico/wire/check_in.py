@@ -60,8 +60,13 @@ ON_TRIAL: Final = "on trial"
 #: The maximum number of an agent's update keys.
 MAX_UPDATE_KEYS: Final = 8
 
+#: Seconds after which an agent no longer gets a request for a check.
+CHECK_LIFETIME: Final = 60
+
+MAX_REVISION: Final = 2**53
+
 Text = Annotated[str, msgspec.Meta(max_length=255)]
-_Number = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
+_Number = Annotated[int, msgspec.Meta(ge=0, le=MAX_REVISION)]
 
 
 class ManagedService(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -79,7 +84,7 @@ class ManagedService(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     endpoint: Text
     address: Text
     public: bool = False
-    expires: _Number = 0
+    expires: Annotated[int, msgspec.Meta(ge=0, le=10**11)] = 0
     host: Text = ""
     insecure: bool = False
     legacy_tls: bool = False
@@ -111,7 +116,7 @@ class Instructions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
     :ivar revision: grows with each change. An agent refuses a revision below the one that it has stored.
     :ivar now: the time on the node's clock, which lets an agent with a wrong clock close a service on time.
-    :ivar by: the subject of the operator who last changed the services.
+    :ivar by: the subject of the operator who last changed the services; empty after a restore.
     """
 
     revision: _Number

@@ -12,6 +12,7 @@ from pico.cli.nodes.fleet_client import PAGE, FleetCommand, call, print_json, sp
 from pico.cli.nodes.fleet_connections import connections
 from pico.cli.nodes.fleet_list import list_agents, show
 from pico.cli.nodes.fleet_reports import events, notify, usage
+from pico.cli.nodes.fleet_services import as_url, check, expose, unexpose
 from pico.cli.options import warn
 from pico.config.text import format_duration
 from pico.node.fleet.api.inviting import CreatedInvitation, Invitation, InvitationPage
@@ -36,7 +37,7 @@ def fleet() -> None:
     """
 
 
-for _command in (list_agents, show, events, connections, notify, usage):
+for _command in (list_agents, show, expose, unexpose, check, events, connections, notify, usage):
     fleet.add_command(_command)
 
 
@@ -81,6 +82,15 @@ _agent_argument = argument("agent", explanation="The agent, as NAME or TENANT/NA
 @_tenant_flag
 @_agent_flags
 @option("--private", is_flag=True, help="Let only clients with a token reach the agent's endpoints.")
+@option(
+    "--expose",
+    "services",
+    metavar="ENDPOINT=ADDRESS",
+    multiple=True,
+    callback=_read_labels,
+    common=False,
+    help="Private service with which a managed agent starts, as for 'pico fleet expose'; the flag can be repeated.",
+)
 @option("--ports", is_flag=True, help="Let the agent get public TCP and UDP ports.")
 @option(
     "--uses",
@@ -134,6 +144,7 @@ def invite(
     endpoints: Sequence[str],
     labels: dict[str, str],
     private: bool,
+    services: dict[str, str],
     ports: bool,
     uses: int,
     expires: float,
@@ -166,6 +177,8 @@ def invite(
     terms |= {"private": True} if private else {}  # Nodes of 0.2.0 refuse the field.
     install = {"targets": targets, "update_keys": update_keys, "release": release}
     terms |= {"install": install} if any(install.values()) else {}
+    exposed = [{"endpoint": endpoint, "address": as_url(text)} for endpoint, text in services.items()]
+    terms |= {"services": exposed} if exposed else {}
     made = call(url, "POST", route("fleet", "invitations"), CreatedInvitation, {**wanted, **terms})
     if output == "json":
         print_json(made)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from urllib.parse import urlencode
 
 import click
@@ -14,7 +14,7 @@ from pico.cli.nodes.admin import AdminURL, route
 from pico.cli.nodes.fleet_client import PAGE, FleetCommand, call, print_json, split_name, table
 from pico.node.fleet.api.listing import AgentDetails, AgentPage, ListedAgent, Tunnel
 from pico.node.fleet.history.events import Event
-from pico.node.fleet.history.sentences import describe_event, describe_state
+from pico.node.fleet.history.sentences import SERVICE_COLUMNS, describe_event, describe_service, describe_state
 from pico.node.fleet.membership.records import full_name
 from pico.runtime.terminal import printable
 from pico.wire.throughput import format_round_trip
@@ -33,11 +33,23 @@ _RECENT_EVENTS = 10
     multiple=True,
     help="List only the agents that have this label; the flag can be repeated.",
 )
-@option("--state", type=click.Choice(["online", "offline"]), help="List only the agents in this state. [default: both]")
+@option(
+    "--state",
+    type=click.Choice(["online", "offline", "failing"]),
+    help="List only the agents in this state; failing means online with a failing service. [default: all]",
+)
+@option("--dials", metavar="ADDRESS", default="", help="List only the agents that dial this address. [default: all]")
 @option("--version", metavar="VERSION", default="", help="List only the agents of this version. [default: all]")
 @output_flag(["table", "json"], "Output format.")
 def list_agents(
-    search: str | None, tenant: str, labels: Sequence[str], state: str | None, version: str, url: AdminURL, output: str
+    search: str | None,
+    tenant: str,
+    labels: Sequence[str],
+    state: str | None,
+    dials: str,
+    version: str,
+    url: AdminURL,
+    output: str,
 ) -> None:
     """List the agents of the whole cluster, the offline agents first.
 
@@ -48,8 +60,20 @@ def list_agents(
       pico fleet list --state offline
       pico fleet list --tenant acme --label plan=gold -o json
     """
-    wanted = {"search": search, "tenant": tenant, "label": labels, "state": state, "version": version}
-    wanted = {name: value for name, value in wanted.items() if value}
+    wanted = {"search": search, "tenant": tenant, "label": labels, "state": state, "dials": dials, "version": version}
+    found = fetch_agents(url, wanted)
+    if output == "json":
+        print_json({"agents": found})
+    elif not found:
+        click.echo("no agent matches" if any(wanted.values()) else "no agents; invite one with 'pico fleet invite'")
+    else:
+        columns = ("AGENT", "STATE", "VERSION", "SYSTEM", "ADDRESS", "ENDPOINTS")
+        click.echo(table(columns, map(_row, found), spare=["SYSTEM", "ADDRESS", "VERSION"]).rstrip())
+
+
+def fetch_agents(url: AdminURL, filters: Mapping[str, object]) -> list[ListedAgent]:
+    """Ask a node for all pages of agents. Empty filters are left out."""
+    wanted = {name: value for name, value in filters.items() if value}
     # An agent whose state changes between two pages can be on both.
     found: dict[str, ListedAgent] = {}
     after: str | None = ""
@@ -58,13 +82,7 @@ def list_agents(
         page = call(url, "GET", f"{route('fleet', 'agents')}?{query}", AgentPage)
         found.update((agent.id, agent) for agent in page.agents)
         after = page.next
-    if output == "json":
-        print_json({"agents": list(found.values())})
-    elif not found:
-        click.echo("no agent matches" if wanted else "no agents; invite one with 'pico fleet invite'")
-    else:
-        columns = ("AGENT", "STATE", "VERSION", "SYSTEM", "ADDRESS", "ENDPOINTS")
-        click.echo(table(columns, map(_row, found.values()), spare=["SYSTEM", "ADDRESS", "VERSION"]).rstrip())
+    return list(found.values())
 
 
 def _row(agent: ListedAgent) -> list[str]:
@@ -74,7 +92,8 @@ def _row(agent: ListedAgent) -> list[str]:
 
 def _state(agent: ListedAgent) -> str:
     copies = f", on {agent.machines} machines" if agent.is_copied else ""
-    return describe_state(agent.state, agent.since, time.time()) + copies
+    failing = f", {', '.join(agent.failing)} failing" if agent.failing else ""
+    return describe_state(agent.state, agent.since, time.time()) + copies + failing
 
 
 @click.command("show", cls=FleetCommand)
@@ -97,15 +116,20 @@ def show(agent: str, tenant: str, url: AdminURL, output: str) -> None:
         "state": _state(found),
         "host": found.host,
         "address": found.address,
+        "dials": found.dials,
         "system": found.system,
         "version": found.version,
         "joined": f"{found.joined:%Y-%m-%dT%H:%M:%SZ}",
         "may serve": ", ".join(found.endpoints) + ", also on public ports" * found.ports,
         "private": "yes, so only clients with a token reach its endpoints" * found.private,
+        "targets": ", ".join(found.targets) or "none, so it cannot be managed" * (found.since is not None),
         "labels": ", ".join(f"{name}={value}" for name, value in found.labels.items()),
         "id": found.id,
     }
     click.echo("\n".join(f"{name:<11}{printable(value)}" for name, value in facts.items() if value))
+    if found.services:
+        rows = map(describe_service, msgspec.to_builtins(found.services))
+        click.echo("\n" + table([each.upper() for each in SERVICE_COLUMNS], rows, spare=["BY"]).rstrip())
     if found.tunnels:
         columns = ("ENDPOINT", "SERVICE", "HOST", "NODE", "ROUND TRIP")
         tunnels = table(columns, map(_tunnel_row, found.tunnels), right=["ROUND TRIP"], spare=["HOST", "NODE"])
@@ -122,10 +146,11 @@ def fetch_agent(url: AdminURL, agent: str, tenant: str) -> AgentDetails:
 
 def _tunnel_row(tunnel: Tunnel) -> list[str]:
     rtt = "" if tunnel.rtt_ms is None else format_round_trip(tunnel.rtt_ms)
-    return [tunnel.endpoint, f"down: {tunnel.problem}" if tunnel.problem else "up", tunnel.host, tunnel.node, rtt]
+    error = tunnel.last_error or tunnel.problem  # Nodes of 0.2.0 send only the latter.
+    return [tunnel.endpoint, f"down: {error}" if error else tunnel.service, tunnel.host, tunnel.node, rtt]
 
 
 def event_line(event: Event) -> str:
     """Describe an event in one line that is safe for a terminal."""
     sentence = describe_event(event.type, event.timestamp, msgspec.to_builtins(event.data))
-    return printable(f"{event.timestamp:%Y-%m-%dT%H:%M:%SZ}  {event.type:<14} {sentence}")
+    return printable(f"{event.timestamp:%Y-%m-%dT%H:%M:%SZ}  {event.type:<17} {sentence}")

@@ -28,7 +28,7 @@ from pico.runtime.terminal import is_terminal, printable
 if TYPE_CHECKING:
     from pico.node.tokens.verify import Token
 
-_RIGHTS = ("serve", "ports", "connect", "status", "operate", "fleet")
+_RIGHTS = ("serve", "ports", "connect", "status", "operate", "fleet", "expose")
 _SETTINGS = {"RS256": "rsa_public_key_file", "HS256": "hmac_secret_key_file"}
 
 
@@ -104,7 +104,8 @@ def keys(name: str, algorithm: str, output: str) -> None:
     type=click.Choice(_RIGHTS),
     multiple=True,
     help="What the token allows: serve (agents), ports (agents may be assigned a TCP port), connect (clients), "
-    "status or operate (operators), fleet (invite, change and remove agents). [default: serve and connect]",
+    "status or operate (operators), fleet (invite, change and remove agents), expose (open, close and check the "
+    "services of managed agents). [default: serve and connect]",
 )
 @option(
     "--expires",

@@ -32,7 +32,14 @@ from pico.node.fleet.api.listing import (
 )
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.events import Event
-from pico.node.fleet.history.sentences import describe_duration, describe_event, describe_state, format_bytes
+from pico.node.fleet.history.sentences import (
+    SERVICE_COLUMNS,
+    describe_duration,
+    describe_event,
+    describe_service,
+    describe_state,
+    format_bytes,
+)
 from pico.node.fleet.history.usage import Usage, day_of, select_usage
 from pico.node.fleet.membership.ledger import Health, Ledger
 from pico.node.fleet.membership.records import full_name
@@ -51,7 +58,7 @@ _MAX_CONNECTIONS: Final = 50
 #: Seconds for which the overview waits for the database.
 _TIMEOUT: Final = 2.0
 
-_BAD_NEWS: Final = ("agent.offline", "service.down")
+_BAD_NEWS: Final = ("agent.offline", "service.down", "service.refused")
 _NONE: Final = "\N{EN DASH}"
 _NO_AGENTS: Final = 'None yet. Invite one: <code>pico fleet invite laptop --endpoint "*"</code>'
 
@@ -211,6 +218,9 @@ def _state(agent: ListedAgent, now: float) -> str:
         return f"{icon('off')} {text}" if is_expected else f'<span class="bad">{icon("fail")} {text}</span>'
     if agent.is_copied:
         return f'<span class="warn">{icon("warn")} {text}, on {agent.machines} machines</span>'
+    if agent.failing:
+        failing = escape(_some(agent.failing[:_MAX_NAMED], len(agent.failing)))
+        return f'<span class="warn">{icon("warn")} {text}, {failing} failing</span>'
     return f"{icon('ok')} {text}"
 
 
@@ -218,19 +228,23 @@ def _agent(agent: AgentDetails, usage: Sequence[Usage], connections: ConnectionP
     facts = {
         "Host": agent.host,
         "Address": agent.address,
+        "Dials": agent.dials,
         "System": agent.system,
         "Version": agent.version,
         "Joined": f"{agent.joined:%Y-%m-%d}" if agent.joined is not None else "",
         "May serve": ", ".join(agent.endpoints),
         "Reachable by": "clients with a token" * agent.private,
+        "Targets": ", ".join(agent.targets),
         "Labels": _labels(agent),
     }
     listed = "".join(f"<div><dt>{name}</dt><dd>{escape(value)}</dd></div>" for name, value in facts.items() if value)
     columns = ("Endpoint", "Service", "From", "Node", "#Round trip")
+    services = [_service(each) for each in msgspec.to_builtins(agent.services)]
     amounts = ("Day, UTC", "#Requests", "#Connections", "#From clients", "#To clients")
     return (
         f'<section class="state"><h1>{escape(full_name(agent.tenant, agent.name))}{_kind(agent)}</h1>'
         f'<p>{_state(agent, now)}</p></section><dl class="totals about">{listed}</dl><div class="fleet">'
+        + (table_section("services", "Managed services", SERVICE_COLUMNS, services) if services else "")
         + table_section("tunnels", "Tunnels", columns, map(_tunnel, agent.tunnels))
         + (_connections(connections, now) if agent.private or connections.connections else "")
         + table_section("timeline", "Timeline", ("Time, UTC", "Event"), map(_event, agent.events))
@@ -239,10 +253,17 @@ def _agent(agent: AgentDetails, usage: Sequence[Usage], connections: ConnectionP
     )
 
 
+def _service(service: Mapping[str, Any]) -> str:
+    cells = [escape(each) or _NONE for each in describe_service(service)]
+    if service["problem"]:
+        cells[2] = f'<span class="bad">{icon("fail")} {cells[2]}</span>'
+    return f"<tr>{''.join(f'<td>{each}</td>' for each in cells)}</tr>"
+
+
 def _tunnel(tunnel: Tunnel) -> str:
-    health = (
-        f'<span class="bad">{icon("fail")} {escape(tunnel.problem)}</span>' if tunnel.problem else f"{icon('ok')} up"
-    )
+    health = f"{icon('ok' if tunnel.service == 'up' else 'off')} {tunnel.service}"
+    if tunnel.last_error:
+        health = f'<span class="bad">{icon("fail")} {escape(tunnel.last_error)}</span>'
     return (
         f"<tr><td>{escape(tunnel.endpoint)}</td><td>{health}</td>"
         f'<td>{escape(tunnel.host)} <span class="dim">{escape(tunnel.address)}</span></td>'

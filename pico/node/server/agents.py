@@ -59,6 +59,7 @@ class Agents(Part):
             deadlines=node.deadlines,
             metrics=node.metrics,
             rebalancer=self._rebalancer,
+            time_of_day=node.time_of_day,
         )
         self.port.client_of = TrustedProxies(config.proxy.trusted_proxies).client_of
         self.port.traffic.of_other_processes = node.view.tunnels_of_other_processes

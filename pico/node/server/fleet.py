@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 from cryptography import x509
@@ -26,12 +27,17 @@ from pico.node.fleet.membership.joining import Destination, Joining
 from pico.node.fleet.membership.ledger import Health, Ledger
 from pico.node.fleet.membership.removals import Removals
 from pico.node.fleet.membership.tokens import MemberTokens
+from pico.node.fleet.remote.announcer import Announcer
+from pico.node.fleet.remote.check_in import check_in
+from pico.node.fleet.remote.instructions import close_expired
 from pico.node.proxy.access import find_rules, make_tables
 from pico.node.server.agents import Agents
 from pico.node.server.base import Node, Part
 from pico.node.server.cluster import Cluster
 from pico.node.server.facts import SharedFacts
 from pico.node.server.tokens import PortVerifiers, cluster_keys
+from pico.node.upstream.tunnel import TunnelUpstream
+from pico.wire.check_in import CHECK_IN
 from pico.wire.fleet import MAX_SIZE
 
 #: Seconds for which a node that starts alone waits for the database before it accepts agents.
@@ -61,6 +67,7 @@ class Fleet(Part):
         self._node = node
         self._agents = agents
         self._tokens = tokens
+        self.removals = removals
         try:
             address = parse_database(config.database.url, config.state_dir)
         except ValueError as error:
@@ -73,10 +80,19 @@ class Fleet(Part):
             deadlines=node.deadlines,
             time_of_day=node.time_of_day,
         )
-        ledger.on_published = lambda text: cluster.publish(NodeProperty.DATABASE, text)
+        self._announcer = announcer = Announcer(ledger, node.clock)
+
+        def published(text: str) -> None:
+            cluster.publish(NodeProperty.DATABASE, text)
+            announcer.database_changed()
+
+        ledger.on_published = published
+        ledger.chores.append(close_expired)
+        agents.port.observers.append(self._tunnel_changed)
         node.others_changed.observers.append(self._others_changed)
         self._joining = Joining(ledger, tokens, removals, node.clock, node.metrics)
         self._joining.destination = load_destination(config.fleet)
+        self._joining.check_in = partial(check_in, removals)
         self._joining.is_ready = lambda: cluster.joined
         agents.port.fleet = Site(self._joining, node.deadlines, kept_body=MAX_SIZE)
         self.callers = Callers(config.state_dir, verifiers.status, verifiers.fleet, node.time_of_day)
@@ -99,6 +115,11 @@ class Fleet(Part):
             return [] if self.ledger.health is Health.UNUSED else [((), float(self.ledger.health not in bad))]
 
         self._node.metrics.gauges(name, f"{description} Only nodes with a fleet have this metric.", [], samples)
+
+    def _tunnel_changed(self, tunnel: TunnelUpstream) -> None:
+        if CHECK_IN in tunnel.capabilities and tunnel.agent.member_id:
+            change = self._announcer.remove if tunnel.session is None else self._announcer.add
+            change(tunnel.agent.member_id, tunnel.notify)
 
     def _others_changed(self, changes: EndpointChanges) -> None:
         if changes.nodes:
@@ -158,6 +179,7 @@ class Fleet(Part):
 
     async def close(self) -> None:
         self._joining.stop()
+        self._announcer.stop()
         self.ledger.stop()
 
 

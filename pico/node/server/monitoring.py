@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from hashlib import sha256
-from typing import Final
+from typing import Final, Literal
 
 from twisted.internet.defer import Deferred, DeferredLock
 from twisted.internet.defer import TimeoutError as TimedOut
@@ -19,6 +19,7 @@ from pico.node.admin.agent_pages import AgentPages
 from pico.node.fleet.api.connections import Connections
 from pico.node.fleet.api.listing import Listing
 from pico.node.fleet.api.reports import Reports
+from pico.node.fleet.api.services import Services
 from pico.node.fleet.database.runner import MAX_DURATION
 from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
 from pico.node.fleet.history import usage
@@ -35,6 +36,7 @@ from pico.node.server.certificates import Certificates
 from pico.node.server.clients import Clients
 from pico.node.server.fleet import Fleet
 from pico.node.upstream.tunnel import TunnelUpstream
+from pico.wire.check_in import CHECK_IN, SERVICE_STATE
 
 _log: Final = Logger(namespace="fleet")
 
@@ -89,11 +91,13 @@ class Monitoring(Part):
         self._is_running = False
         #: The names and expiry times of the certificates whose failed renewal has been recorded.
         self._failed_renewals: set[tuple[str, str]] = set()
-        agents.port.on_tunnel = self._tunnel_changed
+        agents.port.observers.append(self._tunnel_changed)
         ledger.observers += [track_membership, record_membership]
+        services = Services(ledger, fleet.removals, self._prepare, node.clock)
         listing = Listing(ledger, self._prepare)
         reports = Reports(ledger, self._prepare, self._couriers.values(), node.time_of_day)
-        fleet.api.routes += [*listing.routes, *reports.routes, *Connections(ledger, self._prepare).routes]
+        fleet.api.routes += [*listing.routes, *services.routes, *reports.routes]
+        fleet.api.routes += Connections(ledger, self._prepare).routes
         self.pages = AgentPages(ledger, self._prepare)
         node.metrics.gauges(
             "pico_notify_failing_receivers",
@@ -303,5 +307,13 @@ def _details(tunnel: TunnelUpstream, node: str) -> TunnelDetails:
     rtt = tunnel.session.rtt if tunnel.session is not None else None
     return TunnelDetails(
         *(tunnel.key.endpoint, node, address, agent.host, agent.system, "piko" if agent.is_piko else agent.version),
-        *(agent.boot, tunnel.problem, None if rtt is None else round(rtt * 1000, 1)),
+        *(agent.boot, tunnel.problem or tunnel.failure or "", None if rtt is None else round(rtt * 1000, 1)),
+        seen=_seen(tunnel),
+        follows=CHECK_IN in tunnel.capabilities,
     )
+
+
+def _seen(tunnel: TunnelUpstream) -> Literal["", "nothing", "success", "failure"]:
+    if tunnel.problem or SERVICE_STATE not in tunnel.capabilities:
+        return ""
+    return "nothing" if tunnel.failure is None else "failure" if tunnel.failure else "success"

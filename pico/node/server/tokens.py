@@ -38,6 +38,9 @@ from pico.node.tokens.seen import SeenTokens
 if TYPE_CHECKING:
     from pico.node.tokens.key_set import KeySource  # other nodes do not need PyJWT
 
+#: The rights that routes of the fleet's API need.
+FLEET_RIGHTS = ("fleet", "expose")
+
 
 _log = Logger(namespace="server")
 
@@ -198,7 +201,7 @@ class PortVerifiers:
     sources: Sequence[KeySource]
     access: IVerifier
     tunnels: IVerifier
-    fleet: IVerifier
+    fleet: Mapping[str, IVerifier]
 
     @property
     def optional(self) -> IVerifier | None:
@@ -276,7 +279,8 @@ def make_port_verifiers(
     # Clients need tokens only if the port itself has a key.
     with_tenants = make_with_tenants if _is_set(config.proxy.auth) else lambda *args: make(*args)[0]
     clients = override or with_tenants("proxy.auth", config.proxy.auth, "connect")
-    status, operate, fleet = make("admin.auth", config.admin.auth, "status", "operate", "fleet")
+    status, operate, *for_fleet = make("admin.auth", config.admin.auth, "status", "operate", *FLEET_RIGHTS)
+    fleet = dict(zip(FLEET_RIGHTS, for_fleet, strict=True))
     # If the proxy port has no keys, the upstream port's keys verify the clients that have a token.
     access = clients
     if not override and not _is_set(config.proxy.auth):

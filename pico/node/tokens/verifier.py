@@ -36,10 +36,8 @@ _HOW = {
     Right.SERVE: "the node requires a token; use --connect.token-file",
     Right.CONNECT: "send the header Authorization: Bearer TOKEN, or the same in x-pico-authorization; "
     "pico forward needs --connect.token-file",
-    Right.STATUS: "use --server.token-file, or send the header Authorization: Bearer TOKEN",
-    Right.OPERATE: "use --server.token-file, or send the header Authorization: Bearer TOKEN",
-    Right.FLEET: "use --server.token-file, or send the header Authorization: Bearer TOKEN",
 }
+_HOW_FOR_OPERATORS = "use --server.token-file, or send the header Authorization: Bearer TOKEN"
 
 
 def token_in(authorization: bytes, right: Right) -> bytes:
@@ -49,12 +47,12 @@ def token_in(authorization: bytes, right: Right) -> bytes:
     :raises RemoteProtocolError: with status 401, if the value has no bearer token.
     """
     if not authorization:
-        raise RemoteProtocolError(401, "missing authorization", _HOW[right])
+        raise RemoteProtocolError(401, "missing authorization", _HOW.get(right, _HOW_FOR_OPERATORS))
     scheme, space, token = authorization.partition(b" ")
     if not space:
-        raise RemoteProtocolError(401, "invalid authorization", _HOW[right])
+        raise RemoteProtocolError(401, "invalid authorization", _HOW.get(right, _HOW_FOR_OPERATORS))
     if scheme.lower() != b"bearer":
-        raise RemoteProtocolError(401, "unsupported auth type", _HOW[right])
+        raise RemoteProtocolError(401, "unsupported auth type", _HOW.get(right, _HOW_FOR_OPERATORS))
     return token.strip(b" ")
 
 

@@ -43,6 +43,8 @@ class Right(enum.Enum):
     PORTS = "ports"
     #: Allows inviting, changing and removing the agents of the fleet.
     FLEET = "fleet"
+    #: Allows opening, closing and checking the services of managed agents.
+    EXPOSE = "expose"
 
 
 #: The rights of a token that has no ``pico.rights`` claim, as in Piko.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
+from collections.abc import Container
 from urllib.parse import unquote_to_bytes
 
 import attrs
@@ -27,6 +28,7 @@ from pico.net.http.headers import header_value
 from pico.node.cluster.replicas import replica_name
 from pico.node.interfaces import Identity
 from pico.tunnel.handshake import KEEPALIVE_HEADER, USUAL_KEEPALIVE
+from pico.wire.check_in import CHECK_IN, EXPIRES_HEADER, PRIVATE, RESTRICTED_SUFFIX
 from pico.wire.http1.events import RequestHead
 
 #: An agent's version is truncated to this many characters.
@@ -75,8 +77,9 @@ class Agent:
 
     @property
     def is_private(self) -> bool:
-        """Whether the agent's token makes its endpoints private."""
-        return self.identity is not None and self.identity.member is not None and self.identity.member.private
+        """Whether the agent's token or its handshake makes the endpoint private."""
+        member = self.identity.member if self.identity is not None else None
+        return member is not None and (member.private or PRIVATE in self.capabilities)
 
     @property
     def has_rules(self) -> bool:
@@ -85,14 +88,19 @@ class Agent:
 
 
 def endpoint_of(head: RequestHead) -> str:
-    """Read the endpoint from the request's path.
+    """Read the endpoint from the request's path. It is empty for a control tunnel.
 
     :raises RemoteProtocolError: 404 for any other path, 400 for an invalid name. Names are limited in UTF-8, because
         gossip carries them, and have no slash, because that separates tenant and endpoint.
     """
     path = head.path.partition(b"?")[0]
     name = next((path[len(prefix) :] for prefix in TUNNEL_PATHS if path.startswith(prefix)), b"")
-    if STANDBY in offered_by(head):
+    offered = offered_by(head)
+    if path in TUNNEL_PATHS and CHECK_IN in offered:
+        return ""
+    if PRIVATE in offered or header_value(head.headers, EXPIRES_HEADER):
+        name = name.removesuffix(RESTRICTED_SUFFIX.encode())
+    if STANDBY in offered:
         name = name.removesuffix(STANDBY_SUFFIX.encode())
     if not name or b"/" in name:
         raise RemoteProtocolError(
@@ -115,8 +123,11 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
     """Describe an agent from the headers of its request for a tunnel and from its token.
 
     :param known: the capabilities that this node supports.
+    :raises RemoteProtocolError: the agent asks for something that needs a token of the fleet.
     """
     offered = offered_by(head)
+    if identity.member is None and offered & {PRIVATE, CHECK_IN}:
+        raise RemoteProtocolError(400, "not joined", "only an agent that has joined the fleet can be managed")
     sticky_id = header_value(head.headers, REPLICA_HEADER) if STICKY in offered else b""
     version = header_value(head.headers, b"x-pico-version")[:MAX_VERSION].decode("latin-1")
     machine = header_value(head.headers, b"x-pico-machine")
@@ -127,7 +138,7 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
         machine.decode("ascii") if re.fullmatch(rb"[!-~]{1,%d}" % MAX_MACHINE, machine) else "",
         tuple(sorted(offered & known)),
         is_piko=not offered,
-        may_get_port=may_get_port(identity),
+        may_get_port=may_get_port(identity, offered),
         owner=identity.owner,
         id=header_value(head.headers, b"x-pico-agent")[:MAX_AGENT_ID].decode("latin-1"),
         identity=identity,
@@ -138,9 +149,24 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
     )
 
 
-def may_get_port(identity: Identity) -> bool:
+def may_get_port(identity: Identity, capabilities: Container[str]) -> bool:
     """Return whether an agent's token entitles it to public ports. No client of such a port could have a token."""
-    return identity.ports and not (identity.member is not None and identity.member.private)
+    return identity.ports and not (PRIVATE in capabilities or (identity.member is not None and identity.member.private))
+
+
+def time_left(head: RequestHead, now: float) -> float | None:
+    """Return the seconds until the service behind a tunnel expires; ``None`` if it never does.
+
+    :raises RemoteProtocolError: the service has expired.
+    """
+    expires = header_value(head.headers, EXPIRES_HEADER)
+    if not expires:
+        return None
+    if not (expires.isdigit() and len(expires) <= 12):
+        raise RemoteProtocolError(400, "invalid expiry", "x-pico-expires must be seconds since the epoch")
+    if int(expires) <= now:
+        raise RemoteProtocolError(410, "service expired", "an operator can expose it again")
+    return int(expires) - now
 
 
 def keepalive_for(head: RequestHead, usual: float, longest: float) -> float:

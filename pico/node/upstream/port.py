@@ -3,12 +3,17 @@
 A tunnel is registered in the reactor iteration in which its 101 response is written, and removed in the iteration in
 which its agent sends GOAWAY or its session ends. The response lists only capabilities that the agent has offered; see
 ``docs/internals/tunnel.md``.
+
+A joined agent that has no other tunnel keeps a *control tunnel*, over which it hears of new instructions and
+permissions. Such a tunnel belongs to no endpoint, and is not registered.
 """
 
 from __future__ import annotations
 
 import enum
 import re
+import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from ipaddress import IPv6Address
@@ -62,17 +67,18 @@ from pico.node.upstream.admission import (
     may_get_port,
     offered_by,
     read_agent,
+    time_left,
 )
 from pico.node.upstream.metrics import Traffic
 from pico.node.upstream.rebalancer import Rebalancer, close_idle
 from pico.node.upstream.registry import Registry
 from pico.node.upstream.tunnel import StallCheck, TunnelUpstream
-from pico.node.upstream.waiting import WaitingAgents
 from pico.tunnel.bandwidth import Bandwidth
 from pico.tunnel.errors import describe_disconnect
 from pico.tunnel.handshake import shown
 from pico.tunnel.session import STALL_CHECK_INTERVAL, TunnelSession, TunnelSettings
 from pico.tunnel.stream_pool import StreamPoolSettings
+from pico.wire.check_in import CHECK_IN, PRIVATE, SERVICE_FAILS, SERVICE_STATE, SERVICE_WORKS
 from pico.wire.fleet import AGENT_PATHS, MAX_SIZE, NEW_TOKEN, RENEW, RENEW_NOW, TOKEN_PART, WAIT
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import Header, HeaderCache
@@ -82,7 +88,13 @@ from pico.wire.yamux.session import Role
 from pico.wire.yamux.stream import GoAwayCode
 
 #: The capabilities that this node implements.
-CAPABILITIES = frozenset({ACCESS, CALLERS, UNPROTECTED, GO_AWAY, RENEW, CLIENTS, STICKY, STANDBY, *PROTOCOLS})
+CAPABILITIES = frozenset(
+    {ACCESS, CALLERS, UNPROTECTED, GO_AWAY, RENEW, CLIENTS, STICKY, STANDBY, CHECK_IN, PRIVATE, SERVICE_STATE}
+).union(PROTOCOLS)
+
+#: The capabilities of a control tunnel, and the maximum number of one agent's control tunnels at a node.
+_OF_CONTROL = frozenset({GO_AWAY, RENEW, CHECK_IN, WAIT})
+MAX_CONTROLS = 4
 
 #: A notice from an agent is truncated to this many bytes.
 MAX_NOTICE = 300
@@ -152,7 +164,7 @@ class UpstreamPort(Application):
     :ivar tls_port: the port at which clients reach TLS passthrough endpoints; 0 if there is none.
     :ivar access_lines: returns the header lines that tell an agent how clients reach its endpoint. It raises
         RemoteProtocolError if clients cannot reach the endpoint.
-    :ivar on_tunnel: called with a tunnel that has opened or closed, or whose agent has reported its service as down.
+    :ivar observers: are called with a tunnel that has opened or closed, or whose agent has reported on its service.
     :ivar bandwidth_of: returns the limit on a tenant's bandwidth.
     :ivar check_without_rules: raises RemoteProtocolError if an agent without access rules cannot be accepted for now.
     :ivar on_grant: called with a tunnel before it is registered, when its token was renewed, and when it has closed.
@@ -169,6 +181,7 @@ class UpstreamPort(Application):
         deadlines: Deadlines,
         metrics: Metrics,
         rebalancer: Rebalancer | None = None,
+        time_of_day: Callable[[], float] = time.time,
     ) -> None:
         """:param cache: the header cache for agents' requests, and for the responses that come through tunnels."""
         self._registry = registry
@@ -197,7 +210,12 @@ class UpstreamPort(Application):
             ask_to_renew=lambda upstream: upstream.notify(RENEW_NOW),
             on_outdated=TunnelUpstream.set_outdated,
         )
-        self._waiting = WaitingAgents(verifier, deadlines)
+        #: The control tunnels, and how many of them each agent has.
+        self._controls: set[TunnelUpstream] = set()
+        self._control_counts: Counter[str] = Counter()
+        #: The timers that close the tunnels of expiring services.
+        self._expiries: dict[TunnelUpstream, Deadline] = {}
+        self._time_of_day = time_of_day
         #: The beginning of the new token that each agent is sending.
         self._new_tokens: dict[TunnelUpstream, bytes] = {}
         self.fleet: Application | None = None
@@ -211,7 +229,7 @@ class UpstreamPort(Application):
         self.check_without_rules: Callable[[EndpointKey, Agent], None] = lambda key, agent: None
         self.client_of: Callable[[str, Sequence[Header]], str] = lambda peer, headers: peer
         self.on_grant: Callable[[TunnelUpstream], None] = lambda tunnel: None
-        self.on_tunnel: Callable[[TunnelUpstream], None] = lambda tunnel: None
+        self.observers: list[Callable[[TunnelUpstream], None]] = []
         self._next_number = 1
         self._refusals = metrics.counters(
             "pico_upstreams_refused",
@@ -325,26 +343,18 @@ class UpstreamPort(Application):
             step = "authorization"
             identity = self._verifier.verify(partial(header_value, head.headers))
             step = "endpoint"
-            if not identity.may_use(endpoint):
-                advice = (
-                    "get a token for it" if identity.member is None else "an operator can add it with pico fleet change"
-                )
-                detail = f"pico.endpoints of the token does not contain {endpoint!r}; {advice}"
-                if self._let_wait(server, head, identity):
-                    self._count_refusal(401, step)
-                    log_refusal("upstream", host, "endpoint not permitted", detail, endpoint=endpoint, sender=identity)
-                    return None
-                raise RemoteProtocolError(401, "endpoint not permitted", detail, identity)
+            key = EndpointKey(identity.tenant, self._permitted(endpoint, head, host, identity))
             step = "path"
-            key = EndpointKey(identity.tenant, endpoint)
-            access = self.access_lines(key)
+            access = self.access_lines(key) if key.endpoint else ()
+            seconds = time_left(head, self._time_of_day()) if key.endpoint else None
             step = "upgrade"
             lines = [b"Upgrade: websocket", b"Connection: Upgrade", *response_lines(check_request(head))]
             step = self._stage.value
             self._check_capacity(key, is_internal=server in self._internal)
             address = format_address(peer) if host == host_of(peer) else format_host_port((host, 0))
-            agent = read_agent(head, address, identity, CAPABILITIES)
-            if not agent.has_rules:
+            known = CAPABILITIES if key.endpoint else _OF_CONTROL if endpoint else _OF_CONTROL - {WAIT}
+            agent = read_agent(head, address, identity, known)
+            if key.endpoint and not agent.has_rules:
                 self.check_without_rules(key, agent)
         except RemoteProtocolError as error:
             if step in ("authorization", "endpoint"):
@@ -354,23 +364,34 @@ class UpstreamPort(Application):
             return None
         upstream = self._accept(server, agent, key, lines, access, self._settings.tunnel_for(head))
         log_connection(endpoint, upstream.address, identity)
-        if upstream in self._upstreams:
+        if upstream.session is not None:
             limits = self._settings.tenants.get(key.tenant) or self._settings
             self._authorized.add(upstream, key, identity, expires=limits.end_with_token)
+            if seconds is not None:
+                self._expiries[upstream] = self._deadlines.watch(partial(self._service_expired, upstream))
+                self._expiries[upstream].set(seconds)
         return None
 
-    def _let_wait(self, server: HTTPServerProtocol, head: RequestHead, identity: Identity) -> bool:
-        """Keep the connection of an agent that wants to wait for a permission, and return whether there was room."""
-        is_full = len(self._upstreams) + len(self._waiting) >= self._settings.max_tunnels
-        if WAIT not in offered_by(head) or self._stage is not _Stage.OPEN or is_full:
-            return False
-        if not self._waiting.has_room_for(identity):
-            return False
-        lines = [b"Upgrade: websocket", b"Connection: Upgrade", *response_lines(check_request(head))]
-        self._handshakes.pop(server)
-        lines.append(CAPABILITIES_HEADER + b": " + WAIT.encode())
-        self._waiting.accept(server, identity, lines, self._settings.tunnel_for(head))
-        return True
+    def _permitted(self, endpoint: str, head: RequestHead, host: str, identity: Identity) -> str:
+        """Return the endpoint of a new tunnel. An agent that wants to wait for its permission gets a control tunnel.
+
+        :raises RemoteProtocolError: the token does not permit the tunnel.
+        """
+        if endpoint and identity.may_use(endpoint):
+            return endpoint
+        has_room = identity.member is not None and self._control_counts[identity.subject] < MAX_CONTROLS
+        if not endpoint and not has_room and identity.member is not None:
+            raise RemoteProtocolError(429, "too many control tunnels", "", identity)
+        if endpoint:
+            advice = (
+                "get a token for it" if identity.member is None else "an operator can add it with pico fleet change"
+            )
+            detail = f"pico.endpoints of the token does not contain {endpoint!r}; {advice}"
+            if not (has_room and WAIT in offered_by(head)):
+                raise RemoteProtocolError(401, "endpoint not permitted", detail, identity)
+            self._count_refusal(401, "endpoint")
+            log_refusal("upstream", host, "endpoint not permitted", detail, endpoint=endpoint, sender=identity)
+        return ""
 
     def _check_capacity(self, key: EndpointKey, *, is_internal: bool) -> None:
         """Check whether another tunnel can be accepted.
@@ -381,9 +402,9 @@ class UpstreamPort(Application):
         if self._stage is _Stage.STARTING or (self._stage is _Stage.DRAINING and not is_internal):
             error = "node is starting" if self._stage is _Stage.STARTING else "node is draining"
             raise RemoteProtocolError(503, error, _ELSEWHERE)
-        if key.tenant:
+        if key.tenant and key.endpoint:
             self._tenants.check(key, settings.tenants.get(key.tenant, settings.tenant_defaults))
-        if len(self._upstreams) >= settings.max_tunnels:
+        if len(self._upstreams) + len(self._controls) >= settings.max_tunnels:
             raise RemoteProtocolError(503, "too many tunnels", _ELSEWHERE)
 
     def use_verifier(self, verifier: IVerifier) -> None:
@@ -393,7 +414,6 @@ class UpstreamPort(Application):
         """
         self._verifier = verifier
         self._authorized.use_verifier(verifier)
-        self._waiting.use_verifier(verifier)
 
     def identities(self) -> list[Identity]:
         """Return the identity of the agent of each tunnel."""
@@ -414,8 +434,7 @@ class UpstreamPort(Application):
         tunnels until :meth:`end`, because they reconnect only after losing a tunnel and may know no other node.
         """
         self._stage = _Stage.DRAINING
-        self._waiting.close()
-        for upstream in list(self._movable()):
+        for upstream in [*self._movable(), *self._controls]:
             if upstream.session is not None and not upstream.session.going_away:
                 upstream.session.go_away()
 
@@ -440,8 +459,7 @@ class UpstreamPort(Application):
 
     def close(self) -> None:
         """Close every tunnel now."""
-        self._waiting.close()
-        for upstream in list(self._upstreams):
+        for upstream in [*self._upstreams, *self._controls]:
             upstream.close()
 
     @property
@@ -513,15 +531,12 @@ class UpstreamPort(Application):
         self._handshakes.pop(server)
         end_handshake(server.transport)
         server.send_head(101, b"", lines, length=None)
-        self._upstreams[upstream] = server in self._internal
-        self._tenants.add(key)
-        if len(self._upstreams) == 1:
-            self._stall_check.set(STALL_CHECK_INTERVAL)
-        self._registry.add(upstream)
-        self.traffic.opened(upstream)
-        self.on_tunnel(upstream)
-        if self._rebalancer is not None:
-            self._rebalancer.added(upstream)
+        if key.endpoint:
+            self._register(upstream, is_internal=server in self._internal)
+        else:
+            self._controls.add(upstream)
+            self._control_counts[agent.member_id] += 1
+        self._tell_observers(upstream)
         if settings.bbr:
             prefer_bbr(socket_of(server.transport))
         rely_on_pings(socket_of(server.transport), settings.keepalive_interval)
@@ -537,12 +552,28 @@ class UpstreamPort(Application):
             carrier.dataReceived(leftover)
         return upstream
 
+    def _register(self, upstream: TunnelUpstream, *, is_internal: bool) -> None:
+        self._upstreams[upstream] = is_internal
+        self._tenants.add(upstream.key)
+        if len(self._upstreams) == 1:
+            self._stall_check.set(STALL_CHECK_INTERVAL)
+        self._registry.add(upstream)
+        self.traffic.opened(upstream)
+        if self._rebalancer is not None:
+            self._rebalancer.added(upstream)
+
+    def _tell_observers(self, upstream: TunnelUpstream) -> None:
+        for observer in self.observers:
+            observer(upstream)
+
     def _lines_for(self, upstream: TunnelUpstream, access: Sequence[bytes]) -> Sequence[bytes]:
         """Return the header lines that tell an agent the agreed capabilities and how clients reach its endpoint."""
         lines = [
             CAPABILITIES_HEADER + b": " + ", ".join(upstream.capabilities).encode(),
             b"x-pico-node: " + self._settings.node_id.encode(),
         ]
+        if not upstream.key.endpoint:
+            return lines
         if upstream.protocol:
             # The keys of device addresses are checked in HTTP requests.
             access = [line for line in access if not line.startswith(b"x-pico-proxy-private:")]
@@ -589,6 +620,10 @@ class UpstreamPort(Application):
         self._withdraw(upstream)
         upstream.close(GoAwayCode.TOKEN_REVOKED, reason)
 
+    def _service_expired(self, upstream: TunnelUpstream) -> None:
+        self._withdraw(upstream)
+        upstream.close(detail="its service has expired")
+
     def _check_stalled(self) -> None:
         """Look for agents that do not respond to requests."""
         if self._upstreams:
@@ -604,21 +639,28 @@ class UpstreamPort(Application):
 
     def _noticed(self, upstream: TunnelUpstream, text: bytes) -> None:
         """Handle a text message that an agent has sent over its tunnel. It has an effect only if it is a part of a new
-        token, or says that the agent's service is down.
+        token, or says how the agent's service is.
         """
         if text.startswith((TOKEN_PART.encode(), NEW_TOKEN.encode())):
             token = (self._new_tokens.pop(upstream, b"") + text.partition(b": ")[2])[:MAX_SIZE]
             if text.startswith(NEW_TOKEN.encode()):
                 self._renew(upstream, b"Bearer " + token)
-            elif upstream in self._upstreams:
+            elif upstream.session is not None:
                 self._new_tokens[upstream] = token
             return
         notice = shown(text[:MAX_NOTICE].decode("utf-8", "replace"))
+        if upstream not in self._upstreams:
+            return
+        if notice.startswith((SERVICE_WORKS, SERVICE_FAILS.strip())):
+            former = upstream.failure
+            upstream.failure = "" if notice == SERVICE_WORKS else notice[len(SERVICE_FAILS) :] or "no reason given"
+            if upstream.failure != former:
+                self._tell_observers(upstream)
         if not notice.startswith(SERVICE_DOWN) or upstream.problem:
             return
         upstream.problem = notice.removeprefix(SERVICE_DOWN) or "no reason given"
         self._registry.count_down(upstream.key, 1)
-        self.on_tunnel(upstream)
+        self._tell_observers(upstream)
         _log.warn(
             "service down: {endpoint} from {peer}: {reason}",
             endpoint=upstream.key.name,
@@ -631,8 +673,9 @@ class UpstreamPort(Application):
         identity, former = self._authorized.renew(upstream, authorization), upstream.agent
         if identity is None:
             return
-        agent = upstream.agent = attrs.evolve(former, identity=identity, may_get_port=may_get_port(identity))
-        if (agent.is_private, agent.may_get_port) != (former.is_private, former.may_get_port):
+        ports = may_get_port(identity, former.capabilities)
+        agent = upstream.agent = attrs.evolve(former, identity=identity, may_get_port=ports)
+        if upstream.key.endpoint and (agent.is_private, agent.may_get_port) != (former.is_private, former.may_get_port):
             self.on_grant(upstream)
             if agent.is_private != former.is_private:
                 upstream.notify(f"this endpoint is now {'private' if upstream.private else 'public'}")
@@ -646,18 +689,26 @@ class UpstreamPort(Application):
         _log.info("tunnel leaving: {endpoint} from {peer}", endpoint=upstream.key.name, peer=upstream.address)
 
     def _closed(self, upstream: TunnelUpstream, server: HTTPServerProtocol, reason: Failure) -> None:
-        self.traffic.closed(upstream, reason)
-        self._unregister(upstream)
-        self._registry.closed(upstream)
-        self._upstreams.pop(upstream, None)
-        if upstream.problem:
-            self._registry.count_down(upstream.key, -1)
-        self._tenants.remove(upstream.key)
+        if upstream in self._controls:
+            self._controls.remove(upstream)
+            self._control_counts[upstream.agent.member_id] -= 1
+            if not self._control_counts[upstream.agent.member_id]:
+                del self._control_counts[upstream.agent.member_id]
+        else:
+            self.traffic.closed(upstream, reason)
+            self._unregister(upstream)
+            self._registry.closed(upstream)
+            self._upstreams.pop(upstream, None)
+            if upstream.problem:
+                self._registry.count_down(upstream.key, -1)
+            self._tenants.remove(upstream.key)
+        if upstream in self._expiries:
+            self._expiries.pop(upstream).cancel()
         self._authorized.remove(upstream)
         self._new_tokens.pop(upstream, None)
         upstream.stop()
         self.on_grant(upstream)
-        self.on_tunnel(upstream)
+        self._tell_observers(upstream)
         server.switched_lost()
         detail = upstream.end or describe_disconnect(reason, "the agent closed it")
         _log.info(

@@ -55,6 +55,8 @@ class Privacy:
     def tunnel_changed(self, tunnel: TunnelUpstream) -> None:
         """Process a tunnel that is about to be registered, has a new token, or has closed."""
         key, is_open = tunnel.key, tunnel.session is not None
+        if not key.endpoint:
+            return
         if is_open and tunnel.agent.is_private:
             tunnel.was_private = True
             self._tunnels.setdefault(key, set()).add(tunnel)

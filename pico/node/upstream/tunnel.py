@@ -23,11 +23,12 @@ StallCheck = Callable[[Callable[[], bool]], bool]
 
 
 class TunnelUpstream(StreamPool):
-    """One agent's tunnel for one endpoint.
+    """One agent's tunnel for one endpoint, or a control tunnel, whose key has no endpoint and which gets no streams.
 
     :ivar capabilities: the capabilities that both the agent and this node support.
     :ivar carrier: the WebSocket under the session, which carries notices; ``None`` for Piko agents, which get none.
     :ivar end: the reason why this node has closed the tunnel; empty if it has not.
+    :ivar failure: why the agent's last use of the service failed; empty if it worked, and ``None`` if that is unknown.
     :ivar left_out: whether the agent gets no requests, because it has no access rules and the endpoint is protected.
     :ivar machine: the name that the agent gave for its machine and service, or else the agent's IP address.
     :ivar notified: whether the agent has been told that another agent serves the endpoint too.
@@ -47,6 +48,7 @@ class TunnelUpstream(StreamPool):
         "capabilities",
         "carrier",
         "end",
+        "failure",
         "left_out",
         "machine",
         "notified",
@@ -76,6 +78,7 @@ class TunnelUpstream(StreamPool):
         self.capabilities = agent.capabilities
         self.carrier: WebSocketTransport | None = None
         self.end = ""
+        self.failure: str | None = None
         self.left_out = False
         self.machine = agent.machine or agent.address.rpartition(":")[0]
         self.notified = False

@@ -68,7 +68,7 @@ class SettingsTests(SynchronousTestCase):
     def test_events_are_selected_by_patterns(self):
         for events, expected in [
             ((), TYPES),
-            (("service.*", "agent.joined"), ("service.up", "service.down", TYPES[0])),
+            (("agent.o*", "service.up"), ("agent.offline", "agent.online", "service.up")),
         ]:
             self.assertEqual(make_destinations([Receiver(url=URL, events=events)])[0].types, set(expected))
 

@@ -1,13 +1,13 @@
 """Authenticates the clients of the fleet's API, and bounds what each of them may do.
 
-Reading needs what the rest of the admin port needs for reading. A change needs a token with the right ``fleet``, which
+Reading needs what the rest of the admin port needs for reading. A change needs a token with the route's right, which
 is signed either with a key of ``admin.auth`` or with the operator's key in the node's state directory. Being on the
 node's machine proves nothing, because an invitation is as good as a token.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Container, Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -31,9 +31,12 @@ OPERATOR_KEY: Final = "fleet/operator.key"
 _SUBJECT: Final = "state_dir"
 _VALID: Final = 60
 
+#: The maximum number of characters of a subject that agents and events get.
+_MAX_SUBJECT: Final = 64
+
 _NEEDS: Final = (
     "run the command on the node's machine as a user who can read its state_dir, for example with sudo, or set "
-    "admin.auth and send a token with the right fleet"
+    "admin.auth and send a token with the right {right}"
 )
 
 
@@ -55,11 +58,15 @@ class Caller:
     :ivar tenant: the only tenant that the client may see; empty for all tenants.
     :ivar endpoints: the endpoints that the client may grant; ``None`` for all.
     :ivar ports: whether the client may grant public ports.
+    :ivar rights: those of the rights for the fleet's routes that the client has.
+    :ivar subject: names the client in events and in the logs of agents.
     """
 
     tenant: str = DEFAULT_TENANT
     endpoints: Container[str] | None = None
     ports: bool = True
+    rights: Container[str] = ()
+    subject: str = ""
 
     def tenant_for(self, named: str) -> str:
         """Return the tenant that a request is about, which by default is the token's tenant."""
@@ -96,20 +103,24 @@ class Callers:
 
     :ivar port: the number of the admin port.
     :ivar status: the verifier for the right ``status``, which accepts everyone if ``admin.auth`` is not set.
-    :ivar fleet: the verifier for the right ``fleet``, which does the same.
+    :ivar fleet: the verifier for each right that a route can need, which does the same.
     """
 
-    def __init__(self, state_dir: str, status: IVerifier, fleet: IVerifier, time_of_day: Callable[[], float]) -> None:
+    def __init__(
+        self, state_dir: str, status: IVerifier, fleet: Mapping[str, IVerifier], time_of_day: Callable[[], float]
+    ) -> None:
         self.port = 0
         self.status = status
         self.fleet = fleet
         self._key = key_file(Path(state_dir).absolute() / OPERATOR_KEY) if state_dir else None
         self._time_of_day = time_of_day
 
-    def identify(self, request: PageRequest, *, changes: bool) -> Caller:
-        """:raises RemoteProtocolError: the request is refused."""
+    def identify(self, request: PageRequest, *, changes: bool, right: str = "fleet") -> Caller:
+        """:param right: what a change needs. Any of the fleet's rights allows reading.
+        :raises RemoteProtocolError: the request is refused.
+        """
         try:
-            identity = self._verify(request, changes)
+            identity, rights = self._verify(request, right if changes else "")
             if changes and request.header("origin"):
                 raise RemoteProtocolError(403, "not permitted", "nodes do not accept this from web pages", identity)
             if not identity.authorization and is_rebound(request):
@@ -121,24 +132,27 @@ class Callers:
             raise KeyNeeded(error, offered) from None
         if changes:
             log_command(f"{request.method} {request.path[:100]}", request.peer, identity)
-        return Caller(identity.tenant, identity.endpoints, identity.ports)
+        return Caller(identity.tenant, identity.endpoints, identity.ports, rights, identity.subject[:_MAX_SUBJECT])
 
-    def _verify(self, request: PageRequest, changes: bool) -> Identity:
+    def _verify(self, request: PageRequest, right: str) -> tuple[Identity, Container[str]]:
         def header(name: bytes) -> bytes:
             return request.header(name.decode()).encode("latin-1", "replace")
 
         authorization = authorization_of(header)
         if self._is_operator(authorization):
-            return Identity(DEFAULT_TENANT, authorization=authorization, subject=_SUBJECT)
-        try:
-            identity = self.fleet.verify(header)
-        except RemoteProtocolError as error:
-            if not changes:
-                return self.status.verify(header)
-            raise (error if authorization else RemoteProtocolError(401, error.reason, _NEEDS)) from None
-        if changes and not identity.authorization:
-            raise RemoteProtocolError(401, "missing authorization", _NEEDS)
-        return identity
+            return Identity(DEFAULT_TENANT, authorization=authorization, subject=_SUBJECT), self.fleet
+        granted: dict[str, Identity] = {}
+        for name, verifier in self.fleet.items():
+            try:
+                granted[name] = verifier.verify(header)
+            except RemoteProtocolError as error:
+                if name == right:
+                    needs = RemoteProtocolError(401, error.reason, _NEEDS.format(right=right))
+                    raise (error if authorization else needs) from None
+        identity = next(iter(granted.values()), None) or self.status.verify(header)
+        if right and not identity.authorization:
+            raise RemoteProtocolError(401, "missing authorization", _NEEDS.format(right=right))
+        return identity, granted
 
     def _is_operator(self, authorization: bytes) -> bool:
         try:

@@ -17,6 +17,7 @@ from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import Caller
 from pico.node.fleet.api.listing import get_agent
 from pico.node.fleet.api.routes import AgentName, Arguments, Limit, Route, TenantName, matching
+from pico.node.fleet.api.service_types import InvitedService, make_service
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.invitations import (
     NAME,
@@ -36,7 +37,9 @@ from pico.node.fleet.membership.tokens import MemberTokens
 from pico.node.fleet.releases.downloads import tickets_of
 from pico.node.fleet.releases.lines import Installation
 from pico.node.fleet.releases.store import Release, Store
-from pico.wire.check_in import MAX_TARGETS, MAX_UPDATE_KEYS
+from pico.node.fleet.remote.instructions import add_invitation_services, check_size
+from pico.node.tokens.verify import Endpoints
+from pico.wire.check_in import MAX_SERVICES, MAX_TARGETS, MAX_UPDATE_KEYS, ManagedService
 from pico.wire.fleet import Invitation as InvitationText
 from pico.wire.fleet import encode
 from pico.wire.releases import ReleaseKey
@@ -132,6 +135,10 @@ class InvitationRequest(Arguments, frozen=True):
         ),
     ] = ""
     install: InstallRequest | UnsetType = UNSET
+    services: Annotated[
+        list[InvitedService] | UnsetType,
+        msgspec.Meta(description="The managed services with which each agent starts. They need the right `expose`."),
+    ] = UNSET
 
 
 class Invitation(msgspec.Struct, kw_only=True):
@@ -329,7 +336,25 @@ def _add(
         expires=transaction.now + wanted.expires_in,
     )
     add_invitation(transaction, record)
+    if wanted.services:
+        add_invitation_services(transaction, record.id, _first_services(caller, record, wanted.services))
     return record
+
+
+def _first_services(caller: Caller, record: InvitationRecord, wanted: Sequence[InvitedService]) -> list[ManagedService]:
+    if "expose" not in caller.rights:
+        raise RemoteProtocolError(403, "not permitted", "an invitation with services also needs the right expose")
+    # No pattern can contain this name, which is as long as any real name.
+    name = record.name if record.name and record.uses == 1 else "\N{SECTION SIGN}" + "x" * 62
+    permitted = Endpoints(each.replace(NAME, name) for each in record.endpoints)
+    services = [make_service(caller, each.endpoint, each, record.private, 0) for each in wanted[: MAX_SERVICES + 1]]
+    named = [msgspec.structs.replace(each, endpoint=each.endpoint.replace(NAME, name)) for each in services]
+    check_size(named)
+    for service, own in zip(services, named, strict=True):
+        if own.endpoint not in permitted or sum(each.endpoint == own.endpoint for each in named) > 1:
+            detail = f"the service {service.endpoint} must be among the invitation's endpoints, and be named only once"
+            raise RemoteProtocolError(409, "endpoint not permitted", detail)
+    return services
 
 
 def _secret(seed: str, created: float) -> str:

@@ -11,9 +11,12 @@ import msgspec
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import Caller
 from pico.node.fleet.api.routes import AgentName, Arguments, Limit, PlainText, Route, TenantName
+from pico.node.fleet.api.service_types import ServiceStatus, list_services
 from pico.node.fleet.database.transaction import Row, Transaction
+from pico.node.fleet.history.absences import AgentState
 from pico.node.fleet.history.events import Event, select_events
 from pico.node.fleet.history.presence import open_tunnels
+from pico.node.fleet.history.sightings import TunnelDetails
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import (
     AgentRecord,
@@ -34,12 +37,17 @@ _NAMED: Final = 3
 
 #: The joined agents and the connected guests, with the columns of :class:`ListedAgent`.
 _LISTED: Final = """(
-    SELECT agent AS id, presence.tenant, presence.name, coalesce(endpoints, '[]'), coalesce(labels, '{}') AS labels,
+    SELECT presence.agent AS id, presence.tenant, presence.name, coalesce(endpoints, '[]'),
+        coalesce(labels, '{}') AS labels,
         coalesce(ports, 0), coalesce(ephemeral, 0) AS ephemeral, presence.host, presence.system, presence.version,
-        coalesce(key, ''), agents.joined, online, since, address, serves, machines
-    FROM presence LEFT JOIN agents ON agents.id = agent
+        coalesce(key, ''), agents.joined, online, since, address, serves, machines, state, coalesce(url, '') AS url
+    FROM presence LEFT JOIN agents ON agents.id = presence.agent
+        LEFT JOIN agent_reports ON agent_reports.agent = presence.agent
     WHERE removed IS NULL AND (agents.id IS NOT NULL OR (presence.joined = 0 AND online = 1))
 ) AS listed"""
+
+#: Occurs in the column "state" of an agent that has a failing service.
+_FAILING: Final = '"failing":['
 
 #: A condition in SQL, followed by its values.
 _Condition = tuple[str, *tuple[object, ...]]
@@ -79,6 +87,8 @@ class ListedAgent(_Described, kw_only=True):
     address: Annotated[str, msgspec.Meta(description="The IP address from which the agent last connected.")]
     serves: Annotated[list[str], msgspec.Meta(description="The endpoints that the agent serves, or last served.")]
     machines: Annotated[int, msgspec.Meta(description="More than 1 means that the agent's identity was copied.")]
+    failing: Annotated[list[str], msgspec.Meta(description="Up to ten endpoints whose service is failing.")] = []
+    dials: Annotated[str, msgspec.Meta(description="The address at which the agent last got a token.")] = ""
 
     @property
     def is_copied(self) -> bool:
@@ -95,6 +105,12 @@ class Tunnel(msgspec.Struct):
     host: str
     problem: Annotated[str, msgspec.Meta(description="Why the service fails its health check; empty if it does not.")]
     rtt_ms: Annotated[float | None, msgspec.Meta(description="The round-trip time soon after the tunnel opened.")]
+    service: Annotated[
+        Literal["up", "down", "not checked"], msgspec.Meta(description="What the agent has last seen of the service.")
+    ] = "not checked"
+    last_error: Annotated[str, msgspec.Meta(description="Why the service is down, with or without a health check.")] = (
+        ""
+    )
 
 
 class AgentDetails(ListedAgent, kw_only=True):
@@ -102,6 +118,11 @@ class AgentDetails(ListedAgent, kw_only=True):
 
     tunnels: list[Tunnel]
     events: list[Event]
+    managed: Annotated[bool, msgspec.Meta(description="Whether operators can expose services within `targets`.")] = (
+        False
+    )
+    targets: list[str] = []
+    services: list[ServiceStatus] = []
 
 
 class AgentPage(msgspec.Struct):
@@ -116,7 +137,11 @@ class AgentFilter(Arguments, frozen=True):
     label: Annotated[
         list[PlainText], msgspec.Meta(max_length=20, description="`NAME=VALUE`, or `NAME` for any value.")
     ] = []
-    state: Literal["", "offline", "online"] = ""
+    state: Annotated[
+        Literal["", "offline", "online", "failing"],
+        msgspec.Meta(description="`failing` is online with a failing service."),
+    ] = ""
+    dials: Annotated[PlainText, msgspec.Meta(description="Part of the address that the agent dials.")] = ""
     version: PlainText = ""
     search: Annotated[PlainText, msgspec.Meta(description="Part of a name, host, address, endpoint or label.")] = ""
     after: PlainText = ""
@@ -156,7 +181,7 @@ def get_agent(transaction: Transaction, tenant: str, name: str) -> AgentRecord:
 
 
 def _listed(transaction: Transaction, row: Row) -> ListedAgent:
-    *described, joined, online, since, address, serves, machines = row
+    *described, joined, online, since, address, serves, machines, state, url = row
     fields = from_columns(transaction, "agent", _Described.__struct_fields__, tuple(described))
     fields["private"] = is_private(fields["private"])
     where = f"the record of the agent {full_name(fields['tenant'], fields['name'])} (ID {row[0]})"
@@ -168,6 +193,8 @@ def _listed(transaction: Transaction, row: Row) -> ListedAgent:
         address=address,
         serves=transaction.decode(serves, list[str], where),
         machines=machines,
+        failing=transaction.decode(state, AgentState, where).failing if online and _FAILING in str(state) else [],
+        dials=url,
     )
 
 
@@ -178,7 +205,11 @@ def _join(operator: str, conditions: Sequence[_Condition]) -> _Condition:
 def _conditions(tenant: str, wanted: AgentFilter) -> Iterator[_Condition]:
     """Yield conditions that each concern one row, so that a page costs only the rows up to its end."""
     if wanted.state:
-        yield "online = ?", int(wanted.state == "online")
+        yield "online = ?", int(wanted.state != "offline")
+    if wanted.state == "failing":
+        yield "replace(state, ?, '') <> state", _FAILING
+    if wanted.dials:
+        yield "replace(lower(url), ?, '') <> lower(url)", wanted.dials.lower()
     if wanted.version:
         yield "version = ?", wanted.version
     yield from map(_has_label, wanted.label)
@@ -219,12 +250,28 @@ def get_details(transaction: Transaction, agent_id: str) -> AgentDetails:
     rows = transaction.execute(f"SELECT * FROM {_LISTED} WHERE id = ?", agent_id)
     if not rows:
         raise RemoteProtocolError(404, "no such agent", "it was removed, or it had not joined and has disconnected")
-    tunnels = [
-        Tunnel(each.endpoint, each.node, each.address, each.host, each.problem or "", each.rtt_ms)
-        for each in open_tunnels(transaction, agent_id)
-    ]
+    tunnels = [_tunnel(each) for each in open_tunnels(transaction, agent_id) if each.endpoint]
     events = select_events(transaction, f"agent = ? ORDER BY number DESC LIMIT {_RECENT_EVENTS}", agent_id)
-    return AgentDetails(**msgspec.structs.asdict(_listed(transaction, rows[0])), tunnels=tunnels, events=events)
+    listed = list_services(transaction, agent_id)
+    return AgentDetails(
+        **msgspec.structs.asdict(_listed(transaction, rows[0])),
+        tunnels=tunnels,
+        events=events,
+        managed=bool(listed.targets),
+        targets=listed.targets,
+        services=listed.services,
+    )
+
+
+def _tunnel(details: TunnelDetails) -> Tunnel:
+    error = details.problem or ""
+    return Tunnel(
+        *(details.endpoint, details.node, details.address, details.host),
+        problem="" if details.seen == "failure" else error,
+        rtt_ms=details.rtt_ms,
+        service="down" if error else "up" if details.seen == "success" else "not checked",
+        last_error=error,
+    )
 
 
 def summarize(transaction: Transaction) -> Summary:

@@ -82,6 +82,7 @@ class Route:
     :ivar result: the type that ``handle`` returns.
     :ivar arguments: the type of the parameters in the path and the query string.
     :ivar headers: the fields of ``arguments`` that come from headers instead, with the names of these headers.
+    :ivar right: the right that a token needs, unless the method is GET.
     """
 
     method: str
@@ -92,6 +93,7 @@ class Route:
     body: type[Arguments] | None = None
     status: int = 200
     headers: Mapping[str, str] = attrs.field(factory=dict)
+    right: str = "fleet"
 
     def match(self, path: str) -> dict[str, str] | None:
         """Return the parameters in a path, or ``None`` if the path is not this route's."""
@@ -125,7 +127,7 @@ class API:
         route = routes[method]
         caller = Caller()
         try:
-            caller = self._callers.identify(request, changes=method != "GET")
+            caller = self._callers.identify(request, changes=method != "GET", right=route.right)
             return json_page(await route.handle(caller, *_parse(route, request)), route.status)
         except RemoteProtocolError as error:
             key_file = error.key_file if isinstance(error, KeyNeeded) else ""

@@ -73,8 +73,22 @@ _CONNECTIONS: Final = (
     "CREATE INDEX IF NOT EXISTS dropped_connections ON client_connections (tenant) WHERE protocol = 'dropped'",
 )
 
+# pico.node.fleet.remote.instructions describes the JSON in "data". Rows stay as long as their agent or invitation.
+_REMOTE: Final = (
+    # "changed" is the count of changes when the row was written, and "expires" the first expiry among its services.
+    """CREATE TABLE IF NOT EXISTS agent_instructions (
+        agent TEXT PRIMARY KEY, tenant TEXT NOT NULL, revision BIGINT NOT NULL, changed BIGINT NOT NULL,
+        expires DOUBLE PRECISION, data TEXT NOT NULL)""",
+    "CREATE INDEX IF NOT EXISTS changed_instructions ON agent_instructions (changed)",
+    "CREATE INDEX IF NOT EXISTS expiring_instructions ON agent_instructions (expires) WHERE expires IS NOT NULL",
+    """CREATE TABLE IF NOT EXISTS agent_reports (
+        agent TEXT PRIMARY KEY, tenant TEXT NOT NULL, url TEXT NOT NULL, data TEXT NOT NULL)""",
+    """CREATE TABLE IF NOT EXISTS invitation_services (
+        invitation TEXT PRIMARY KEY, tenant TEXT NOT NULL, data TEXT NOT NULL)""",
+)
+
 #: The statements of each migration. A database's version is the number of migrations that it has had.
-MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (_RECORDS, HISTORY, _RESTORES, _CONNECTIONS)
+MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (_RECORDS, HISTORY, _RESTORES, _CONNECTIONS, _REMOTE)
 
 
 def columns_of(version: int) -> dict[str, list[str]]:
@@ -90,7 +104,7 @@ TABLES: Final = columns_of(len(MIGRATIONS))
 HISTORY_TABLES: Final = frozenset(
     {
         *("history", "reporters", "visits", "presence", "events", "daily_usage"),
-        *("receivers", "paused_receivers", "deliveries", "client_connections"),
+        *("receivers", "paused_receivers", "deliveries", "client_connections", "agent_reports"),
     }
 )
 

@@ -92,6 +92,7 @@ class AgentState(msgspec.Struct, omit_defaults=True):
     :ivar seen: the latest time at which the agent is known to have been connected.
     :ivar reported: whether the last event said that the agent is offline.
     :ivar down: the endpoints whose last event said that their service is down.
+    :ivar failing: some of the endpoints whose service fails right now, according to an open tunnel.
     :ivar due: when the agent has to be judged again even if no visit changes; ``None`` for never.
     """
 
@@ -103,6 +104,7 @@ class AgentState(msgspec.Struct, omit_defaults=True):
     absences: Allowance = msgspec.field(default_factory=Allowance)
     failures: Allowance = msgspec.field(default_factory=Allowance)
     due: float | None = None
+    failing: list[str] = []
 
     def judge(self, visits: Iterable[Visit], times: Times) -> list[Change]:
         """Update the state. Afterwards, the visits that closed by ``seen`` are no longer needed."""

@@ -25,6 +25,9 @@ TYPES: Final = (
     "agent.online",
     "service.down",
     "service.up",
+    "service.exposed",
+    "service.unexposed",
+    "service.refused",
     "certificate.failed",
 )
 
@@ -47,6 +50,9 @@ class EventData(msgspec.Struct, omit_defaults=True):
     problem: str | None = None
     certificate: str | None = None
     expires: str | None = None
+    address: Annotated[str, msgspec.Meta(description="The address of a managed service.")] | None = None
+    public: bool | None = None
+    by: Annotated[str, msgspec.Meta(description="The subject of the operator who has made the change.")] | None = None
 
 
 class Event(msgspec.Struct):

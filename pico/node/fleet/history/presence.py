@@ -39,6 +39,9 @@ MAX_HOLD: Final = 300.0
 #: The maximum number of agents that one transaction judges.
 _MAX_JUDGED: Final = 2500
 
+#: The maximum number of an agent's failing services that the list of agents names.
+_MAX_FAILING: Final = 10
+
 #: Seconds to wait for a report, which may have the visits of thousands of agents.
 _TIMEOUT: Final = 15.0
 
@@ -271,21 +274,24 @@ class _Judgement:
             self._used_visits += [visit.key for visit in visits]
             return
         changes = state.judge([visit.times for visit in visits], self._times)
+        state.failing = sorted({tunnel.endpoint for tunnel in tunnels if tunnel.problem})[:_MAX_FAILING]
         if record is not None and not record.ephemeral:
             problems: dict[str, list[str | None]] = {}
             for tunnel in tunnels:
-                problems.setdefault(tunnel.endpoint, []).append(tunnel.problem)
+                is_unknown = tunnel.seen == "nothing" and not tunnel.problem
+                problems.setdefault(tunnel.endpoint, []).append(None if is_unknown else tunnel.problem)
             if state.due is None:
                 changes += state.judge_services(problems, self._times.now)
             self._changes += [(record, change) for change in changes]
         self._used_visits += [visit.key for visit in visits if not state.needs(visit.times)]
         self._states.append((int(state.online), state.since, msgspec.json.encode(state).decode(), state.due, agent))
         machines = len({tunnel.boot for tunnel in tunnels})
-        serves = sorted({tunnel.endpoint for tunnel in tunnels})
+        serves = sorted({tunnel.endpoint for tunnel in tunnels} - {""})
         last = (tunnels or [tunnel for visit in visits for tunnel in visit.tunnels])[-1:]
         for each in last:
             details = (each.address, each.host, each.system, each.version, machines)
-            self._details.append((*details, to_column(serves) if serves else None, to_column([each.endpoint]), agent))
+            lists = (to_column(serves) if tunnels else None, to_column([each.endpoint] if each.endpoint else []))
+            self._details.append((*details, *lists, agent))
 
     def store(self, transaction: Transaction) -> None:
         transaction.execute_many(

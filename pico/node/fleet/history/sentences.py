@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Final
+from typing import Any, Final
 
 #: The type of the event that ``pico fleet notify --test`` sends. It is not recorded.
 TEST: Final = "notify.test"
+
+SERVICE_COLUMNS: Final = ("Managed service", "Address", "State", "Access", "By")
 
 _SENTENCES: Final = {
     "agent.joined": "Agent {agent} has joined.",
@@ -16,6 +18,9 @@ _SENTENCES: Final = {
     "agent.online": "Agent {agent} is back online after {absence}.",
     "service.down": "The service {endpoint} of agent {agent} is down: {problem}",
     "service.up": "The service {endpoint} of agent {agent} is up again.",
+    "service.exposed": "Agent {agent} was asked{by} to expose {address} as {endpoint}, {terms}.",
+    "service.unexposed": "Agent {agent} was asked{by} to close {endpoint} ({address}).",
+    "service.refused": "Agent {agent} {problem}, and so does not expose {endpoint}.",
     "certificate.failed": "The certificate for {certificate} cannot be renewed, and expires on {expires}: {problem}",
     TEST: "This is a test of Pico's notifications.",
 }
@@ -26,7 +31,8 @@ def describe_event(kind: str, time: datetime, data: Mapping[str, object]) -> str
 
     :param data: the event's details as they appear in JSON.
     """
-    texts = {name: str(data.get(name, "")) for name in ("tenant", "name", "endpoint", "problem", "certificate")}
+    names = ("tenant", "name", "endpoint", "problem", "certificate", "address")
+    texts = {name: str(data.get(name, "")) for name in names}
     since = data.get("offline_since")
     sentence = _SENTENCES.get(kind, "{kind} {agent}").format(
         kind=kind,
@@ -34,9 +40,23 @@ def describe_event(kind: str, time: datetime, data: Mapping[str, object]) -> str
         time=f"{time:%Y-%m-%d %H:%M:%S} UTC",
         absence=duration((time - datetime.fromisoformat(str(since))).total_seconds()) if since else "",
         expires=str(data.get("expires", ""))[:10],
+        by=f" by {data['by']}" if data.get("by") else "",
+        terms=describe_terms(bool(data.get("public")), str(data.get("expires", ""))),
         **texts,
     )
     return "".join(char if char.isprintable() else " " for char in sentence)
+
+
+def describe_terms(public: bool, expires: str) -> str:
+    """Say who can reach a managed service, and until when."""
+    return ("public" if public else "for clients with a token") + (f" until {expires}" if expires else "")
+
+
+def describe_service(service: Mapping[str, Any]) -> list[str]:
+    """Return the cells of :data:`SERVICE_COLUMNS` for a managed service as it appears in JSON."""
+    state = ": ".join(filter(None, (service["state"], service["problem"])))
+    terms = describe_terms(service["public"], service["expires"] or "")
+    return [service["endpoint"], service["address"], state, terms, service["by"]]
 
 
 def describe_state(state: str, since: datetime | None, now: float) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Hashable
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, Generic, Literal, NamedTuple, TypeVar
 
 import msgspec
 
@@ -39,9 +39,13 @@ class Who(NamedTuple):
 class TunnelDetails(msgspec.Struct, frozen=True, omit_defaults=True):
     """A tunnel as the database stores it.
 
+    :ivar endpoint: empty for a control tunnel.
     :ivar address: the agent's IP address.
     :ivar boot: tells machines apart; see :class:`pico.node.upstream.admission.Agent`.
     :ivar problem: why the service is down; empty if it is not, and ``None`` if the tunnel is too new to tell.
+    :ivar seen: what the agent has last seen of the service. With ``failure``, the problem does not come from a health
+        check, so the tunnel still gets requests. It is empty for an agent that never says.
+    :ivar follows: whether the agent's process follows instructions.
     """
 
     endpoint: str
@@ -53,6 +57,8 @@ class TunnelDetails(msgspec.Struct, frozen=True, omit_defaults=True):
     boot: str = ""
     problem: str | None = None
     rtt_ms: float | None = None
+    seen: Literal["", "nothing", "success", "failure"] = ""
+    follows: bool = False
 
 
 class Sighting(NamedTuple):

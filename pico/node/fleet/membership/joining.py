@@ -11,7 +11,7 @@ import hmac
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import attrs
 import msgspec
@@ -38,6 +38,7 @@ from pico.node.fleet.membership.records import AgentRecord, find_by_key, update_
 from pico.node.fleet.membership.removals import Removals
 from pico.node.fleet.membership.tokens import MemberTokens
 from pico.node.tokens.audit import log_joining, log_refusal
+from pico.wire.check_in import Instructions, Report
 from pico.wire.fleet import (
     CHALLENGE_PATH,
     JOIN_PATH,
@@ -85,21 +86,31 @@ class Destination(NamedTuple):
     ca: list[bytes]
 
 
+class _Found(NamedTuple):
+    agent: AgentRecord
+    is_new: bool
+    instructions: Instructions | None
+
+
 @attrs.frozen(eq=False)
 class _Request:
     proof: Proof
     client: str
-    answer: Deferred[AgentRecord]
+    answer: Deferred[_Found]
 
 
-#: An agent and whether it is new, or why its request was refused or has failed.
-_Outcome = tuple[AgentRecord, bool] | Exception
+#: What the database has for a request, or why the request was refused or has failed.
+_Outcome = _Found | Exception
+
+#: Takes an agent, its report and whether it has just joined, and returns its instructions.
+CheckIn = Callable[[Transaction, AgentRecord, Report, bool], Instructions | None]
 
 
 class Joining:
     """Responds to the requests of agents.
 
     :ivar destination: is sent to each agent with its token.
+    :ivar check_in: runs within the transaction of each request.
     :ivar is_ready: returns whether this node has learned what the other nodes know.
     """
 
@@ -108,6 +119,7 @@ class Joining:
     ) -> None:
         self.destination = Destination("", [])
         self.is_ready: Callable[[], bool] = lambda: True
+        self.check_in: CheckIn = lambda transaction, agent, report, is_new: None
         self._ledger = ledger
         self._tokens = tokens
         self._removals = removals
@@ -150,7 +162,7 @@ class Joining:
             raise RemoteProtocolError(503, "no fleet", "this node is starting, or does not have the fleet's database")
         if request.path == CHALLENGE_PATH:
             return Challenge(self._tokens.make_challenge())
-        agent = await self._enqueue(self._check(request), request.peer)
+        agent, _, instructions = await self._enqueue(self._check(request), request.peer)
         return Grant(
             id=agent.id,
             tenant=agent.tenant,
@@ -161,6 +173,7 @@ class Joining:
             url=self.destination.url,
             ca=self.destination.ca,
             ephemeral=agent.ephemeral,
+            instructions=instructions,
         )
 
     def _check(self, request: PageRequest) -> Proof:
@@ -176,7 +189,7 @@ class Joining:
             raise RemoteProtocolError(429, "too many attempts", "this agent has asked for too many tokens")
         return proof
 
-    def _enqueue(self, proof: Proof, client: str) -> Deferred[AgentRecord]:
+    def _enqueue(self, proof: Proof, client: str) -> Deferred[_Found]:
         network, busy = network_of(client), RemoteProtocolError(429, "too many requests", "try again")
         if len(self._waiting) >= MAX_WAITING:
             displaced = self._waiting.displaced_by(network)
@@ -215,18 +228,32 @@ class Joining:
             problems = len(transaction.problems)
             try:
                 with transaction.savepoint():
-                    found = (
+                    agent, is_new = (
                         join(transaction, proof, self._removals.generation_of, self._headcount, self._ledger.notify)
                         if proof.secret
                         else (_renew(transaction, proof), False)
                     )
                     if len(transaction.problems) > problems:
                         raise RemoteProtocolError(503, "database unavailable", _SEE_LOG)
-                    return found
+                    return _Found(agent, is_new, self._instructions(transaction, agent, proof, is_new))
             except (RemoteProtocolError, DatabaseUnavailable, TypeError, ValueError) as error:
                 return error  # SQLite's columns can have values of any type.
 
         return list(map(outcome, proofs))
+
+    def _instructions(
+        self, transaction: Transaction, agent: AgentRecord, proof: Proof, is_new: bool
+    ) -> Instructions | None:
+        """Check an agent in. If that fails, it still gets its token, and keeps the instructions that it has."""
+        if agent.removed is not None or proof.report is None:
+            return None
+        problems = len(transaction.problems)
+        try:
+            with transaction.savepoint():
+                instructions = self.check_in(transaction, agent, proof.report, is_new)
+        except (DatabaseUnavailable, TypeError, ValueError) as error:
+            transaction.problems.append(f"the check-in of the agent {agent.full_name} has failed ({error})")
+        return instructions if len(transaction.problems) == problems else None
 
     def _deliver(self, request: _Request, outcome: _Outcome) -> None:
         if not isinstance(outcome, RemoteProtocolError):
@@ -240,11 +267,11 @@ class Joining:
             if not request.answer.called:
                 request.answer.errback(outcome.with_traceback(None))
             return
-        agent, is_new = outcome
+        agent, is_new, _ = outcome
         if is_new:
             log_joining(agent.full_name, request.client, agent.tenant, agent.id, agent.invitation)
         if not request.answer.called:
-            request.answer.callback(agent)
+            request.answer.callback(outcome)
 
 
 def _parse(request: PageRequest) -> Proof:
@@ -256,8 +283,19 @@ def _parse(request: PageRequest) -> Proof:
         raise RemoteProtocolError(400, "invalid request", str(error)[:200]) from None
     if bool(proof.secret) != (request.path == JOIN_PATH):
         raise RemoteProtocolError(400, "invalid request", "a request has a secret if and only if it is for joining")
-    said = {name: getattr(proof, name)[:_MAX_TEXT] for name in ("host", "system", "version")}
-    return msgspec.structs.replace(proof, **{name: "".join(filter(str.isprintable, said[name])) for name in said})
+    said = {name: _printable(getattr(proof, name)[:_MAX_TEXT]) for name in ("host", "system", "version")}
+    # An agent of 0.2.0 sends no report, but its request shows which address it dials.
+    report = proof.report or Report(url=request.host[:_MAX_TEXT].decode("latin-1"))
+    return msgspec.structs.replace(proof, **said, report=_printable(report))
+
+
+def _printable(value: Any) -> Any:
+    """Remove the unprintable characters from a text, or from all texts within a message."""
+    if isinstance(value, msgspec.Struct):
+        return type(value)(**{name: _printable(each) for name, each in msgspec.structs.asdict(value).items()})
+    if isinstance(value, tuple | list):
+        return type(value)(map(_printable, value))
+    return "".join(filter(str.isprintable, value)) if isinstance(value, str) else value
 
 
 def _check_signature(proof: Proof) -> None:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import enum
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from math import inf
 from typing import Final, NamedTuple, TypeVar
@@ -101,6 +101,7 @@ class Ledger:
     :ivar address: where the database is; ``None`` if the node has none.
     :ivar problem: what is wrong with the database and what to do about it; empty if nothing is.
     :ivar observers: are called within the transaction of each join and each removal, in the database's thread.
+    :ivar chores: are called within the transaction of each periodic check, and write only if something is due.
     :ivar on_published: is called with the text that this node has to publish by gossip.
     """
 
@@ -121,6 +122,7 @@ class Ledger:
         self.health = Health.UNUSED
         self.problem = ""
         self.observers: list[Observer] = []
+        self.chores: list[Callable[[Transaction], object]] = []
         self.on_published: Callable[[str], object] = lambda text: None
         self._clock = deadlines.clock
         self._database = Database(make_connection(address, time_of_day), self._clock) if address else None
@@ -338,7 +340,7 @@ class Ledger:
         now = self._clock.seconds()
         tidies, must_write, self._has_failed = now >= self._next_tidy, self._has_failed, False
         try:
-            await self.change(ALL_TENANTS, partial(_probe, must_write))
+            await self.change(ALL_TENANTS, partial(_probe, must_write, self.chores))
         except RemoteProtocolError as error:
             self._next_tidy = inf
             self._failures.clear()
@@ -418,8 +420,14 @@ def _confined(tenant: str, work: Callable[[Transaction], _T], transaction: Trans
         return work(transaction)
 
 
-def _probe(must_write: bool, transaction: Transaction) -> None:
+def _probe(must_write: bool, chores: Sequence[Callable[[Transaction], object]], transaction: Transaction) -> None:
     if must_write:
         with transaction.uncounted():
             # SQLite would skip a write that changes nothing.
             transaction.execute_many("UPDATE fleet SET changes = changes + ?", [(1,), (-1,)])
+    for chore in chores:
+        try:
+            with transaction.savepoint():
+                chore(transaction)
+        except (DatabaseUnavailable, TypeError, ValueError) as error:
+            transaction.problems.append(f"{_name_of(chore)} has failed ({error})")

@@ -187,3 +187,11 @@ def forget_old(transaction: Transaction) -> None:
         old = f"SELECT id FROM {table} WHERE {condition} LIMIT {_MAX_FORGOTTEN}"
         with transaction.uncounted():
             transaction.execute(f"DELETE FROM {table} WHERE id IN ({old})", transaction.now - seconds)
+    for table, key, owners in (
+        ("agent_instructions", "agent", "agents"),
+        ("agent_reports", "agent", "agents"),
+        ("invitation_services", "invitation", "invitations"),
+    ):
+        has_owner = f"SELECT 1 FROM {owners} WHERE {owners}.id = {table}.{key}"
+        with transaction.uncounted():
+            transaction.execute(f"DELETE FROM {table} WHERE NOT EXISTS ({has_owner})")

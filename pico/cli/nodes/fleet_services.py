@@ -1,0 +1,255 @@
+"""The commands ``pico fleet expose``, ``unexpose`` and ``check``."""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from collections.abc import Sequence
+
+import click
+import msgspec
+
+from pico.cli.command import Decorated, argument, option, output_flag, read_duration
+from pico.cli.nodes.admin import AdminURL, route
+from pico.cli.nodes.fleet_client import FleetCommand, call, print_json, split_name, table
+from pico.cli.nodes.fleet_list import fetch_agents
+from pico.errors import PicoError
+from pico.node.fleet.api.services import ServiceOutcome, ServiceOutcomes
+from pico.node.fleet.history.sentences import describe_terms, duration
+from pico.node.fleet.membership.records import full_name
+from pico.runtime.terminal import is_terminal, printable
+from pico.wire.check_in import CheckResult, Diagnosis
+from pico.wire.throughput import format_round_trip
+
+#: The number of agents in one request, which leaves room for long names.
+_BATCH = 50
+
+#: The seconds from which the error of an agent's clock is worth showing.
+_CLOCK_TOLERANCE = 2.0
+
+
+def _selection_flags(command: Decorated) -> Decorated:
+    flags = (
+        option("--tenant", metavar="NAME", default="", help="Tenant of the agents. [default: the token's tenant]"),
+        option(
+            "--label",
+            "labels",
+            metavar="NAME[=VALUE]",
+            multiple=True,
+            help="Change all agents that have this label, in place of AGENT; the flag can be repeated.",
+        ),
+        option("--yes", is_flag=True, help="Do not ask before changing the agents with a label."),
+        output_flag(["text", "json"], "Output format."),
+    )
+    for flag in reversed(flags):
+        command = flag(command)
+    return command
+
+
+def as_url(address: str) -> str:
+    """Complete the address of an HTTP service that is given as a port, or as a host and a port."""
+    return address if "://" in address else f"http://{'localhost:' * address.isdecimal()}{address}"
+
+
+@click.command("expose", cls=FleetCommand)
+@argument(
+    "words",
+    metavar="[AGENT] ENDPOINT ADDRESS",
+    nargs=-1,
+    explanation="The agent as NAME or TENANT/NAME, an endpoint that may contain {name}, and an http, https, tcp or udp "
+    "URL that the agent dials.",
+)
+@option("--public", is_flag=True, help="Let clients without a token reach the service.")
+@option(
+    "--for",
+    "seconds",
+    metavar="DURATION",
+    callback=lambda ctx, param, text: None if text is None else read_duration(ctx, param, text),
+    help="Close the service and its connections after this time. [default: never]",
+)
+@option(
+    "--host-header",
+    metavar="HOST",
+    default="",
+    help="Host that an HTTP service gets; rewrite means the service's own address. [default: the client's host]",
+)
+@option("--tls.insecure-skip-verify", "insecure", is_flag=True, help="Accept any certificate of an HTTPS service.")
+@option("--tls.legacy", "legacy", is_flag=True, help="Accept the obsolete TLS versions and ciphers of old devices.")
+@option(
+    "--http-client.max-conns",
+    "max_conns",
+    type=click.IntRange(min=0),
+    metavar="NUMBER",
+    default=0,
+    help="Maximum number of connections to an HTTP service, behind which requests wait. [default: no limit]",
+)
+@_selection_flags
+def expose(
+    words: Sequence[str],
+    public: bool,
+    seconds: float | None,
+    host_header: str,
+    insecure: bool,
+    legacy: bool,
+    max_conns: int,
+    tenant: str,
+    labels: Sequence[str],
+    yes: bool,
+    url: AdminURL,
+    output: str,
+) -> None:
+    """Have a managed agent expose a service within the targets that its owner allows.
+
+    Only clients with a token can reach the service, unless it is public. A token needs the right expose.
+
+    \b
+    Examples:
+      pico fleet expose acme/headquarters db tcp://10.0.5.7:5432
+      pico fleet expose acme/headquarters ssh tcp://localhost:22 --for 1h
+      pico fleet expose --label model=cam2 "{name}" http://localhost:80
+    """
+    if len(words) != (2 if labels else 3):
+        raise click.UsageError("give an AGENT or --label, and then an ENDPOINT and an ADDRESS")
+    if seconds is not None and seconds < 1:
+        raise click.UsageError("--for: must be at least 1s")
+    terms = {"address": as_url(words[-1]), "public": public, "expires_in": seconds and int(seconds)}
+    terms |= {
+        "host_header": host_header,
+        "insecure_skip_verify": insecure,
+        "legacy_tls": legacy,
+        "max_conns": max_conns,
+    }
+    _change(url, _select(url, words[0], tenant, labels, yes), words[-2], terms, output, is_single=not labels)
+
+
+@click.command("unexpose", cls=FleetCommand)
+@argument(
+    "words", metavar="[AGENT] ENDPOINT", nargs=-1, explanation="The agent as NAME or TENANT/NAME, and the endpoint."
+)
+@_selection_flags
+def unexpose(words: Sequence[str], tenant: str, labels: Sequence[str], yes: bool, url: AdminURL, output: str) -> None:
+    """Have a managed agent close a service and its connections.
+
+    \b
+    Example:
+      pico fleet unexpose acme/headquarters db
+    """
+    if len(words) != (1 if labels else 2):
+        raise click.UsageError("give an AGENT or --label, and then an ENDPOINT")
+    _change(url, _select(url, words[0], tenant, labels, yes), words[-1], None, output, is_single=not labels)
+
+
+def _select(url: AdminURL, agent: str, tenant: str, labels: Sequence[str], yes: bool) -> list[tuple[str, str]]:
+    """Return the tenant and the name of each agent to change, once the user has seen how many there are."""
+    if not labels:
+        return [split_name(agent, tenant)]
+    found = [(each.tenant, each.name) for each in fetch_agents(url, {"tenant": tenant, "label": labels}) if each.joined]
+    if not found:
+        raise PicoError("no agent has these labels; 'pico fleet list -o json' shows the labels")
+    count = f"{len(found):,} agent{' has' if len(found) == 1 else 's have'} these labels"
+    if yes:
+        click.echo(count, err=True)
+    elif not is_terminal(sys.stdin):
+        raise PicoError(f"{count}; add --yes to change them")
+    elif not click.confirm(f"{count}. Change them?", err=True):
+        raise PicoError("nothing was changed")
+    return found
+
+
+def _change(
+    url: AdminURL, agents: Sequence[tuple[str, str]], endpoint: str, terms: object, output: str, *, is_single: bool
+) -> None:
+    outcomes: list[ServiceOutcome] = []
+    for start in range(0, len(agents), _BATCH):
+        batch = [{"tenant": tenant, "name": name} for tenant, name in agents[start : start + _BATCH]]
+        body = {"agents": batch, "endpoint": endpoint, "expose": terms}
+        try:
+            outcomes += call(url, "POST", route("fleet", "services"), ServiceOutcomes, body).outcomes
+        except PicoError as error:
+            done = f"; at least {start:,} agents were changed before, so run the command again" * bool(start)
+            raise PicoError(f"{error}{done}") from None
+    if terms is None and not is_single:
+        outcomes = [
+            ServiceOutcome(each.tenant, each.name) if each.error == "no such service" else each for each in outcomes
+        ]
+    bad = [each for each in outcomes if _kind(each) not in ("connected", "closed", "offline")]
+    if output == "json":
+        print_json(outcomes[0] if is_single else {"outcomes": outcomes})
+    elif not is_single:
+        for each in bad:
+            click.echo(_sentence(each, endpoint))
+        click.echo(", ".join(f"{count:,} {kind}" for kind, count in Counter(map(_kind, outcomes)).most_common()))
+    elif not bad:
+        click.echo(_sentence(outcomes[0], endpoint))
+    if bad:
+        raise PicoError(_sentence(bad[0], endpoint) if is_single else f"{len(bad):,} agents have not made the change")
+
+
+def _kind(outcome: ServiceOutcome) -> str:
+    if outcome.error or outcome.service is None:
+        return "not changed" if outcome.error else "closed"
+    if outcome.service.state in ("requested", "closing"):
+        return "without a response" if outcome.online else "offline"
+    return {"applied": "connected" if outcome.online else "offline"}.get(outcome.service.state, outcome.service.state)
+
+
+def _sentence(outcome: ServiceOutcome, endpoint: str) -> str:
+    agent, service, kind = full_name(outcome.tenant, outcome.name), outcome.service, _kind(outcome)
+    if service is None:
+        return printable(outcome.detail or outcome.error or f"{endpoint.replace('{name}', outcome.name)} is closed")
+    terms = describe_terms(service.public, f"{service.expires:%Y-%m-%dT%H:%M:%SZ}" if service.expires else "")
+    *others, last = outcome.targets or ["nothing"]
+    allows = f" It allows {', '.join(others)}{' and ' * bool(others)}{last}." * ("does not allow" in service.problem)
+    return printable(
+        {
+            "connected": f"{service.endpoint} \N{RIGHTWARDS ARROW} {service.address} is connected, {terms}",
+            "offline": f"{agent} is offline; the change will apply when it connects",
+            "refused": f"{agent} {service.problem}.{allows}",
+            "failed": f"{agent} cannot connect {service.endpoint}: {service.problem}",
+        }.get(kind, f"{agent} has not responded yet; the change stays requested, see 'pico fleet show {agent}'")
+    )
+
+
+@click.command("check", cls=FleetCommand)
+@argument("agent", explanation="The agent, as NAME or TENANT/NAME.")
+@argument("address", required=False, explanation="An address within the agent's targets. [default: its services]")
+@option("--tenant", metavar="NAME", default="", help="Tenant of the agent. [default: the token's tenant]")
+@output_flag(["text", "json"], "Output format.")
+def check(agent: str, address: str | None, tenant: str, url: AdminURL, output: str) -> None:
+    """Have a managed agent test its services now: name, connection, TLS and HTTP status.
+
+    The exit status is 1 if a test fails. A token needs the right expose.
+
+    \b
+    Examples:
+      pico fleet check acme/headquarters
+      pico fleet check acme/headquarters https://10.0.5.9
+    """
+    tenant, name = split_name(agent, tenant)
+    body = {"address": as_url(address) if address is not None else None}
+    found = call(url, "POST", route("fleet", "agents", name, "checks", tenant=tenant), Diagnosis, body)
+    if output == "json":
+        print_json(msgspec.structs.asdict(found) | {"results": [*map(msgspec.structs.asdict, found.results)]})
+    else:
+        rows = [(each.endpoint, each.address, _result(each)) for each in found.results]
+        click.echo(table(("ENDPOINT", "ADDRESS", "RESULT"), rows).rstrip() if rows else "the agent has no services")
+        error = abs(found.clock_error)
+        clock = f"{duration(error)} {'ahead' if found.clock_error > 0 else 'behind'}"
+        facts = [
+            ("omitted", f"{found.omitted} results" * bool(found.omitted)),
+            ("proxy", found.proxy or "none"),
+            ("clock", clock if error >= _CLOCK_TOLERANCE else "correct"),
+            ("round trip", "" if found.rtt_ms is None else format_round_trip(found.rtt_ms)),
+            *(("warning", each) for each in found.warnings),
+        ]
+        click.echo("\n" + "\n".join(f"{label:<12}{printable(text)}" for label, text in facts if text))
+    if any(each.problem for each in found.results):
+        raise click.exceptions.Exit(1)
+
+
+def _result(result: CheckResult) -> str:
+    if result.problem:
+        worked = "" if result.last_worked is None else f"; last worked {duration(result.last_worked)} ago"
+        return result.problem + worked
+    what = f"HTTP {result.status}" if result.status else {"name": "the name resolves"}.get(result.step, "connected")
+    return f"{what} in {result.milliseconds} ms"

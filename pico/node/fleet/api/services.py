@@ -1,0 +1,276 @@
+"""The routes that open, close and check the services of managed agents.
+
+A route changes an agent's instructions, and then waits for the agent's report. Only the agent knows its limits for
+sure, so the node does not compare an address with them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Annotated, Final, NamedTuple, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+
+from pico.errors import RemoteProtocolError
+from pico.node.fleet.api.callers import Caller
+from pico.node.fleet.api.listing import NamedAgent, get_agent
+from pico.node.fleet.api.routes import AgentName, Arguments, Route, TenantName
+from pico.node.fleet.api.service_types import (
+    ServiceAddressText,
+    ServiceEndpoint,
+    ServiceList,
+    ServiceStatus,
+    ServiceTerms,
+    check_address,
+    list_services,
+    make_service,
+)
+from pico.node.fleet.database.transaction import Transaction
+from pico.node.fleet.membership.invitations import NAME, random_text
+from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.membership.records import AgentRecord
+from pico.node.fleet.membership.removals import Removals
+from pico.node.fleet.remote.instructions import check_size, instruct, read_instructions, read_report
+from pico.node.tokens.verify import Endpoints
+from pico.wire.check_in import CheckRequest, Diagnosis, ManagedService
+
+_T = TypeVar("_T")
+
+#: The maximum number of agents that one request changes.
+MAX_AGENTS: Final = 100
+
+#: The first and the longest pause between two looks at the agents' reports, in seconds.
+_FIRST_PAUSE: Final = 0.1
+_LONGEST_PAUSE: Final = 0.5
+
+#: Seconds for which a check waits for the agent, which needs up to five of them for the services.
+_CHECK_TIMEOUT: Final = 12.0
+
+_Wait = Annotated[int, msgspec.Meta(ge=0, le=30, description="Seconds to wait for the report of an online agent.")]
+
+
+class NamedService(Arguments, frozen=True):
+    name: AgentName
+    endpoint: ServiceEndpoint
+    tenant: TenantName = ""
+    wait: _Wait = 10
+
+
+class AgentReference(Arguments, frozen=True):
+    """The name and the tenant of an agent."""
+
+    name: AgentName
+    tenant: TenantName = ""
+
+
+class ServiceChange(Arguments, frozen=True):
+    """One change for several agents."""
+
+    agents: Annotated[list[AgentReference], msgspec.Meta(min_length=1, max_length=MAX_AGENTS)]
+    endpoint: ServiceEndpoint
+    expose: Annotated[ServiceTerms | None, msgspec.Meta(description="`null` closes the service.")]
+    wait: _Wait = 10
+
+
+class ServiceOutcome(msgspec.Struct):
+    """What has become of a change at one agent."""
+
+    tenant: str
+    name: str
+    error: Annotated[str, msgspec.Meta(description="Why the change was not made; empty if it was.")] = ""
+    detail: str = ""
+    online: bool = False
+    targets: list[str] = []
+    service: Annotated[ServiceStatus | None, msgspec.Meta(description="`null` once the service is closed.")] = None
+
+    @property
+    def is_awaited(self) -> bool:
+        return self.online and self.service is not None and self.service.state in ("requested", "closing")
+
+
+class ServiceOutcomes(msgspec.Struct):
+    """The outcome of a change for each agent, in the order of the request."""
+
+    outcomes: list[ServiceOutcome]
+
+
+class CheckTerms(Arguments, frozen=True):
+    """What to check."""
+
+    address: Annotated[
+        ServiceAddressText | None, msgspec.Meta(description="An address within the targets. By default, all services.")
+    ] = None
+
+
+class _Changed(NamedTuple):
+    """:ivar closed: the count of changes at which a former service has ended; 0 if there was none."""
+
+    agent: AgentRecord
+    endpoint: str
+    closed: int
+    online: bool
+
+
+class Services:
+    """Handles the API routes for managed services."""
+
+    def __init__(
+        self, ledger: Ledger, removals: Removals, prepare: Callable[[], Awaitable[None]], clock: IReactorTime
+    ) -> None:
+        """:param prepare: see :class:`.Listing`."""
+        self._ledger = ledger
+        self._removals = removals
+        self._prepare = prepare
+        self._clock = clock
+        agent, route = "/fleet/agents/{name}", partial(Route, right="expose")
+        self.routes = [
+            route("GET", f"{agent}/services", self.list_services, ServiceList, NamedAgent),
+            route("PUT", f"{agent}/services/{{endpoint}}", self.expose, ServiceOutcome, NamedService, ServiceTerms),
+            route("DELETE", f"{agent}/services/{{endpoint}}", self.unexpose, ServiceOutcome, NamedService),
+            route("POST", "/fleet/services", self.change_services, ServiceOutcomes, body=ServiceChange),
+            route("POST", f"{agent}/checks", self.check_agent, Diagnosis, NamedAgent, CheckTerms),
+        ]
+
+    async def list_services(self, caller: Caller, named: NamedAgent) -> ServiceList:
+        """Show an agent's limits, and the state of each service that operators have requested."""
+        tenant = caller.tenant_for(named.tenant)
+
+        def select(transaction: Transaction) -> ServiceList:
+            return list_services(transaction, get_agent(transaction, tenant, named.name).id)
+
+        await self._prepare()
+        return await self._ledger.read(tenant, select)
+
+    async def expose(self, caller: Caller, named: NamedService, terms: ServiceTerms) -> ServiceOutcome:
+        """Ask a managed agent to expose a service, in place of any service with this endpoint. The service's `state`
+        in the response says whether the agent has done so.
+        """
+        return await self._change_one(caller, named, terms)
+
+    async def unexpose(self, caller: Caller, named: NamedService) -> ServiceOutcome:
+        """Ask a managed agent to close a service and its connections."""
+        return await self._change_one(caller, named, None)
+
+    async def _change_one(self, caller: Caller, named: NamedService, terms: ServiceTerms | None) -> ServiceOutcome:
+        change = ServiceChange([AgentReference(named.name, named.tenant)], named.endpoint, terms, named.wait)
+        (found,) = await self._change(caller, change)
+        if isinstance(found, RemoteProtocolError):
+            raise found
+        return found
+
+    async def change_services(self, caller: Caller, _: Arguments, change: ServiceChange) -> ServiceOutcomes:
+        """Expose or close a service at several agents. An agent that cannot be changed does not stop the others."""
+        return ServiceOutcomes(
+            [
+                ServiceOutcome(named.tenant or caller.tenant, named.name, each.reason, each.detail)
+                if isinstance(each, RemoteProtocolError)
+                else each
+                for named, each in zip(change.agents, await self._change(caller, change), strict=True)
+            ]
+        )
+
+    async def _change(self, caller: Caller, change: ServiceChange) -> list[ServiceOutcome | RemoteProtocolError]:
+        def apply(transaction: Transaction) -> list[_Changed | RemoteProtocolError]:
+            found: list[_Changed | RemoteProtocolError] = []
+            for named in change.agents:
+                try:
+                    agent = get_agent(transaction, caller.tenant_for(named.tenant), named.name)
+                    found.append(_apply(transaction, caller, agent, change))
+                except RemoteProtocolError as error:
+                    found.append(error)
+            return found
+
+        def look(transaction: Transaction) -> bool:
+            for each in changed:
+                if each.agent.id not in outcomes or outcomes[each.agent.id].is_awaited:
+                    outcomes[each.agent.id] = _outcome(transaction, each)
+            return not any(each.is_awaited for each in outcomes.values())
+
+        await self._prepare()
+        results = await self._ledger.change(caller.tenant, apply)
+        changed = [each for each in results if isinstance(each, _Changed)]
+        # Agents that are online remember a closing themselves within a moment. Many facts would be costly.
+        unheard = [each for each in changed if each.closed and (len(results) == 1 or not each.online)]
+        self._removals.remember_closings([(each.agent, each.endpoint, each.closed) for each in unheard])
+        outcomes: dict[str, ServiceOutcome] = {}
+        await self._wait(caller.tenant, look, change.wait)
+        return [outcomes[each.agent.id] if isinstance(each, _Changed) else each for each in results]
+
+    async def check_agent(self, caller: Caller, named: NamedAgent, terms: CheckTerms) -> Diagnosis:
+        """Have a managed agent test its services now, or one address within its targets."""
+        tenant, address = caller.tenant_for(named.tenant), check_address(terms.address) if terms.address else ""
+        request = CheckRequest(id=random_text(12), address=address, by=caller.subject)
+
+        def ask(transaction: Transaction) -> AgentRecord:
+            agent = get_agent(transaction, tenant, named.name)
+            caller.check(agent.endpoints, ports=False)
+            listed = list_services(transaction, agent.id)
+            _check_managed(agent, listed)
+            if not listed.online:
+                raise RemoteProtocolError(409, "agent offline", f"{agent.full_name} is not connected to any node")
+            instruct(transaction, agent, check=request)
+            return agent
+
+        def look(transaction: Transaction) -> Diagnosis | None:
+            diagnosis = read_report(transaction, agent.id).diagnosis
+            return diagnosis if diagnosis is not None and diagnosis.id == request.id else None
+
+        await self._prepare()
+        agent = await self._ledger.change(tenant, ask)
+        diagnosis = await self._wait(tenant, look, _CHECK_TIMEOUT)
+        if diagnosis is None:
+            detail = f"{agent.full_name} has not responded in time, or was given another instruction; try again"
+            raise RemoteProtocolError(409, "no response", detail)
+        return diagnosis
+
+    async def _wait(self, tenant: str, look: Callable[[Transaction], _T], seconds: float) -> _T:
+        """Read the database until the result is true, or the time is over."""
+        end, pause = self._clock.seconds() + seconds, _FIRST_PAUSE
+        while not (found := await self._ledger.read(tenant, look)) and self._clock.seconds() < end:
+            await deferLater(self._clock, pause)
+            pause = min(pause * 1.2, _LONGEST_PAUSE)
+        return found
+
+
+def _apply(transaction: Transaction, caller: Caller, agent: AgentRecord, change: ServiceChange) -> _Changed:
+    endpoint = change.endpoint.replace(NAME, agent.name)
+    caller.check([endpoint], ports=False)
+    listed, services = list_services(transaction, agent.id), read_instructions(transaction, agent.id).services
+    former = next((each for each in services if each.endpoint == endpoint), None)
+    wanted: Sequence[ManagedService] = []
+    if change.expose is not None:
+        wanted = [make_service(caller, endpoint, change.expose, agent.private, transaction.now)]
+        _check_managed(agent, listed)
+        if endpoint not in Endpoints(agent.endpoints):
+            detail = f"{agent.full_name} may serve only {', '.join(agent.endpoints)}; add {endpoint} with"
+            raise RemoteProtocolError(409, "endpoint not permitted", f"{detail} 'pico fleet change --endpoint'")
+    elif all(each.endpoint != endpoint for each in listed.services):
+        detail = f"{agent.full_name} has no managed service {endpoint}; 'pico fleet show' lists them"
+        raise RemoteProtocolError(404, "no such service", detail)
+    # After a restore, an agent may have a service that the database lacks, so closing always makes a revision.
+    if former is not None and wanted == [replace(former, by=caller.subject)]:
+        return _Changed(agent, endpoint, 0, listed.online)
+    services = (*(each for each in services if each is not former), *wanted)
+    check_size(services)
+    instruct(transaction, agent, services=services, by=caller.subject)
+    return _Changed(agent, endpoint, transaction.changes * (former is not None or not wanted), listed.online)
+
+
+def _check_managed(agent: AgentRecord, listed: ServiceList) -> None:
+    if not listed.managed:
+        detail = (
+            f"{agent.full_name} cannot be managed, because it has no targets, or it or its node is too old; its owner "
+            "can allow that with 'pico agent managed --target'"
+        )
+        raise RemoteProtocolError(409, "not managed", detail)
+
+
+def _outcome(transaction: Transaction, changed: _Changed) -> ServiceOutcome:
+    agent = changed.agent
+    listed = list_services(transaction, agent.id)
+    service = next((each for each in listed.services if each.endpoint == changed.endpoint), None)
+    return ServiceOutcome(agent.tenant, agent.name, online=listed.online, targets=listed.targets, service=service)

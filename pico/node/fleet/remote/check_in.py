@@ -1,0 +1,138 @@
+"""The database's side of a check-in: it stores the agent's report, and finds the agent's instructions.
+
+A restored backup may list services that were closed since, and lack services that were opened since. So after a
+restore, the agent's own copy of its instructions decides, at its next check-in:
+
+- If the agent's copy is at least as new as the database's, the database adopts it.
+- Otherwise the services stay that both have, because a request that never reached the agent may have been taken back.
+- Services that were requested after the restore stay, and those whose closing the nodes remember never do.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from pico.errors import RemoteProtocolError
+from pico.node.fleet.database.transaction import Transaction
+from pico.node.fleet.history.events import record_events
+from pico.node.fleet.membership.invitations import NAME
+from pico.node.fleet.membership.records import AgentRecord
+from pico.node.fleet.membership.removals import Removals
+from pico.node.fleet.remote.instructions import (
+    Stored,
+    check_size,
+    instruct,
+    read_instructions,
+    read_invitation_services,
+    read_report,
+    read_stored,
+    service_event,
+    unexpired,
+    write_report,
+    write_stored,
+)
+from pico.node.tokens.verify import Endpoints
+from pico.wire.check_in import CHECK_LIFETIME, REFUSED, Instructions, ManagedService, Report
+
+
+def check_in(
+    removals: Removals, transaction: Transaction, agent: AgentRecord, report: Report, is_new: bool
+) -> Instructions | None:
+    """Store a report if it has changed, and return the instructions for a process that follows them."""
+    _store_report(transaction, agent, report)
+    if is_new or (report.revision == 0 and read_stored(transaction, agent.id) is None):
+        # The second case is an agent that has joined through a node of 0.2.0.
+        _give_first_services(transaction, agent)
+    if report.revision is None:
+        return None
+    _undo_restore(removals, transaction, agent, report.revision, [each.service for each in report.services])
+    instructions = read_instructions(transaction, agent.id)
+    is_recent = transaction.now < instructions.now + CHECK_LIFETIME
+    return replace(instructions, now=transaction.now, check=instructions.check if is_recent else None)
+
+
+def _store_report(transaction: Transaction, agent: AgentRecord, report: Report) -> None:
+    problems = len(transaction.problems)
+    former = read_report(transaction, agent.id)
+    is_damaged = len(transaction.problems) > problems
+    del transaction.problems[problems:]  # The new report repairs it.
+    if report.revision is None:
+        # Another process with the same identity may follow instructions.
+        report = replace(former, url=report.url)
+    if report == former and not is_damaged:
+        return
+    write_report(transaction, agent, report)
+    refused = [each for each in report.services if each.state == REFUSED and each not in former.services]
+    if refused and report.revision != former.revision:
+        # An agent cannot cause more events than the operators have caused changes.
+        instructions = read_instructions(transaction, agent.id)
+        if (former.revision or 0) < instructions.revision == report.revision:
+            events = [
+                service_event("service.refused", agent, each.service, "", transaction.now, each.problem)
+                for each in refused
+                if each.service in instructions.services
+            ]
+            record_events(transaction, events)
+
+
+def _give_first_services(transaction: Transaction, agent: AgentRecord) -> None:
+    """Give an agent the services of its invitation, or else those of the agent whose machine it replaces."""
+    services: Sequence[ManagedService] = [
+        replace(
+            each,
+            endpoint=each.endpoint.replace(NAME, agent.name),
+            expires=each.expires and int(agent.joined) + each.expires,
+        )
+        for each in read_invitation_services(transaction, agent.invitation)
+    ]
+    for (former,) in transaction.execute(
+        "SELECT replaces FROM invitations WHERE id = ? AND replaces <> ''", agent.invitation
+    ):
+        stored = read_stored(transaction, former) or Stored()
+        # After a restore, only the former machine could have confirmed its services.
+        restore = _last_restore(transaction)
+        inherited = [each for each in stored.instructions.services if _is_trusted(stored, each, restore)]
+        services = services or [each for each in inherited if each.endpoint in Endpoints(agent.endpoints)]
+    if services := unexpired(services, transaction.now):
+        instruct(transaction, agent, services=services, by=services[0].by)
+
+
+def _last_restore(transaction: Transaction) -> int:
+    return int(transaction.execute("SELECT coalesce(max(changes), 0) FROM restores WHERE accepted > 0")[0][0])
+
+
+def _is_trusted(stored: Stored, service: ManagedService, restore: int) -> bool:
+    return max(stored.trusted, stored.opened.get(service.endpoint, 0)) >= restore
+
+
+def _undo_restore(
+    removals: Removals, transaction: Transaction, agent: AgentRecord, revision: int, own: Sequence[ManagedService]
+) -> None:
+    """Compare the database's instructions with the agent's copy, if the database may have lost changes.
+
+    :param revision: the revision of the agent's copy, and ``own`` its services.
+    """
+    restore = _last_restore(transaction)
+    stored = read_stored(transaction, agent.id) or Stored(trusted=restore)
+    listed, known = stored.instructions.services, stored.instructions.revision
+    if revision <= known and stored.trusted >= restore:
+        return
+    if revision < known:
+        own = [each for each in listed if each in own or _is_trusted(stored, each, restore)]
+    services = {
+        each.endpoint: each
+        for each in unexpired(own, transaction.now)
+        if removals.closing_of(agent, each.endpoint) <= max(revision, stored.opened.get(each.endpoint, 0))
+    }
+    kept = tuple(services.values())
+    try:
+        check_size(kept)
+    except RemoteProtocolError:
+        kept = ()  # No node has given the agent such a list.
+    if revision > known or kept != listed:
+        instruct(transaction, agent, services=kept, by="", revision=revision)
+    with transaction.uncounted():
+        stored = read_stored(transaction, agent.id) or stored
+        write_stored(transaction, agent, replace(stored, trusted=transaction.changes))

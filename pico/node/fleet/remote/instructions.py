@@ -1,0 +1,147 @@
+"""Each agent's instructions and latest report in the database.
+
+Every function takes a transaction, and runs in the database's thread.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from pico.errors import RemoteProtocolError
+from pico.node.fleet.database.transaction import Transaction
+from pico.node.fleet.history.events import EventData, NewEvent, make_id, record_events
+from pico.node.fleet.membership.records import AgentRecord, select_agents, time_of
+from pico.wire.check_in import MAX_REVISION, MAX_SERVICES, MAX_SERVICES_BYTES, Instructions, ManagedService, Report
+
+#: The maximum number of agents whose expired services one transaction closes.
+_MAX_EXPIRED: Final = 200
+
+
+class Stored(msgspec.Struct, frozen=True, omit_defaults=True):
+    """An agent's instructions, and what is needed to tell which of them a restored backup has brought back.
+
+    :ivar instructions: their field ``now`` is the time of the last change.
+    :ivar trusted: the count of changes up to which restores have been dealt with.
+    :ivar opened: the count of changes at which each service was requested.
+    """
+
+    instructions: Instructions = Instructions(revision=0)
+    trusted: int = 0
+    opened: dict[str, int] = {}
+
+
+def read_stored(transaction: Transaction, agent: str) -> Stored | None:
+    """Return what is stored for an agent's ID; ``None`` if it has never had instructions."""
+    rows = transaction.execute("SELECT data FROM agent_instructions WHERE agent = ?", agent)
+    return transaction.decode(rows[0][0], Stored, f"the row of {agent} in agent_instructions") if rows else None
+
+
+def read_instructions(transaction: Transaction, agent: str) -> Instructions:
+    """Return the instructions for an agent's ID, without the services that have expired."""
+    instructions = (read_stored(transaction, agent) or Stored()).instructions
+    return replace(instructions, services=unexpired(instructions.services, transaction.now))
+
+
+def read_report(transaction: Transaction, agent: str) -> Report:
+    """Return the latest report for an agent's ID; an empty report if it has sent none."""
+    rows = transaction.execute("SELECT data FROM agent_reports WHERE agent = ?", agent)
+    return transaction.decode(rows[0][0], Report, f"the row of {agent} in agent_reports") if rows else Report()
+
+
+def write_report(transaction: Transaction, agent: AgentRecord, report: Report) -> None:
+    row = (agent.id, agent.tenant, report.url, msgspec.json.encode(report).decode())
+    update = "(agent) DO UPDATE SET url = excluded.url, data = excluded.data"
+    transaction.insert("agent_reports", "agent, tenant, url, data", [row], update)
+
+
+def unexpired(services: Sequence[ManagedService], now: float) -> tuple[ManagedService, ...]:
+    return tuple(each for each in services if not each.expires or each.expires > now)
+
+
+def check_size(services: Sequence[ManagedService]) -> None:
+    """Refuse a list of services that would not fit into the agent's report."""
+    if len(services) > MAX_SERVICES or len(msgspec.json.encode(services)) > MAX_SERVICES_BYTES:
+        detail = f"an agent can have {MAX_SERVICES} managed services, or fewer with long names; close another one first"
+        raise RemoteProtocolError(409, "too many services", detail)
+
+
+def instruct(transaction: Transaction, agent: AgentRecord, **changes: Any) -> Instructions:
+    """Give an agent a new revision of its instructions. The node that holds its tunnel then tells it to check in.
+
+    :param changes: new values for fields of :class:`Instructions`. Each change of ``services`` is recorded as an event,
+        in the name of ``by``. The new revision is above ``revision``.
+    """
+    stored = read_stored(transaction, agent.id) or Stored(trusted=transaction.changes)
+    former, count = stored.instructions, transaction.count_change()
+    revision = min(max(count, former.revision + 1, changes.pop("revision", 0) + 1), MAX_REVISION)
+    # A check is meant for an operator who waits for it, so it does not outlive the next change.
+    new = replace(former, **{"check": None, **changes}, revision=revision, now=transaction.now)
+    opened = {each.endpoint: stored.opened.get(each.endpoint, 0) for each in new.services}
+    added = [each for each in new.services if each not in former.services]
+    closed = [each for each in former.services if each.endpoint not in opened]
+    opened |= {each.endpoint: count for each in added}
+    write_stored(transaction, agent, replace(stored, instructions=new, opened=opened))
+    current = unexpired(closed, transaction.now)
+    events = [service_event("service.unexposed", agent, each, new.by * (each in current), new.now) for each in closed]
+    events += [service_event("service.exposed", agent, each, each.by, new.now) for each in added]
+    record_events(transaction, events)
+    return new
+
+
+def write_stored(transaction: Transaction, agent: AgentRecord, stored: Stored) -> None:
+    instructions = stored.instructions
+    expires = min((each.expires for each in instructions.services if each.expires), default=None)
+    transaction.insert(
+        "agent_instructions",
+        "agent, tenant, revision, changed, expires, data",
+        [(agent.id, agent.tenant, instructions.revision, transaction.changes, expires, _encode(stored))],
+        """(agent) DO UPDATE SET
+        revision = excluded.revision, changed = excluded.changed, expires = excluded.expires, data = excluded.data""",
+    )
+
+
+def service_event(
+    kind: str, agent: AgentRecord, service: ManagedService, by: str, now: float, problem: str = ""
+) -> NewEvent:
+    data = EventData(
+        *(agent.id, agent.tenant, agent.name, agent.labels),
+        endpoint=service.endpoint,
+        address=service.address,
+        public=service.public,
+        expires=f"{time_of(service.expires):%Y-%m-%dT%H:%M:%SZ}" if service.expires else None,
+        by=by or None,
+        problem=problem or None,
+    )
+    return NewEvent(make_id(), kind, now, data)
+
+
+def close_expired(transaction: Transaction) -> None:
+    """Record the end of services that have expired. Agents and nodes close them on time without this."""
+    due = f"SELECT agent FROM agent_instructions WHERE expires <= ? ORDER BY expires LIMIT {_MAX_EXPIRED}"
+    for (agent_id,) in transaction.execute(due, transaction.now):
+        if found := select_agents(transaction, "id = ? AND removed IS NULL", agent_id):
+            instruct(transaction, found[0], services=read_instructions(transaction, agent_id).services)
+        else:
+            with transaction.uncounted():
+                transaction.execute("UPDATE agent_instructions SET expires = NULL WHERE agent = ?", agent_id)
+
+
+def add_invitation_services(transaction: Transaction, invitation: str, services: Sequence[ManagedService]) -> None:
+    """Store the services with which the agents of an invitation start. Their ``expires`` counts from the join."""
+    with transaction.uncounted():
+        row = (invitation, transaction.tenant, _encode(services))
+        transaction.insert("invitation_services", "invitation, tenant, data", [row])
+
+
+def read_invitation_services(transaction: Transaction, invitation: str) -> list[ManagedService]:
+    rows = transaction.execute("SELECT data FROM invitation_services WHERE invitation = ?", invitation)
+    where = f"the row of {invitation} in invitation_services"
+    return transaction.decode(rows[0][0], list[ManagedService], where) if rows else []
+
+
+def _encode(value: object) -> str:
+    return msgspec.json.encode(value).decode()
