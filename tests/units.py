@@ -22,7 +22,13 @@ _EXCLUDED = {
 }
 
 #: Modules that need what Windows lacks: an MCP server as a child process, or a complete node.
-_NEED_POSIX = {"tests.agent.mcp.test_bridge", "tests.agent.mcp.test_process", "tests.agent.test_fleet"}
+_NEED_POSIX = {
+    "tests.agent.mcp.test_bridge",
+    "tests.agent.mcp.test_process",
+    "tests.agent.test_fleet",
+    "tests.agent.update.test_folders",
+    "tests.agent.update.test_launcher",
+}
 
 
 def units() -> list[str]:

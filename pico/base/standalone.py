@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -10,10 +11,22 @@ from typing import Final
 #: The name of the directory in which the standalone program has Pico and its dependencies.
 PACKAGES: Final = "pico-packages"
 
+#: The variable with the pipes to the launcher; see :mod:`pico.agent.update.contract`.
+PIPES: Final = "_PICO_LAUNCHER"
+
 _packages = Path(__file__).parents[2]
 
 #: The directory with this version's Python and packages; ``None`` if Pico was installed in another way.
 RUNTIME: Final = _packages.parent if _packages.name == PACKAGES else None
+
+
+def why_not_standalone() -> str:
+    """Return how else Pico was installed, as the end of a sentence about an agent; empty for the standalone program."""
+    if RUNTIME is not None:
+        return ""
+    if "KUBERNETES_SERVICE_HOST" in os.environ or any(map(os.path.exists, ("/.dockerenv", "/run/.containerenv"))):
+        return "runs in a container"
+    return "was installed from the Debian package" if sys.prefix == "/opt/pico" else "was installed with pip"
 
 
 def lasting_command() -> Sequence[str]:

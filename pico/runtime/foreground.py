@@ -8,11 +8,12 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import cache
 from pathlib import Path
 from typing import Final, Protocol, cast
 
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred, maybeDeferred, succeed
 from twisted.internet.interfaces import IReactorTCP, IReactorTime
 from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
@@ -168,6 +169,8 @@ def run_service(
     failed: Deferred[PicoError] | None = None,
     accept_reloads: Callable[[], object] | None = None,
     on_stop: Callable[[], object] = announce_stop,
+    until: Deferred[None] | None = None,
+    when_ready: Callable[[], Deferred[None]] = lambda: succeed(None),
 ) -> int:
     """Start a service and run until it has stopped.
 
@@ -177,12 +180,17 @@ def run_service(
     :param accept_reloads: called to install a handler for SIGHUP. Without it, SIGHUP drains and stops the service, too.
     :param on_stop: logs that the service stops.
     :param failed: fires with the reason if the service cannot continue.
+    :param until: stops the service like a first signal when it fires.
+    :param when_ready: says when the host of a Windows service is told that the program has started.
     :return: the exit status: 0 after a drain, 1 if the service failed.
     :raises PicoError: the service could not start.
     """
     status = [0]
+    stop = cache(lambda: _stop(service, reactor, status, on_stop))  # It runs only once.
+    if until is not None:
+        until.addCallback(lambda _: reactor.callFromThread(stop))
     # Before the start, because the service may be stopped as soon as it reports ready.
-    handle_signals(lambda: reactor.callFromThread(_stop, service, reactor, status, on_stop), log.flush)
+    handle_signals(lambda: reactor.callFromThread(stop), log.flush)
     reopen_on_signal(log, reactor)
     if accept_reloads is not None:
         accept_reloads()
@@ -194,7 +202,7 @@ def run_service(
     return_free_memory_regularly(cast(IReactorTime, reactor))
     service.startService()
     if sys.platform == "win32":
-        waking = LoopingCall(_greet_host() if os.environ.pop(HOSTED, "") else lambda: None)
+        waking = LoopingCall(_greet_host(when_ready()) if os.environ.pop(HOSTED, "") else lambda: None)
         waking.clock = cast(IReactorTime, reactor)
         waking.start(_SIGNAL_INTERVAL)
     reactor.run(installSignalHandlers=False)
@@ -203,7 +211,7 @@ def run_service(
 
 if sys.platform == "win32":
 
-    def _greet_host() -> Callable[[], None]:
+    def _greet_host(ready: Deferred[None]) -> Callable[[], None]:
         """Tell the host of a Windows service that the program has started. Return a function that stops the program if
         the host asks for that.
         """
@@ -216,7 +224,7 @@ if sys.platform == "win32":
             except OSError:
                 signal.raise_signal(_HANGUP)
 
-        os.write(1, READY)
+        ready.addCallback(lambda _: os.write(1, READY))
         return check
 
 

@@ -147,6 +147,15 @@ def find_processes(name: str) -> Sequence[int]:
     return sorted(found)
 
 
+def agents_of(process: int) -> Sequence[int]:
+    """Return the agents that a launcher has started, or else the process itself. systemd knows only the launcher."""
+    children: list[str] = []
+    with suppress(OSError):
+        children = Path(f"/proc/{process}/task/{process}/children").read_text(encoding="ascii").split()
+    agents = find_processes(AGENT_NAME) if children else ()
+    return [process] if process in agents else [each for each in agents if str(each) in children] or [process]
+
+
 def _port_files(pattern: str) -> list[Path]:
     return [path for directory in state_directories() if directory for path in Path(directory, _PORTS).glob(pattern)]
 

@@ -4,7 +4,7 @@ A check-in is a renewal of the token; see :mod:`pico.wire.check_in`.
 
 Invariants:
 
-- Of the processes that share an identity, only the holder of a lock follows instructions.
+- Of the processes that share an identity, only the holder of a lock follows instructions, and its successor.
 - Instructions are stored before a part sees them, and belong to one agent ID.
 - A revision is never replaced by a lower revision.
 - Whatever nodes send, the number of check-ins stays below what a node allows.
@@ -88,6 +88,7 @@ class CheckIn(Service):
 
     :ivar is_following: whether this process holds the lock.
     :ivar has_checked_in: whether a check-in has succeeded since it got the lock.
+    :ivar is_guest: whether it follows without the lock, and then stores nothing, as a version on trial does.
     """
 
     def __init__(
@@ -99,7 +100,7 @@ class CheckIn(Service):
     ) -> None:
         """:param make_control: creates a listener for the empty endpoint."""
         self.token = token
-        self.is_following = self.has_checked_in = False
+        self.is_following = self.has_checked_in = self.is_guest = False
         self._make_control = make_control
         self._clock = clock
         self._time_of_day = time_of_day
@@ -160,15 +161,22 @@ class CheckIn(Service):
 
     def resume(self) -> None:
         """Follow instructions as soon as no other process does."""
-        if self.is_following or (self._lock_timer is not None and self._lock_timer.active()):
+        if self._lock is not None or (self._lock_timer is not None and self._lock_timer.active()):
             return
         identity = self.token.member.connect.identity
         try:
             self._lock = try_lock(Path(f"{identity}.lock"))
-            if self._lock is not None:
+            if self._lock is None and not self.is_guest:
+                self.pause()
+                self._warn(
+                    f"another process with the identity {identity} follows the fleet's instructions until it stops"
+                )
+            elif not self.is_following:
                 self._take_over(self._file.read())
+            else:
+                self._save()
+            if self._lock is not None:
                 return
-            self._warn(f"another process with the identity {identity} follows the fleet's instructions until it stops")
         except OSError as error:
             self._unlock()
             self._warn(
@@ -250,7 +258,7 @@ class CheckIn(Service):
         return self._sent
 
     def _build(self) -> Report:
-        report = Report(revision=self.instructions.revision)
+        report = Report(revision=self.instructions.revision, update=self.token.member.update)
         for part in self._parts:
             report = part.add_to(report)
         return report
@@ -264,11 +272,15 @@ class CheckIn(Service):
         if new is not None and self._accepts(new, stored.instructions):
             stored = replace(stored, instructions=new, clock_error=self._time_of_day() - self.node_time())
         self._stored = stored
-        self._file.save(lambda _: stored, "the agent loses the fleet's new instructions when it restarts")
+        self._save()
         self._is_delivered, self.has_checked_in, self._due = True, self._sent is not None, inf
         self.changed(_GATHER if self.instructions.revision == former.revision else _SETTLE)
         for part in self._parts:
             self._tell(part)
+
+    def _save(self) -> None:
+        if self._lock is not None:
+            self._file.save(lambda _: self._stored, "the agent loses the fleet's new instructions when it restarts")
 
     def _accepts(self, new: Instructions, stored: Instructions) -> bool:
         if new.revision < stored.revision:

@@ -36,7 +36,7 @@ from pico.config.agent import Connect
 from pico.errors import ConfigError, PicoError
 from pico.tunnel.handshake import DialError, is_valid_header_value, shown
 from pico.wire.backoff import is_permanent
-from pico.wire.check_in import MAX_REPORT_BYTES, Report
+from pico.wire.check_in import MAX_REPORT_BYTES, Report, UpdateReport
 from pico.wire.fleet import (
     CHALLENGE_PATH,
     JOIN_PATH,
@@ -88,6 +88,7 @@ class Member:
     :ivar identity: the newest identity; it has no ID until the agent has joined.
     :ivar connect: the settings with which the fleet is reached now. The object is replaced when they change.
     :ivar moves: how often the address, the CAs or the agent's ID have changed. Tunnels are then replaced.
+    :ivar update: says why the agent cannot update itself; ``None`` if this program is not ``pico agent``.
     :ivar unsaved: why the identity is not on the disk; empty if it is.
     """
 
@@ -118,6 +119,7 @@ class Member:
         self.plan = RenewalPlan(now(), jitter(), refusal_delays(connect.keepalive_interval, joined=True).longest)
         self.unsaved = ""
         self.reporter: Reporter | None = None
+        self.update: UpdateReport | None = None
 
     def check_invitation(self) -> None:
         """Raise :class:`ConfigError` if the agent has joined another fleet than the invitation's."""
@@ -313,7 +315,11 @@ class Member:
         if not identity.key and self._invitation is not None:
             identity = replace(identity, key=self._next_key(self._invitation))
         key = Ed25519PrivateKey.from_private_bytes(identity.key)
-        report = self.reporter.report("" if secret else identity.id) if self.reporter is not None else Report()
+        report = (
+            self.reporter.report("" if secret else identity.id)
+            if self.reporter is not None
+            else Report(update=self.update)
+        )
         proof = Proof(
             database=identity.database,
             key=encode(key.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)),

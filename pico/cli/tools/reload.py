@@ -11,7 +11,7 @@ import click
 from pico.cli.command import Command, argument, option
 from pico.errors import PicoError
 from pico.node.parent.reloads import NAME, Outcome
-from pico.runtime.reload_socket import AGENT_NAME, ask, find_processes
+from pico.runtime.reload_socket import AGENT_NAME, agents_of, ask, find_processes
 from pico.runtime.terminal import printable
 
 _AS_ROOT = "run this command as an administrator" if sys.platform == "win32" else "use sudo"
@@ -37,7 +37,7 @@ def reload(process: int | None, agent: bool) -> None:
       pico reload --agent
     """
     name, kind = (AGENT_NAME, "agent") if agent else (NAME, "node")
-    processes = find_processes(name) if process is None else [process]
+    processes = find_processes(name) if process is None else agents_of(process) if agent else [process]
     outcomes = name_processes({each: outcome for each in processes if (outcome := ask(each, name, kind)) is not None})
     if not outcomes:
         raise PicoError(_explain_nothing_found(process, agent))

@@ -45,6 +45,7 @@ class ServiceCommand:
     :ivar needs_directory: whether the arguments may contain relative paths.
     :ivar reloads: whether the program has a configuration that ``systemctl reload`` can apply.
     :ivar ends_itself: whether a setting such as ``ttl`` ends the program on purpose.
+    :ivar updates: whether the agent has an update key.
     :ivar identity: the identity file that an agent finds as the service's user; empty if it finds none.
     """
 
@@ -56,6 +57,7 @@ class ServiceCommand:
     reloads: bool = False
     ends_itself: bool = False
     uses_docker: bool = False
+    updates: bool = False
     identity: str = ""
 
 
@@ -125,6 +127,8 @@ def render(plan: ServicePlan) -> str:
         f"Restart={'no' if command.ends_itself else 'on-failure'}",
         # After five starts within ten seconds, systemd would give up on an agent for good.
         f"RestartSec={1 if is_node else 3}",
+        # The launcher has to outlive a version that uses up the memory, to give it up.
+        *(["OOMPolicy=continue"] if command.updates else []),
         _COMMON,
         "",
         "[Install]",

@@ -1,0 +1,296 @@
+"""The installed program as the parent of the agent. It starts the newest good version, and tries new versions.
+
+This code runs for years without an update, so it decides as little as possible, and never uses the network.
+
+Invariants:
+
+- A version becomes the current one on the disk only after its trial, and before the former version drains.
+- A version is given up on the disk only when the version before it has started, so a mistake in the configuration,
+  which stops every version, costs no update.
+- Time is counted in ticks of this process, so a machine that was suspended blames no version.
+"""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from threading import Thread
+from typing import Final
+
+import attrs
+import msgspec
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import LoopingCall
+from twisted.logger import Logger
+
+from pico.agent.connect.identity import reason_of
+from pico.agent.update.contract import RETIRED, SERVING, TRIAL, Briefing, Pulse, command_of
+from pico.agent.update.pipes import Pipes, spawn
+from pico.base.state_files import write_private
+from pico.net.waiters import Waiters, background
+from pico.wire.releases import version_key
+
+_log = Logger(namespace="update")
+
+VERSIONS_FILE: Final = "versions.json"
+
+#: Seconds without a pulse after which a process is killed, and seconds within which a version has to pass its trial.
+MAX_SILENCE: Final = 60
+MAX_TRIAL: Final = 120
+
+#: A version is given up if it fails within this many seconds after its trial, or three times within an hour.
+PROBATION: Final = 600
+_MAX_FAILURES: Final = 3
+_FAILURE_MEMORY: Final = 3600
+
+#: Seconds beyond the grace period after which a process that drains is killed.
+_EXIT_TIME: Final = 15
+
+
+class Versions(msgspec.Struct, frozen=True):
+    """The content of :data:`VERSIONS_FILE`, which only the launcher uses."""
+
+    current: str
+    previous: str = ""
+
+
+@attrs.define(eq=False)
+class _Child:
+    """:ivar deadline: the tick at which its trial or its drain ends."""
+
+    version: str
+    process: subprocess.Popen[bytes]
+    pipes: Pipes[Pulse]
+    heard: int
+    deadline: float = float("inf")
+    pulse: Pulse = attrs.Factory(lambda: Pulse(status="starting"))
+    hangs: bool = False
+
+
+@attrs.frozen(kw_only=True)
+class Installation:
+    """The installed program, and how it was called.
+
+    :ivar command: runs the installed version, without the ``arguments``.
+    :ivar directory: where the downloaded versions are.
+    """
+
+    version: str
+    command: Sequence[str]
+    arguments: Sequence[str]
+    environment: Mapping[str, str]
+    directory: Path
+    grace_period: float
+
+
+class Launcher(Service):
+    """Keeps one version serving.
+
+    :ivar exited: fires with the exit status if the installed version has ended, which the service manager handles.
+    """
+
+    def __init__(self, installation: Installation, clock: IReactorTime, from_thread: Callable[..., object]) -> None:
+        """:param from_thread: calls a function with arguments in the reactor's thread."""
+        self.exited: Deferred[int] = Deferred()
+        self._installation = installation
+        self._from_thread = from_thread
+        self._versions = self._stored = self._read()
+        self._children: list[_Child] = []
+        self._serving: _Child | None = None
+        self._trial: _Child | None = None
+        self._now = 0
+        self._probation_end = 0
+        self._failures: list[int] = []
+        self._started: Waiters[None] = Waiters()
+        self._stopped: Waiters[None] = Waiters()
+        self._ticks = LoopingCall(self._tick)
+        self._ticks.clock = clock
+
+    @property
+    def status(self) -> str:
+        return self._serving.pulse.status if self._serving is not None else "stopping"
+
+    def when_started(self) -> Deferred[None]:
+        return succeed(None) if self._serving is not None and self._serving.pulse.started else self._started.wait()
+
+    def send_signal(self, number: int) -> None:
+        for child in self._children:
+            if child.pulse.started:
+                child.process.send_signal(number)
+
+    def startService(self) -> None:
+        Service.startService(self)
+        background(self._ticks.start(1.0, now=False), _log, "watching the agent")
+        self._serve()
+
+    def stopService(self) -> Deferred[None]:
+        Service.stopService(self)
+        self._serving = self._trial = None
+        for child in self._children:
+            self._dismiss(child)
+        stopped = self._stopped.wait() if self._children else succeed(None)
+        return stopped.addCallback(lambda _: self._ticks.stop() if self._ticks.running else None)
+
+    # The versions on the disk
+
+    def _read(self) -> Versions:
+        installed, directory = self._installation.version, self._installation.directory
+
+        def is_usable(version: str) -> bool:
+            return version == installed or (
+                bool(version) and version_key(version) > version_key(installed) and (directory / version).is_dir()
+            )
+
+        with suppress(OSError, ValueError):
+            stored = msgspec.json.decode((directory / VERSIONS_FILE).read_bytes(), type=Versions)
+            if is_usable(stored.current):
+                return Versions(stored.current, stored.previous if is_usable(stored.previous) else "")
+        return Versions(installed)
+
+    def _store(self, versions: Versions) -> None:
+        write_private(self._installation.directory / VERSIONS_FILE, msgspec.json.encode(versions))
+        self._versions = self._stored = versions
+
+    # Processes
+
+    def _spawn(self, version: str) -> _Child:
+        installation = self._installation
+        program = (
+            installation.command if version == installation.version else command_of(installation.directory / version)
+        )
+        process, pipes = spawn([*program, *installation.arguments], installation.environment)
+        child = _Child(version, process, pipes, self._now)
+        self._children.append(child)
+        pipes.listen(partial(self._from_thread, self._heard, child))
+        Thread(target=lambda: self._from_thread(self._ended, child, process.wait()), daemon=True).start()
+        return child
+
+    def _brief(self, child: _Child, role: str, ended: str = "", problem: str = "", unconnected: bool = False) -> None:
+        briefing = Briefing(
+            role=role,
+            directory=str(self._installation.directory),
+            installed=self._installation.version,
+            previous=self._versions.previous,
+            ended=ended,
+            problem=problem,
+            unconnected=unconnected,
+            ports=self._serving.pulse.ports if self._serving is not None else (),
+        )
+        child.pipes.send(briefing)
+
+    def _dismiss(self, child: _Child) -> None:
+        child.deadline = self._now + self._installation.grace_period + _EXIT_TIME
+        child.pipes.close()
+
+    def _tick(self) -> None:
+        self._now += 1
+        for child in self._children:
+            if self._now - child.heard > MAX_SILENCE:
+                child.hangs = True
+                child.process.kill()
+            elif self._now > child.deadline and child is self._trial:
+                missing = sorted(self._missing(child))
+                what = f"connect the endpoint {missing[0]}" if missing else "connect and check in"
+                self._end_trial(child.version, f"did not {what} within {MAX_TRIAL}s", unconnected=True)
+            elif self._now > child.deadline:
+                child.process.kill()
+
+    def _heard(self, child: _Child, pulse: Pulse) -> None:
+        child.heard, child.pulse = self._now, pulse
+        if child is self._trial and pulse.started and pulse.online and not self._missing(child):
+            self._promote(child)
+        elif child is self._serving and pulse.started:
+            self._started.notify(None)
+            if self._versions != self._stored:
+                with suppress(OSError):  # The next pulse tries again.
+                    self._store(self._versions)
+        if child is self._serving and pulse.trial and self._trial is None:
+            self._try(pulse.trial)
+
+    def _ended(self, child: _Child, status: int) -> None:
+        self._children.remove(child)
+        child.pipes.close()
+        problem = f"exited with status {status}" if status >= 0 else f"was ended by signal {-status}"
+        problem = f"did not respond for {MAX_SILENCE}s" if child.hangs else problem
+        if child is self._trial:
+            self._end_trial(child.version, f"{problem} during its trial")
+        elif child is self._serving:
+            self._failed(problem, status if status >= 0 else 1)
+        elif not self._children:
+            self._stopped.notify(None)
+
+    # Serving
+
+    def _serve(self, ended: str = "", problem: str = "") -> None:
+        try:
+            self._serving = self._spawn(self._versions.current)
+        except OSError as error:
+            self._failed(f"cannot be started: {reason_of(error)}", 1)
+        else:
+            self._brief(self._serving, SERVING, ended, problem)
+
+    def _failed(self, problem: str, status: int) -> None:
+        """Restart the serving version, or go back to the version before it."""
+        version, installed = self._versions.current, self._installation.version
+        if self._trial is not None:
+            self._dismiss(self._trial)
+        self._serving = self._trial = None
+        self._failures = [*(each for each in self._failures if each > self._now - _FAILURE_MEMORY), self._now]
+        if version == installed:
+            _log.warn("the agent {problem}", problem=problem)
+            self.exited.callback(status)
+        elif self._now >= self._probation_end and len(self._failures) < _MAX_FAILURES:
+            _log.warn("version {version} {problem}, and is restarted", version=version, problem=problem)
+            self._serve()
+        else:
+            problem += " soon after its trial" if self._now < self._probation_end else ", and has failed repeatedly"
+            self._versions, self._failures, self._probation_end = Versions(self._versions.previous or installed), [], 0
+            _log.warn(
+                "version {version} {problem}; going back to {former}",
+                version=version,
+                problem=problem,
+                former=self._versions.current,
+            )
+            self._serve(version, problem)
+
+    # The trial
+
+    def _try(self, version: str) -> None:
+        try:
+            version_key(version)
+            self._trial = self._spawn(version)
+        except (OSError, ValueError) as error:
+            reason = reason_of(error) if isinstance(error, OSError) else error
+            self._end_trial(version, f"cannot be started: {reason}")
+        else:
+            self._trial.deadline = self._now + MAX_TRIAL
+            self._brief(self._trial, TRIAL)
+
+    def _missing(self, trial: _Child) -> frozenset[str]:
+        return self._serving.pulse.endpoints - trial.pulse.endpoints if self._serving is not None else frozenset()
+
+    def _end_trial(self, version: str, problem: str, *, unconnected: bool = False) -> None:
+        trial, self._trial = self._trial, None
+        if trial is not None:
+            self._dismiss(trial)
+        if self._serving is not None:
+            self._brief(self._serving, SERVING, version, problem, unconnected)
+
+    def _promote(self, trial: _Child) -> None:
+        try:
+            self._store(Versions(trial.version, self._versions.current))
+        except OSError as error:
+            self._end_trial(trial.version, f"cannot be recorded in {self._installation.directory}: {reason_of(error)}")
+            return
+        _log.info("version {version} has passed its trial, and takes over", version=trial.version)
+        former, self._serving, self._trial = self._serving, trial, None
+        trial.deadline, self._failures, self._probation_end = float("inf"), [], self._now + PROBATION
+        if former is not None:
+            self._brief(former, RETIRED)
+            self._dismiss(former)
+        self._brief(trial, SERVING)
