@@ -319,6 +319,11 @@ CASES: Mapping[str, Sequence[Use]] = {
     "fleet expose": (Use(f"x web 80 {_ADMIN}", 1, "", "^pico: the fleet has no agent x"), wrong("x", "give an AGENT")),
     "fleet unexpose": (Use(f"--label=a web {_ADMIN}", 1, "", "^pico: no agent has these"), wrong("x", "give an AGENT")),
     "fleet check": (Use(f"x {_ADMIN}", 1, "", "^pico: no such agent: .*\n$"), wrong("", "Missing argument 'AGENT'")),
+    "fleet update": (
+        Use(f"9.0.0 x {_ADMIN}", 1, "", "^pico: no such (agent|release): "),
+        wrong("9.0.0", "choose agents"),
+    ),
+    "fleet updates": (Use(_ADMIN, out="^no rollouts; "), wrong("-o xml", "Invalid value for '-o'")),
     "fleet events": (Use(_ADMIN, out="^no events\n$"), wrong("--after=x", "Invalid value for '--after'")),
     "fleet connections": (Use(_ADMIN, out="^no connections; "), wrong("--since=soon", "Invalid value for '--since'")),
     "fleet notify": (Use(f"--test {_ADMIN}", 1, "", "^pico: the node has no receivers; .*\n$"), wrong("", "add --")),

@@ -19,6 +19,7 @@ from tests.node.fleet import (
     test_listing,
     test_presence,
     test_removal,
+    test_rollouts,
     test_usage,
 )
 from tests.system.postgres import PASSWORD, PostgreSQL
@@ -148,6 +149,10 @@ class RemovalTests(OnPostgreSQL, test_removal.RemovalTests):
 
 
 class RestoreTests(OnPostgreSQL, test_removal.RestoreTests):
+    pass
+
+
+class RolloutTests(OnPostgreSQL, test_rollouts.RolloutTests):
     pass
 
 

@@ -13,6 +13,7 @@ from pico.cli.nodes.fleet_connections import connections
 from pico.cli.nodes.fleet_list import list_agents, show
 from pico.cli.nodes.fleet_reports import events, notify, usage
 from pico.cli.nodes.fleet_services import as_url, check, expose, unexpose
+from pico.cli.nodes.fleet_updates import update, updates
 from pico.cli.options import warn
 from pico.config.text import format_duration
 from pico.node.fleet.api.inviting import CreatedInvitation, Invitation, InvitationPage
@@ -37,7 +38,7 @@ def fleet() -> None:
     """
 
 
-for _command in (list_agents, show, expose, unexpose, check, events, connections, notify, usage):
+for _command in (list_agents, show, expose, unexpose, check, update, updates, events, connections, notify, usage):
     fleet.add_command(_command)
 
 

@@ -46,16 +46,16 @@ class FleetCommand(AdminCommand):
         return super().invoke(ctx)
 
 
-def call(url: AdminURL, method: str, path: str, result: type[_T], body: object = None) -> _T:
+def call(url: AdminURL, method: str, path: str, result: type[_T], body: object = None, timeout: float = TIMEOUT) -> _T:
     """Request a route of the API. Without a token, the key in the state directory of a node on this machine is used.
 
     :raises PicoError: the request has failed or was refused.
     """
     try:
         try:
-            value = fetch(url, path, TIMEOUT, method, body).value
+            value = fetch(url, path, timeout, method, body).value
         except Refused as refusal:
-            value = fetch(_with_operator_token(url, refusal), path, TIMEOUT, method, body).value
+            value = fetch(_with_operator_token(url, refusal), path, timeout, method, body).value
         return msgspec.convert(value, result)
     except Refused as refusal:
         if refusal.status == 404 and refusal.answer.get("error") == "not found":

@@ -87,7 +87,7 @@ def fetch_agents(url: AdminURL, filters: Mapping[str, object]) -> list[ListedAge
 
 def _row(agent: ListedAgent) -> list[str]:
     name = full_name(agent.tenant, agent.name) + " (not joined)" * (agent.joined is None)
-    return [name, _state(agent), agent.version, agent.system, agent.address, ", ".join(agent.serves)]
+    return [name, _state(agent), agent.progress, agent.system, agent.address, ", ".join(agent.serves)]
 
 
 def _state(agent: ListedAgent) -> str:
@@ -119,6 +119,7 @@ def show(agent: str, tenant: str, url: AdminURL, output: str) -> None:
         "dials": found.dials,
         "system": found.system,
         "version": found.version,
+        "update": found.update.describe() if found.update else "",
         "joined": f"{found.joined:%Y-%m-%dT%H:%M:%SZ}",
         "may serve": ", ".join(found.endpoints) + ", also on public ports" * found.ports,
         "private": "yes, so only clients with a token reach its endpoints" * found.private,
@@ -153,4 +154,4 @@ def _tunnel_row(tunnel: Tunnel) -> list[str]:
 def event_line(event: Event) -> str:
     """Describe an event in one line that is safe for a terminal."""
     sentence = describe_event(event.type, event.timestamp, msgspec.to_builtins(event.data))
-    return printable(f"{event.timestamp:%Y-%m-%dT%H:%M:%SZ}  {event.type:<17} {sentence}")
+    return printable(f"{event.timestamp:%Y-%m-%dT%H:%M:%SZ}  {event.type:<19} {sentence}")

@@ -28,7 +28,7 @@ from pico.runtime.terminal import is_terminal, printable
 if TYPE_CHECKING:
     from pico.node.tokens.verify import Token
 
-_RIGHTS = ("serve", "ports", "connect", "status", "operate", "fleet", "expose")
+_RIGHTS = ("serve", "ports", "connect", "status", "operate", "fleet", "expose", "update")
 _SETTINGS = {"RS256": "rsa_public_key_file", "HS256": "hmac_secret_key_file"}
 
 
@@ -105,7 +105,7 @@ def keys(name: str, algorithm: str, output: str) -> None:
     multiple=True,
     help="What the token allows: serve (agents), ports (agents may be assigned a TCP port), connect (clients), "
     "status or operate (operators), fleet (invite, change and remove agents), expose (open, close and check the "
-    "services of managed agents). [default: serve and connect]",
+    "services of managed agents), update (update agents). [default: serve and connect]",
 )
 @option(
     "--expires",

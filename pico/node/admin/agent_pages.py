@@ -30,12 +30,14 @@ from pico.node.fleet.api.listing import (
     select_page,
     summarize,
 )
+from pico.node.fleet.api.updating import Rollout, latest_rollouts
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.events import Event
 from pico.node.fleet.history.sentences import (
     SERVICE_COLUMNS,
     describe_duration,
     describe_event,
+    describe_progress,
     describe_service,
     describe_state,
     format_bytes,
@@ -55,10 +57,13 @@ _MAX_SUMMED: Final = 100
 #: The number of connections that an agent's page shows.
 _MAX_CONNECTIONS: Final = 50
 
+#: The number of rollouts that the list of agents shows.
+_MAX_ROLLOUTS: Final = 3
+
 #: Seconds for which the overview waits for the database.
 _TIMEOUT: Final = 2.0
 
-_BAD_NEWS: Final = ("agent.offline", "service.down", "service.refused")
+_BAD_NEWS: Final = ("agent.offline", "service.down", "service.refused", "agent.update_failed")
 _NONE: Final = "\N{EN DASH}"
 _NO_AGENTS: Final = 'None yet. Invite one: <code>pico fleet invite laptop --endpoint "*"</code>'
 
@@ -113,8 +118,9 @@ class AgentPages:
         search, after = _argument(request, "q"), _argument(request, "after")
         wanted = AgentFilter(search=search, after=after, limit=PAGE_SIZE)
 
-        def select(transaction: Transaction) -> tuple[AgentPage, Summary, float]:
-            return select_page(transaction, wanted), summarize(transaction), transaction.now
+        def select(transaction: Transaction) -> tuple[AgentPage, Summary, list[Rollout], float]:
+            rollouts = [] if search or after else latest_rollouts(transaction, _MAX_ROLLOUTS)
+            return select_page(transaction, wanted), summarize(transaction), rollouts, transaction.now
 
         await self._prepare()
         return "Agents", _list(*await self._ledger.read(request.tenant, select), wanted)
@@ -163,7 +169,7 @@ def _some(names: Sequence[str], total: int) -> str:
     return ", ".join(names) + (f" and {total - len(names):,} more" if total > len(names) else "")
 
 
-def _list(page: AgentPage, summary: Summary, now: float, wanted: AgentFilter) -> str:
+def _list(page: AgentPage, summary: Summary, rollouts: Sequence[Rollout], now: float, wanted: AgentFilter) -> str:
     count = f"{summary.offline:,} agent{' is' if summary.offline == 1 else 's are'}"
     headline = f'<span class="bad">{icon("fail")}</span> {count}' if summary.offline else f"{icon('ok')} No agent is"
     wide = "".join(f'<th scope="col" class="wide">{each}</th>' for each in ("Version", "System", "Address", "Labels"))
@@ -175,6 +181,8 @@ def _list(page: AgentPage, summary: Summary, now: float, wanted: AgentFilter) ->
     if not page.agents:
         none = f"No agent matches “{escape(wanted.search)}”." if wanted.search else _NO_AGENTS
         table = f'<p class="none dim">{none}</p>'
+    columns = ("Version", "State", "Agents")
+    progress = table_section("updates", "Updates", columns, map(_rollout, rollouts)) if rollouts else ""
     links = "".join(
         f'<a href="?{escape(urlencode({"q": wanted.search, "after": after}))}">{text}</a>'
         for text, after, is_shown in (("First page", "", wanted.after), ("Next", page.next, page.next))
@@ -184,14 +192,21 @@ def _list(page: AgentPage, summary: Summary, now: float, wanted: AgentFilter) ->
         f'<section class="state"><h1>{headline} offline</h1><form class="search" role="search">'
         '<label class="vh" for="q">Search agents</label><input id="q" name="q" type="search" '
         f'placeholder="Name, host, endpoint or label" value="{escape(wanted.search)}"></form></section>'
-        f'<div class="fleet">{table}</div>'
+        f'<div class="fleet">{progress}{table}</div>'
         + (f'<nav class="pages" aria-label="Pages of agents">{links}</nav>' if links else "")
     )
 
 
+def _rollout(rollout: Rollout) -> str:
+    state = escape(f"{rollout.state}: {rollout.reason}" if rollout.reason else rollout.state)
+    if rollout.state == "stopped":
+        state = f'<span class="bad">{icon("fail")} {state}</span>'
+    return f"<tr><td>{escape(rollout.title)}</td><td>{state}</td><td>{describe_progress(rollout.agents)}</td></tr>"
+
+
 def _row(agent: ListedAgent, now: float) -> str:
     name = escape(full_name(agent.tenant, agent.name))
-    wide = (agent.version, agent.system, agent.address, _labels(agent))
+    wide = (agent.progress, agent.system, agent.address, _labels(agent))
     return (
         f'<tr><td><a href="{AGENT}?{escape(urlencode({"id": agent.id}))}">{name}</a>{_kind(agent)}</td>'
         f'<td class="whole">{_state(agent, now)}</td>'
@@ -231,6 +246,7 @@ def _agent(agent: AgentDetails, usage: Sequence[Usage], connections: ConnectionP
         "Dials": agent.dials,
         "System": agent.system,
         "Version": agent.version,
+        "Update": agent.update.describe() if agent.update else "",
         "Joined": f"{agent.joined:%Y-%m-%d}" if agent.joined is not None else "",
         "May serve": ", ".join(agent.endpoints),
         "Reachable by": "clients with a token" * agent.private,

@@ -3,7 +3,7 @@
 Three rules hold throughout the package. Traffic never depends on the database. Records that need a transaction live in
 the database. If a node cannot tell whether an agent is known, it responds with 503.
 
-Each of the packages ``database``, ``membership``, ``history``, ``remote`` and ``api`` may import those before it, as
-well as ``pico.node.tokens`` and what lies below it. ``docs/internals/fleet.md``
-explains how they work together.
+Each of the packages ``database``, ``membership``, ``history``, ``remote``, ``releases`` and ``api`` may import those
+before it, as well as ``pico.node.tokens`` and what lies below it. ``docs/internals/fleet.md`` explains how they work
+together.
 """

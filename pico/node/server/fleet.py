@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import partial
 from pathlib import Path
 
 from cryptography import x509
@@ -15,6 +14,8 @@ from pico.config.addresses import is_local, parse_address, parse_node_url, parse
 from pico.config.fleet import FleetSettings, parse_database
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError, RemoteProtocolError
+from pico.net.deadlines import Deadlines
+from pico.net.http.server import HTTPServerProtocol, RequestHandler
 from pico.net.pages.site import Site
 from pico.net.waiters import wait_until
 from pico.node.cluster.member_table import EndpointChanges
@@ -23,10 +24,16 @@ from pico.node.fleet.api.callers import Callers
 from pico.node.fleet.api.inviting import Inviting, Reach, Terms
 from pico.node.fleet.api.management import Management
 from pico.node.fleet.api.routes import API
+from pico.node.fleet.api.updating import Updating
+from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.joining import Destination, Joining
 from pico.node.fleet.membership.ledger import Health, Ledger
+from pico.node.fleet.membership.records import AgentRecord
 from pico.node.fleet.membership.removals import Removals
 from pico.node.fleet.membership.tokens import MemberTokens
+from pico.node.fleet.releases.downloads import Downloads
+from pico.node.fleet.releases.rollouts import advance_all, forget_removed, note_report
+from pico.node.fleet.releases.store import Store, check_location
 from pico.node.fleet.remote.announcer import Announcer
 from pico.node.fleet.remote.check_in import check_in
 from pico.node.fleet.remote.instructions import close_expired
@@ -37,11 +44,26 @@ from pico.node.server.cluster import Cluster
 from pico.node.server.facts import SharedFacts
 from pico.node.server.tokens import PortVerifiers, cluster_keys
 from pico.node.upstream.tunnel import TunnelUpstream
-from pico.wire.check_in import CHECK_IN
+from pico.wire.check_in import CHECK_IN, Instructions, Report
 from pico.wire.fleet import MAX_SIZE
+from pico.wire.http1.events import RequestHead
+from pico.wire.releases import RELEASES_PATH
 
 #: Seconds for which a node that starts alone waits for the database before it accepts agents.
 FIRST_CHECK_TIMEOUT = 2.0
+
+
+class _AgentRoutes(Site):
+    """The fleet's routes on the port for agents."""
+
+    def __init__(self, joining: Joining, downloads: Downloads, deadlines: Deadlines) -> None:
+        super().__init__(joining, deadlines, kept_body=MAX_SIZE)
+        self._downloads = downloads
+
+    def request_received(self, server: HTTPServerProtocol, head: RequestHead) -> RequestHandler | None:
+        if head.path.startswith(RELEASES_PATH.encode()):
+            return self._downloads.request_received(server, head)
+        return super().request_received(server, head)
 
 
 class Fleet(Part):
@@ -87,17 +109,22 @@ class Fleet(Part):
             announcer.database_changed()
 
         ledger.on_published = published
-        ledger.chores.append(close_expired)
+        ledger.chores += [close_expired, advance_all]
+        ledger.observers.append(forget_removed)
         agents.port.observers.append(self._tunnel_changed)
         node.others_changed.observers.append(self._others_changed)
         self._joining = Joining(ledger, tokens, removals, node.clock, node.metrics)
         self._joining.destination = load_destination(config.fleet)
-        self._joining.check_in = partial(check_in, removals)
+        self._joining.check_in = self._check_in
         self._joining.is_ready = lambda: cluster.joined
-        agents.port.fleet = Site(self._joining, node.deadlines, kept_body=MAX_SIZE)
+        self._store = Store(check_location(config.fleet.releases), node.reactor, node.clock)
+        self._downloads = Downloads(self._store, ledger, tokens, node.clock)
+        self._downloads.bandwidth = config.fleet.release_bandwidth
+        agents.port.fleet = _AgentRoutes(self._joining, self._downloads, node.deadlines)
         self.callers = Callers(config.state_dir, verifiers.status, verifiers.fleet, node.time_of_day)
-        handlers = Inviting(ledger, tokens, self._terms_of), Management(ledger, removals, facts.order)
+        handlers = Inviting(ledger, tokens, self._terms_of, self._store), Management(ledger, removals, facts.order)
         self.api = API(self.callers, [route for each in handlers for route in each.routes])
+        self.api.routes += Updating(ledger, self._store).routes
         self.use_verifiers(verifiers)
         self._watch(
             "pico_database_up",
@@ -115,6 +142,12 @@ class Fleet(Part):
             return [] if self.ledger.health is Health.UNUSED else [((), float(self.ledger.health not in bad))]
 
         self._node.metrics.gauges(name, f"{description} Only nodes with a fleet have this metric.", [], samples)
+
+    def _check_in(
+        self, transaction: Transaction, agent: AgentRecord, report: Report, is_new: bool
+    ) -> Instructions | None:
+        instructions = check_in(self.removals, transaction, agent, report, is_new)
+        return instructions and note_report(transaction, agent, report, instructions)
 
     def _tunnel_changed(self, tunnel: TunnelUpstream) -> None:
         if CHECK_IN in tunnel.capabilities and tunnel.agent.member_id:
@@ -163,9 +196,10 @@ class Fleet(Part):
             await wait_until(lambda: not self.ledger.is_checking or self._node.clock.seconds() >= end, self._node.clock)
 
     def prepare(self, config: ServerConfig) -> Callable[[], None]:
-        destination = load_destination(config.fleet)
+        destination, releases = load_destination(config.fleet), check_location(config.fleet.releases)
 
         def commit() -> None:
+            self._store.location, self._downloads.bandwidth = releases, config.fleet.release_bandwidth
             self._config, self._joining.destination = config, destination
 
         return commit
@@ -179,6 +213,8 @@ class Fleet(Part):
 
     async def close(self) -> None:
         self._joining.stop()
+        self._downloads.stop()
+        self._store.close()
         self._announcer.stop()
         self.ledger.stop()
 

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from pico.node.tokens.key_set import KeySource  # other nodes do not need PyJWT
 
 #: The rights that routes of the fleet's API need.
-FLEET_RIGHTS = ("fleet", "expose")
+FLEET_RIGHTS = ("fleet", "expose", "update")
 
 
 _log = Logger(namespace="server")

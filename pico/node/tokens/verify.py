@@ -45,6 +45,8 @@ class Right(enum.Enum):
     FLEET = "fleet"
     #: Allows opening, closing and checking the services of managed agents.
     EXPOSE = "expose"
+    #: Allows starting and steering the rollouts that update agents.
+    UPDATE = "update"
 
 
 #: The rights of a token that has no ``pico.rights`` claim, as in Piko.

@@ -206,7 +206,7 @@ class Inviting:
         ledger: Ledger,
         tokens: MemberTokens,
         terms_of: Callable[[str, Sequence[str], str, bool], Terms],
-        store: Store | None = None,
+        store: Store,
     ) -> None:
         """:param terms_of: takes an invitation's tenant, endpoints, URL and whether it is private. It raises
         :class:`RemoteProtocolError` if the node's settings do not allow the invitation.
@@ -269,8 +269,6 @@ class Inviting:
 
     async def _release_for(self, wanted: InvitationRequest) -> tuple[Release | None, list[str]]:
         """Return the release to install, or a sentence about its absence. Only a request for the lines is refused."""
-        if self._store is None:
-            return None, []
         try:
             return await self._store.release((wanted.install or InstallRequest()).release or __version__), []
         except RemoteProtocolError as error:

@@ -16,6 +16,7 @@ from pico.node.fleet.database.transaction import Row, Transaction
 from pico.node.fleet.history.absences import AgentState
 from pico.node.fleet.history.events import Event, select_events
 from pico.node.fleet.history.presence import open_tunnels
+from pico.node.fleet.history.sentences import UPDATE_STATES
 from pico.node.fleet.history.sightings import TunnelDetails
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import (
@@ -28,6 +29,7 @@ from pico.node.fleet.membership.records import (
     time_of,
     to_column,
 )
+from pico.node.fleet.releases.rollouts import UPDATED
 
 #: The number of events that are shown with an agent.
 _RECENT_EVENTS: Final = 50
@@ -40,9 +42,11 @@ _LISTED: Final = """(
     SELECT presence.agent AS id, presence.tenant, presence.name, coalesce(endpoints, '[]'),
         coalesce(labels, '{}') AS labels,
         coalesce(ports, 0), coalesce(ephemeral, 0) AS ephemeral, presence.host, presence.system, presence.version,
-        coalesce(key, ''), agents.joined, online, since, address, serves, machines, state, coalesce(url, '') AS url
+        coalesce(key, ''), agents.joined, online, since, address, serves, machines, presence.state,
+        coalesce(url, '') AS url, rollout, agent_updates.version AS wanted, agent_updates.state AS progress, problem
     FROM presence LEFT JOIN agents ON agents.id = presence.agent
         LEFT JOIN agent_reports ON agent_reports.agent = presence.agent
+        LEFT JOIN agent_updates ON agent_updates.agent = presence.agent
     WHERE removed IS NULL AND (agents.id IS NOT NULL OR (presence.joined = 0 AND online = 1))
 ) AS listed"""
 
@@ -75,6 +79,20 @@ class Agent(_Described, kw_only=True):
     joined: Time
 
 
+class AgentUpdate(msgspec.Struct):
+    """An agent's part in the latest rollout that has chosen it."""
+
+    rollout: int
+    version: str
+    state: Annotated[str, msgspec.Meta(description=f"One of {', '.join(UPDATE_STATES)}.")]
+    problem: str
+
+    def describe(self) -> str:
+        return f"{self.version}: {UPDATE_STATES.get(self.state, self.state)}" + f" ({self.problem})" * bool(
+            self.problem
+        )
+
+
 class ListedAgent(_Described, kw_only=True):
     """An agent and its state."""
 
@@ -89,6 +107,14 @@ class ListedAgent(_Described, kw_only=True):
     machines: Annotated[int, msgspec.Meta(description="More than 1 means that the agent's identity was copied.")]
     failing: Annotated[list[str], msgspec.Meta(description="Up to ten endpoints whose service is failing.")] = []
     dials: Annotated[str, msgspec.Meta(description="The address at which the agent last got a token.")] = ""
+    update: AgentUpdate | None = None
+
+    @property
+    def progress(self) -> str:
+        """The agent's version, followed by the update that it has not completed, if any."""
+        if self.update is None or self.update.state == UPDATED:
+            return self.version
+        return f"{self.version} ({msgspec.structs.replace(self.update, problem='').describe()})"
 
     @property
     def is_copied(self) -> bool:
@@ -181,7 +207,7 @@ def get_agent(transaction: Transaction, tenant: str, name: str) -> AgentRecord:
 
 
 def _listed(transaction: Transaction, row: Row) -> ListedAgent:
-    *described, joined, online, since, address, serves, machines, state, url = row
+    *described, joined, online, since, address, serves, machines, state, url = row[:-4]
     fields = from_columns(transaction, "agent", _Described.__struct_fields__, tuple(described))
     fields["private"] = is_private(fields["private"])
     where = f"the record of the agent {full_name(fields['tenant'], fields['name'])} (ID {row[0]})"
@@ -195,6 +221,7 @@ def _listed(transaction: Transaction, row: Row) -> ListedAgent:
         machines=machines,
         failing=transaction.decode(state, AgentState, where).failing if online and _FAILING in str(state) else [],
         dials=url,
+        update=None if row[-4] is None else AgentUpdate(*row[-4:]),
     )
 
 

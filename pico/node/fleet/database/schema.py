@@ -87,8 +87,26 @@ _REMOTE: Final = (
         invitation TEXT PRIMARY KEY, tenant TEXT NOT NULL, data TEXT NOT NULL)""",
 )
 
+# pico.node.fleet.releases.rollouts describes the columns. An update stays as long as its agent, and a rollout until
+# another starts after its last update has gone.
+_ROLLOUTS: Final = (
+    """CREATE TABLE IF NOT EXISTS rollouts (
+        id BIGINT PRIMARY KEY, tenant TEXT NOT NULL, version TEXT NOT NULL, back BIGINT NOT NULL, scope TEXT NOT NULL,
+        subject TEXT NOT NULL, created DOUBLE PRECISION NOT NULL, size BIGINT NOT NULL, settle BIGINT NOT NULL,
+        state TEXT NOT NULL, reason TEXT NOT NULL, resumed BIGINT NOT NULL, successes BIGINT NOT NULL,
+        strikes BIGINT NOT NULL, busy BIGINT NOT NULL)""",
+    "CREATE INDEX IF NOT EXISTS busy_rollouts ON rollouts (id) WHERE busy = 1",
+    """CREATE TABLE IF NOT EXISTS agent_updates (
+        agent TEXT PRIMARY KEY, tenant TEXT NOT NULL, rollout BIGINT NOT NULL, version TEXT NOT NULL,
+        state TEXT NOT NULL, problem TEXT NOT NULL, former TEXT NOT NULL, attempt TEXT NOT NULL,
+        due DOUBLE PRECISION NOT NULL)""",
+    "CREATE INDEX IF NOT EXISTS updates_by_state ON agent_updates (rollout, state, due)",
+    "CREATE INDEX IF NOT EXISTS updates_of_rollout ON agent_updates (rollout, agent)",
+    "CREATE INDEX IF NOT EXISTS agents_of_invitation ON agents (invitation) WHERE removed IS NULL",
+)
+
 #: The statements of each migration. A database's version is the number of migrations that it has had.
-MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (_RECORDS, HISTORY, _RESTORES, _CONNECTIONS, _REMOTE)
+MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (_RECORDS, HISTORY, _RESTORES, _CONNECTIONS, _REMOTE, _ROLLOUTS)
 
 
 def columns_of(version: int) -> dict[str, list[str]]:
@@ -115,4 +133,5 @@ TENANT_FILTERS: Final = {
     # These have nothing about any tenant.
     "history": "",
     "reporters": "",
+    "restores": "",
 }

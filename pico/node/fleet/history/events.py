@@ -23,6 +23,9 @@ TYPES: Final = (
     "agent.removed",
     "agent.offline",
     "agent.online",
+    "agent.updated",
+    "agent.update_failed",
+    "rollout.stopped",
     "service.down",
     "service.up",
     "service.exposed",
@@ -53,6 +56,8 @@ class EventData(msgspec.Struct, omit_defaults=True):
     address: Annotated[str, msgspec.Meta(description="The address of a managed service.")] | None = None
     public: bool | None = None
     by: Annotated[str, msgspec.Meta(description="The subject of the operator who has made the change.")] | None = None
+    version: Annotated[str, msgspec.Meta(description="The version of an update or a rollout.")] | None = None
+    rollout: int | None = None
 
 
 class Event(msgspec.Struct):

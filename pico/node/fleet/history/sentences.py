@@ -16,6 +16,9 @@ _SENTENCES: Final = {
     "agent.removed": "Agent {agent} was removed.",
     "agent.offline": "Agent {agent} has been offline since {time}.",
     "agent.online": "Agent {agent} is back online after {absence}.",
+    "agent.updated": "Agent {agent} now runs version {version}.",
+    "agent.update_failed": "Agent {agent} was not updated to {version}: {problem}",
+    "rollout.stopped": "The rollout of {version} has stopped, because of {problem}",
     "service.down": "The service {endpoint} of agent {agent} is down: {problem}",
     "service.up": "The service {endpoint} of agent {agent} is up again.",
     "service.exposed": "Agent {agent} was asked{by} to expose {address} as {endpoint}, {terms}.",
@@ -25,13 +28,29 @@ _SENTENCES: Final = {
     TEST: "This is a test of Pico's notifications.",
 }
 
+#: The words for each state of an agent's update, in the order in which progress is shown.
+UPDATE_STATES: Final = {
+    "updated": "updated",
+    "applied": "settling",
+    "on trial": "on trial",
+    "downloading": "downloading",
+    "waiting": "waiting",
+    "requested": "requested",
+    "pending": "pending",
+    "offline": "offline",
+    "unable": "cannot update",
+    "refused": "refused",
+    "lost": "lost",
+    "failed": "failed",
+}
+
 
 def describe_event(kind: str, time: datetime, data: Mapping[str, object]) -> str:
     """Return a sentence of plain text, without control characters.
 
     :param data: the event's details as they appear in JSON.
     """
-    names = ("tenant", "name", "endpoint", "problem", "certificate", "address")
+    names = ("tenant", "name", "endpoint", "problem", "certificate", "address", "version")
     texts = {name: str(data.get(name, "")) for name in names}
     since = data.get("offline_since")
     sentence = _SENTENCES.get(kind, "{kind} {agent}").format(
@@ -57,6 +76,14 @@ def describe_service(service: Mapping[str, Any]) -> list[str]:
     state = ": ".join(filter(None, (service["state"], service["problem"])))
     terms = describe_terms(service["public"], service["expires"] or "")
     return [service["endpoint"], service["address"], state, terms, service["by"]]
+
+
+def describe_progress(agents: Mapping[str, int]) -> str:
+    """Return a text such as ``187 updated, 9 offline``, given the number of a rollout's agents in each state."""
+    return (
+        ", ".join(f"{agents[state]:,} {text}" for state, text in UPDATE_STATES.items() if state in agents)
+        or "no agents"
+    )
 
 
 def describe_state(state: str, since: datetime | None, now: float) -> str:

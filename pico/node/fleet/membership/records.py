@@ -190,6 +190,7 @@ def forget_old(transaction: Transaction) -> None:
     for table, key, owners in (
         ("agent_instructions", "agent", "agents"),
         ("agent_reports", "agent", "agents"),
+        ("agent_updates", "agent", "agents"),
         ("invitation_services", "invitation", "invitations"),
     ):
         has_owner = f"SELECT 1 FROM {owners} WHERE {owners}.id = {table}.{key}"

@@ -20,7 +20,6 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from pico.access.limits import RequestRate
-from pico.base.metrics import Metrics
 from pico.base.names import authorization_of
 from pico.errors import RemoteProtocolError
 from pico.net.http.responses import error_response
@@ -64,9 +63,7 @@ class Downloads:
     :ivar bandwidth: the bytes per second that all downloads share; 0 for no limit.
     """
 
-    def __init__(
-        self, store: Store, ledger: Ledger, tokens: MemberTokens, clock: IReactorTime, metrics: Metrics
-    ) -> None:
+    def __init__(self, store: Store, ledger: Ledger, tokens: MemberTokens, clock: IReactorTime) -> None:
         self.bandwidth = 0
         self._store = store
         self._ledger = ledger
@@ -78,7 +75,6 @@ class Downloads:
         self._held: Counter[str] = Counter()
         #: The time until which the chunks that were sent so far use up the bandwidth.
         self._busy_until = 0.0
-        metrics.gauge("pico_fleet_downloads", "Downloads of releases in progress.", self._held.total)
 
     def stop(self) -> None:
         for transfer in list(self._transfers):

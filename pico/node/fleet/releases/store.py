@@ -123,7 +123,7 @@ class Store:
                 file.seek(start)
                 return file.read(size)
 
-        threads = IReactorThreads(self._clock, None)
+        threads = cast("IReactorThreads | None", IReactorThreads(self._clock, None))
         if threads is None:  # A simulated clock has no threads.
             return load()
         return await deferToThreadPool(cast(IReactorFromThreads, threads), threads.getThreadPool(), load)

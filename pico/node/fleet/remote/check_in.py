@@ -24,6 +24,7 @@ from pico.node.fleet.remote.instructions import (
     Stored,
     check_size,
     instruct,
+    last_restore,
     read_instructions,
     read_invitation_services,
     read_report,
@@ -60,7 +61,7 @@ def _store_report(transaction: Transaction, agent: AgentRecord, report: Report) 
     del transaction.problems[problems:]  # The new report repairs it.
     if report.revision is None:
         # Another process with the same identity may follow instructions.
-        report = replace(former, url=report.url)
+        report = replace(former, url=report.url, update=report.update)
     if report == former and not is_damaged:
         return
     write_report(transaction, agent, report)
@@ -92,15 +93,11 @@ def _give_first_services(transaction: Transaction, agent: AgentRecord) -> None:
     ):
         stored = read_stored(transaction, former) or Stored()
         # After a restore, only the former machine could have confirmed its services.
-        restore = _last_restore(transaction)
+        restore = last_restore(transaction)
         inherited = [each for each in stored.instructions.services if _is_trusted(stored, each, restore)]
         services = services or [each for each in inherited if each.endpoint in Endpoints(agent.endpoints)]
     if services := unexpired(services, transaction.now):
         instruct(transaction, agent, services=services, by=services[0].by)
-
-
-def _last_restore(transaction: Transaction) -> int:
-    return int(transaction.execute("SELECT coalesce(max(changes), 0) FROM restores WHERE accepted > 0")[0][0])
 
 
 def _is_trusted(stored: Stored, service: ManagedService, restore: int) -> bool:
@@ -114,7 +111,7 @@ def _undo_restore(
 
     :param revision: the revision of the agent's copy, and ``own`` its services.
     """
-    restore = _last_restore(transaction)
+    restore = last_restore(transaction)
     stored = read_stored(transaction, agent.id) or Stored(trusted=restore)
     listed, known = stored.instructions.services, stored.instructions.revision
     if revision <= known and stored.trusted >= restore:

@@ -58,6 +58,11 @@ def write_report(transaction: Transaction, agent: AgentRecord, report: Report) -
     transaction.insert("agent_reports", "agent, tenant, url, data", [row], update)
 
 
+def last_restore(transaction: Transaction) -> int:
+    """Return the count of changes with which a restored backup was last accepted; 0 if none ever was."""
+    return int(transaction.execute("SELECT coalesce(max(changes), 0) FROM restores WHERE accepted > 0")[0][0])
+
+
 def unexpired(services: Sequence[ManagedService], now: float) -> tuple[ManagedService, ...]:
     return tuple(each for each in services if not each.expires or each.expires > now)
 

@@ -1,0 +1,86 @@
+from __future__ import annotations
+
+import random
+import re
+from pathlib import Path
+
+from pico import __version__
+from pico.config.fleet import FleetSettings
+from pico.node.fleet.releases.downloads import STALL_TIMEOUT
+from pico.node.fleet.releases.store import CHUNK_BYTES
+from pico.wire.releases import download_path
+from tests.node.fleet.releases import ARCHIVE, publish
+from tests.node.fleet.support import OPERATOR, Device, FleetTestCase, json_of
+from tests.node.server.support import UPSTREAM, request_bytes
+
+CONTENT = random.Random(0).randbytes(3 * CHUNK_BYTES + 5)
+
+
+class DownloadTests(FleetTestCase):
+    def setUp(self):
+        releases = Path(self.mktemp()).absolute()
+        self.folder = publish(releases, __version__, {ARCHIVE: CONTENT, "install.sh": b"script", "notes": b"private"})
+        settings = FleetSettings(url=f"http://a:{UPSTREAM}", releases=str(releases), release_bandwidth=CHUNK_BYTES)
+        self.fleet = self.make_fleet(fleet=settings)
+        self.token = self.fleet.member()[1]
+
+    def get(self, name, *lines, token=None, seconds=5, version=__version__):
+        lines = (f"Authorization: Bearer {token or self.token}", *lines)
+        client = self.fleet.request(request_bytes("GET", download_path(version, name), *lines), UPSTREAM, node="a")
+        self.fleet.advance(seconds)
+        return client
+
+    def invite(self, **terms):
+        return self.fleet.api("POST", "/fleet/invitations", {"endpoints": ["*"], **terms})
+
+    def test_files_are_sent_at_the_bandwidth_and_can_be_resumed(self):
+        client = self.get(ARCHIVE, seconds=1.5)
+        self.assertEqual(len(client.body), 2 * CHUNK_BYTES)
+        self.fleet.advance(2)
+        self.assertTrue(client.body == CONTENT)
+        rest = self.get(ARCHIVE, f"Range: bytes={len(CONTENT) - 7}-")
+        self.assertEqual((rest.status, rest.body), (206, CONTENT[-7:]))
+        self.assertEqual(self.get(ARCHIVE, f"Range: bytes={len(CONTENT)}-").status, 416)
+        for name in ("release.json", "release.json.sig"):
+            self.assertEqual(self.get(name).body, (self.folder / name).read_bytes())
+
+    def test_only_members_get_only_the_files_that_the_manifest_names(self):
+        for name in ("notes", "../key", ""):
+            self.assert_refused(self.get(name), 404, "no such file")
+        self.assert_refused(self.get("key", version="."), 409, "unusable release")
+        for token in (OPERATOR, self.fleet.challenge(), f"abc.{'x' * 32}"):
+            self.assertEqual(self.get("install.sh", token=token).status, 401)
+        self.fleet.api("DELETE", "/fleet/agents/hq")
+        self.assert_refused(self.get("install.sh"), 401, "agent removed")
+
+    def test_file_that_has_become_shorter_does_not_look_complete(self):
+        (self.folder / ARCHIVE).write_bytes(CONTENT[:-1])
+        client = self.get(ARCHIVE)
+        self.assertEqual((len(client.body), client.transport.connected), (3 * CHUNK_BYTES, False))
+
+    def test_downloads_that_nobody_reads_wait_and_hold_their_places_until_they_time_out(self):
+        for _ in range(2):
+            self.get(ARCHIVE, seconds=0).transport.pauseProducing()
+        self.fleet.advance(20)
+        self.assert_refused(self.get("install.sh"), 429, "too many downloads")
+        self.fleet.skip(STALL_TIMEOUT)
+        self.assertEqual(self.get("install.sh").body, b"script")
+
+    def test_ticket_works_while_its_invitation_is_open_or_its_agent_is_a_member(self):
+        made, withdrawn = json_of(self.invite(name="plant")), json_of(self.invite())
+        ticket, other = (re.search(r"Bearer ([^']+)", each["install"]["linux"])[1] for each in (made, withdrawn))
+        self.assertEqual(self.get("install.sh", token=ticket).status, 200)
+        self.assertEqual(self.fleet.join(Device(made["invitation"])).status, 200)
+        self.assertEqual(self.get("install.sh", token=ticket).status, 200)
+        self.fleet.api("DELETE", "/fleet/agents/plant")
+        self.fleet.api("DELETE", f"/fleet/invitations/{withdrawn['id']}")
+        for token in (ticket, other):
+            self.assert_refused(self.get("install.sh", token=token), 403, "invitation not valid")
+
+    def test_line_that_cannot_be_written_is_an_error_only_if_it_was_requested(self):
+        self.assertIsNone(json_of(self.invite())["install"]["windows"])
+        self.assert_refused(self.invite(install={"targets": ["a; b"]}), 400, "invalid request")
+        self.assert_refused(self.invite(install={"update_keys": ["ssh-rsa AAAA"]}), 409, "invalid update key")
+        self.assert_refused(self.invite(install={"release": "9.0.0"}), 404, "no such release")
+        (self.folder / "release.json").unlink()
+        self.assertIn("There is no line", json_of(self.invite())["explanation"])

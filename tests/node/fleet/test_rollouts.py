@@ -1,0 +1,229 @@
+"""Rollouts, with devices that check in only when a node tells them to, or when they have news."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from pico.config.fleet import FleetSettings
+from pico.node.fleet.api import updating
+from pico.node.fleet.membership.ledger import CHECK_INTERVAL
+from pico.node.fleet.releases.rollouts import MAX_ABSENCE
+from tests.node.fleet.releases import ARCHIVE, publish
+from tests.node.fleet.support import Device, FleetTestCase, admin_token, json_of
+from tests.node.server.support import UPGRADE, UPSTREAM
+
+OLD, NEW = "1.0.0", "1.1.0"
+UPDATER = admin_token("update", endpoints=("*",))
+
+
+class Plant:
+    """A device that answers each request for an update with ``outcome``.
+
+    :ivar asked: the requests that it has seen.
+    """
+
+    def __init__(self, fleet, name, outcome="applied", unable="", node="a", **terms):
+        self.fleet, self.outcome, self.node, self.version = fleet, outcome, node, OLD
+        self.device, self.asked, self.request = Device(fleet.invite(name, **terms)), [], None
+        self.report = {"revision": 0, "update": {"unable": unable}}
+        self.token = json_of(fleet.join(self.device, version=OLD, report=self.report))["token"]
+        self.connect()
+
+    def connect(self):
+        lines = f"Authorization: Bearer {self.token}\r\nx-pico-capabilities: check-in\r\n\r\n"
+        self.tunnel = self.fleet.request((UPGRADE % b"e")[:-2] + lines.encode(), UPSTREAM, node=self.node)
+
+    def disconnect(self):
+        self.tunnel.transport.abortConnection()
+
+    def listen(self):
+        heard = re.findall(rb"revision: (\d+)", self.tunnel.take())
+        if heard and int(heard[-1]) != self.report["revision"]:
+            self.check_in()
+
+    def check_in(self):
+        grant = json_of(self.fleet.renew(self.device, node=self.node, version=self.version, report=self.report))
+        self.report["revision"], self.request = grant["instructions"]["revision"], grant["instructions"].get("update")
+        if self.request is not None and self.request not in self.asked:
+            self.asked.append(self.request)
+            self.say(self.outcome)
+
+    def say(self, state):
+        request = self.asked[-1]
+        self.version = request["version"] if state == "applied" else OLD
+        self.report["update"] = {**request, "state": state, "problem": "<no space>" * (state == "failed")}
+        self.check_in()
+
+
+class RolloutTests(FleetTestCase):
+    def start(self, count=0, nodes="a", **options):
+        self.releases = Path(self.mktemp()).absolute()
+        publish(self.releases, NEW)
+        settings = FleetSettings(url=f"http://a:{UPSTREAM}", releases=str(self.releases))
+        self.fleet = self.make_fleet(nodes, fleet=settings)
+        self.plants = []
+        for number in range(count):
+            self.add(f"p{number}", node=nodes[number % len(nodes)], **options)
+        self.wait()
+
+    def add(self, name, **options):
+        self.plants.append(Plant(self.fleet, name, **options))
+        return self.plants[-1]
+
+    def wait(self, seconds=2 * CHECK_INTERVAL):
+        for _ in range(int(seconds / CHECK_INTERVAL)):
+            self.fleet.advance(CHECK_INTERVAL)
+            for plant in self.plants:
+                plant.listen()
+
+    def post(self, token=UPDATER, **wanted):
+        return self.fleet.api("POST", "/fleet/rollouts", {"version": NEW, "settle": 30, **wanted}, token=token)
+
+    def update(self, token=UPDATER, **wanted):
+        response = self.post(token, **wanted)
+        self.assertEqual(response.status, 201, response.body)
+        self.wait()
+        return json_of(response)["id"]
+
+    def steer(self, rollout, action, token=UPDATER):
+        response = self.fleet.api("POST", f"/fleet/rollouts/{rollout}/{action}", token=token)
+        self.wait()
+        return response
+
+    def rollouts(self, token=UPDATER):
+        return json_of(self.fleet.api("GET", "/fleet/rollouts", token=token))["rollouts"]
+
+    def assert_progress(self, state, **agents):
+        latest = self.rollouts()[0]
+        self.assertEqual((latest["state"], latest["agents"]), (state, agents))
+
+    def asked(self):
+        return [plant for plant in self.plants if plant.asked]
+
+    def events(self):
+        return [each["type"] for each in json_of(self.fleet.api("GET", "/fleet/events"))["events"]]
+
+    def test_groups_grow_as_agents_settle_and_a_finished_rollout_writes_nothing(self):
+        self.start(8, "ab")
+        self.update(group=4)
+        self.assert_progress("running", applied=3, pending=5)
+        self.wait(35)
+        self.assert_progress("running", updated=3, applied=3, pending=2)
+        self.wait(80)
+        self.assert_progress("running", updated=8)
+        self.assertEqual(
+            ([len(each.asked) for each in self.plants], self.events().count("agent.updated")), ([1] * 8, 8)
+        )
+        before = self.fleet.store.execute("SELECT changes FROM fleet")
+        self.wait(30)
+        self.assertEqual(self.fleet.store.execute("SELECT changes FROM fleet"), before)
+
+    def test_failure_while_the_first_group_settles_stops_the_rollout_until_it_is_resumed(self):
+        self.start(5)
+        rollout = self.update()
+        self.asked()[0].say("failed")
+        self.wait(60)
+        self.assert_progress("stopped", updated=2, failed=1, pending=2)
+        self.assertEqual([self.events().count(each) for each in ("agent.update_failed", "rollout.stopped")], [1, 1])
+        listed = json_of(self.fleet.api("GET", "/fleet/agents"))["agents"]
+        self.assertEqual([each["update"]["problem"] for each in listed].count("<no space>"), 1)
+        page = self.fleet.api("GET", "/dashboard/agents").body
+        self.assertIn(b"2 updated, 2 pending, 1 failed", page)
+        self.assertIn(b"&lt;no space&gt;", page)
+        self.steer(rollout, "resume")
+        self.wait(40)
+        self.assert_progress("running", updated=4, failed=1)
+        self.update()
+        self.assertEqual(sorted(len(each.asked) for each in self.plants), [1, 1, 1, 1, 2])
+        self.assertEqual(len(self.rollouts()), 1)
+
+    def test_agent_that_does_not_come_back_stops_the_rollout(self):
+        self.start(2)
+        self.update(group=1)
+        self.asked()[0].disconnect()
+        self.wait(MAX_ABSENCE + 20)
+        self.assert_progress("stopped", lost=1, pending=1)
+
+    def test_offline_agent_updates_when_it_returns_and_others_count_as_unable(self):
+        self.start(1)
+        self.add("pip", unable="was installed with pip")
+        self.fleet.member("old")
+        self.plants[0].disconnect()
+        self.wait(60)
+        self.update()
+        self.assert_progress("running", offline=1, unable=2)
+        self.plants[0].connect()
+        self.wait(60)
+        self.assert_progress("running", updated=1, unable=2)
+
+    def test_pause_withdraws_the_requests_of_waiting_agents(self):
+        self.start(4, outcome="waiting")
+        rollout = self.update(group=1)
+        self.wait()
+        self.assert_progress("running", waiting=3, pending=1)
+        self.steer(rollout, "pause")
+        self.assert_progress("paused", pending=4)
+        self.assertEqual([each.request for each in self.plants], [None] * 4)
+
+    def test_going_back_asks_only_the_agents_that_were_updated(self):
+        self.start(4)
+        self.patch(updating, "_PAGE", 2)
+        rollout = self.update()
+        self.steer(rollout, "back")
+        self.assert_progress("running", updated=3)
+        self.assertEqual([each["version"] for each in self.asked()[0].asked], [NEW, OLD])
+        self.assertEqual(([each.version for each in self.plants], len(self.asked())), ([OLD] * 4, 3))
+        self.assert_refused(self.steer(rollout, "resume"), 409, "cannot resume")
+
+    def test_restored_backup_repeats_no_request_and_restarts_no_rollout(self):
+        self.start(4)
+        rollout = self.update()
+        backup = self.fleet.back_up()
+        self.steer(rollout, "back")
+        self.fleet.restore(backup)
+        self.fleet.advance(CHECK_INTERVAL + 1)
+        self.assertEqual(self.fleet.api("POST", "/fleet/database/accept").status, 200)
+        for plant in self.plants:
+            plant.check_in()
+        self.assertEqual([each.request for each in self.plants], [None] * 4)
+        self.wait(60)
+        self.assertEqual((self.rollouts()[0]["state"], len(self.asked())), ("paused", 3))
+
+    def test_agents_are_chosen_by_name_label_tenant_and_the_bounds_of_the_token(self):
+        self.start()
+        self.add("early", labels={"ring": "early"})
+        self.add("plant", tenant="acme", endpoints=["e"])
+        self.add("wide", tenant="acme")
+        narrow = admin_token("update", tenant="acme", endpoints=("e",))
+        for token, wanted, count in (
+            (UPDATER, {"agents": ["early", "acme/wide"]}, 2),
+            (UPDATER, {"labels": ["ring=early"]}, 1),
+            (narrow, {}, 1),
+            (UPDATER, {"tenant": "acme"}, 2),
+        ):
+            rollout = json_of(self.post(token, **wanted))
+            self.assertEqual(sum(rollout["agents"].values()), count, wanted)
+        self.assertEqual([each["tenant"] for each in self.rollouts(narrow)], ["acme"])
+        self.assert_refused(self.steer(rollout["id"], "pause", narrow), 403, "not permitted")
+        self.assert_refused(self.post(narrow, agents=["wide"]), 403, "not permitted")
+        self.assert_refused(self.post(narrow, agents=["other/early"]), 403, "not permitted")
+        self.assert_refused(self.post(labels=["ring=late"]), 404, "no such agent")
+        self.assertEqual(self.post(admin_token("fleet", "expose", "operate", endpoints=("*",))).status, 401)
+
+    def test_release_that_is_missing_damaged_or_unsigned_is_refused(self):
+        self.start(1)
+        for version, name, content, status, text in (
+            ("2.0.0", "release.json", None, 404, "has no 2.0.0/release.json"),
+            ("2.0.1", "release.json.sig", None, 409, "sign it with"),
+            ("2.0.2", "release.json.sig", (self.releases / NEW / "release.json.sig").read_bytes(), 409, "was changed"),
+            ("2.0.3", "release.json", (self.releases / NEW / "release.json").read_bytes(), 409, f"version {NEW}"),
+            ("2.0.4", ARCHIVE, b"Program", 409, "does not have the checksum"),
+            ("2.0.5", ARCHIVE, b"", 409, "is shorter"),
+        ):
+            path = publish(self.releases, version) / name
+            path.unlink() if content is None else path.write_bytes(content)
+            response = self.post(version=version)
+            self.assertEqual(response.status, status, version)
+            self.assertIn(text, json_of(response)["detail"])
+        self.assertEqual(self.rollouts(), [])
