@@ -38,7 +38,7 @@ from pico.agent.connect.listener import Listener, Watcher
 from pico.agent.connect.settings import keep_private
 from pico.agent.connect.token import FleetToken, RenewingToken
 from pico.agent.connector import ServiceConnector, make_service_endpoint
-from pico.agent.endpoint_set import Endpoint, EndpointSet, LocalService, StreamServer
+from pico.agent.endpoint_set import Endpoint, EndpointSet, LocalService, ManagedTerms, StreamServer
 from pico.agent.endpoints import EndpointStatus
 from pico.agent.events import AccessRequested, AgentEvent
 from pico.agent.headers import header_rule, protected_header_rule
@@ -47,6 +47,7 @@ from pico.agent.listener import LIMITS, AgentListener, ListenerSettings
 from pico.agent.mcp.rules import OriginCheck
 from pico.agent.rewriter import HostRewriter, origins_of
 from pico.agent.service import AgentService
+from pico.agent.service_state import ServiceState
 from pico.agent.tcp import TCPListener
 from pico.agent.udp import UDPListener
 from pico.base.metrics import Metrics
@@ -58,6 +59,7 @@ from pico.errors import ConfigError
 from pico.net.deadlines import Deadlines
 from pico.net.http.access_log import AccessLogger, RequestMetricFamilies
 from pico.net.http.headers import REQUEST_ID_LINE
+from pico.net.ports import Permit
 from pico.net.process import watch_process
 from pico.tunnel.endpoint import link_to
 from pico.wire.http1.headers import HeaderCache
@@ -70,7 +72,9 @@ if TYPE_CHECKING:
     from pico.agent.health import HealthCheck
     from pico.agent.http2 import HTTP2Backend
     from pico.agent.inspector.service import Inspector
+    from pico.agent.managed.services import ManagedServices
     from pico.agent.route_table import PathRoute
+    from pico.config.targets import Targets
 
 _log = Logger(namespace="client")
 
@@ -146,7 +150,7 @@ def make_agent(
     :param wait_for_folders: whether a missing folder is served once it appears, instead of being an error.
     :raises pico.errors.ConfigError: a setting cannot be used.
     """
-    if not config.listeners and not allow_empty:
+    if not (config.listeners or config.targets or allow_empty):
         raise ConfigError("no listeners configured: name an endpoint and its service")
     observers, local = observers or Observers(), local or {}
     factory = EndpointFactory(config, runtime, observers, dial or DialOptions(), mcp, state, wait_for_folders)
@@ -159,6 +163,8 @@ def make_agent(
         from pico.agent.connect.check_in import CheckIn  # Only agents of a fleet need it.
 
         agent.check_in = CheckIn(factory.token, factory.make_control, runtime.clock, runtime.time_of_day)
+        agent.make_managed = partial(_add_managed, agent, factory, runtime)
+    prepare_targets(agent, config.targets)()
     if observers.inspector is not None:
         _add_inspector(agent, observers.inspector, config.connect.tenant_id)
     if config.server.enabled:
@@ -166,11 +172,57 @@ def make_agent(
     return agent
 
 
+def prepare_targets(agent: AgentService, written: Sequence[str]) -> Callable[[], None]:
+    """Return a function that makes these an agent's targets, before or after its start.
+
+    :raises ConfigError: the targets cannot be used.
+    """
+    if not written and agent.managed is None:
+        return lambda: None
+    from pico.agent.managed.limits import make_targets  # Most agents do not need it.
+
+    make, targets = agent.make_managed, make_targets(written)
+    if make is None:
+        raise ConfigError(
+            "targets: only an agent that has joined a fleet can be managed; get an invitation from the fleet's "
+            "operator, and give it to pico join or set connect.invitation"
+        )
+
+    def use() -> None:
+        if agent.managed is None:
+            agent.managed = make(targets)
+        else:
+            agent.managed.use_targets(targets)
+
+    return use
+
+
+def _add_managed(agent: AgentService, factory: EndpointFactory, runtime: Runtime, targets: Targets) -> ManagedServices:
+    """Let the fleet's operator open and check services within the targets."""
+    from pico.agent.managed.checks import Checks  # Most agents do not need these.
+    from pico.agent.managed.limits import Limits
+    from pico.agent.managed.services import ManagedServices
+
+    def own_ports() -> Sequence[int]:
+        return [number for each in (agent.port, agent.inspector) if each is not None for number in each.numbers]
+
+    def make(config: ListenerConfig, terms: ManagedTerms) -> Endpoint:
+        return factory.make(config, terms=terms)
+
+    check_in, limits = agent.check_in, Limits(targets, own_ports)
+    assert check_in is not None
+    services = ManagedServices(limits, check_in, agent.endpoints, make, runtime.reactor, runtime.clock)
+    agent.endpoints.on_use = services.reconcile
+    check_in.add(services)
+    check_in.add(Checks(limits, check_in, agent.endpoints, runtime.reactor, runtime.clock))
+    return services
+
+
 def _add_inspector(agent: AgentService, inspector: Inspector, tenant: str) -> None:
     from pico.agent.inspection import describe_endpoint  # services run without it
 
     inspector.endpoints = lambda: [
-        describe_endpoint(each.status, str(_parse_service(each.config)), tenant) for each in agent.endpoints.current
+        describe_endpoint(each.status, str(_parse_service(each.config)), tenant) for each in agent.endpoints.serving
     ]
     agent.inspector = inspector
 
@@ -186,7 +238,7 @@ def _add_port(agent: AgentService, config: AgentConfig, runtime: Runtime) -> Non
     from pico.agent.port import AgentPort, add_metrics, make_agent_site  # takes long to import
 
     metrics = runtime.metrics
-    add_metrics(metrics, lambda: [(each.status, each.served) for each in agent.endpoints.current])
+    add_metrics(metrics, lambda: [(each.status, each.served) for each in agent.endpoints.serving])
     watch_process(metrics)
     try:
         address = parse_address(config.server.bind_addr)
@@ -221,6 +273,20 @@ def warn_if_down(config: AgentConfig, reactor: IReactorTCP) -> None:
             cast(IProtocolFactory, Factory.forProtocol(Protocol))
         )
         connecting.addCallbacks(lambda protocol: protocol.transport.loseConnection(), failed)
+
+
+@attrs.frozen
+class _Reach:
+    """How the services of one endpoint are reached.
+
+    :ivar local: a part of this program that replaces the service at ``addr``.
+    :ivar permit: the limits of a managed service.
+    :ivar state: gets the result of each connection.
+    """
+
+    local: LocalService | None
+    permit: Permit | None
+    state: ServiceState
 
 
 class EndpointFactory:
@@ -259,7 +325,9 @@ class EndpointFactory:
             time_of_day=runtime.time_of_day,
         )
 
-    def make(self, config: ListenerConfig, local: LocalService | None = None) -> Endpoint:
+    def make(
+        self, config: ListenerConfig, local: LocalService | None = None, terms: ManagedTerms | None = None
+    ) -> Endpoint:
         """Create an endpoint, without starting it.
 
         :param local: a part of this program that replaces the service at ``addr``.
@@ -272,14 +340,20 @@ class EndpointFactory:
             from pico.agent.route_rules import with_index_rules  # Most agents do not need it.
 
             config = with_index_rules(config)
-        nodes: Sequence[TunnelDialer] = self._dialers_for(config)
+        nodes: Sequence[TunnelDialer] = [
+            each if terms is None else each.restricted(private=terms.is_private, expires=terms.expires)
+            for each in self._dialers_for(config)
+        ]
         gate, nodes = self._access.protect(config, nodes) if config.rules else (None, nodes)
         # Listeners start with different nodes.
         first = runtime.rng.randrange(len(connect.url))
         connections = config.connections or self._config.connections
-        status = EndpointStatus(config.endpoint_id, connections, self._observers.on_event, runtime.time_of_day)
+        status = EndpointStatus(
+            config.endpoint_id, connections, (terms or self._observers).on_event, runtime.time_of_day
+        )
+        reach = _Reach(local, terms.permit if terms is not None else None, ServiceState(runtime.clock))
         service = _parse_service(config)
-        served, server = self._make_listener(config, service, local, gate)
+        served, server = self._make_listener(config, service, reach, gate)
         status.listener = listener = Listener(
             config.endpoint_id,
             dialer=RoundRobinDialer(nodes, clock=runtime.clock, first=first),
@@ -290,11 +364,14 @@ class EndpointFactory:
             connections=status.wanted,
             refusals=refusal_delays(connect.keepalive_interval, joined=bool(connect.identity)),
         )
+        reach.state.tunnels = lambda: listener.tunnels
+        status.on_tunnel.append(reach.state.tell)
         is_checked = config.health.seconds or config.health.status
-        check = self._make_check(config, service, local, status) if is_checked else None
+        check = self._make_check(config, service, reach, status) if is_checked else None
         return Endpoint(
             config=written,
             status=status,
+            state=reach.state,
             listener=listener,
             server=server,
             served=served,
@@ -371,43 +448,45 @@ class EndpointFactory:
         self,
         config: ListenerConfig,
         service: ServiceAddress,
-        local: LocalService | None,
+        reach: _Reach,
         gate: Gate | None,
     ) -> tuple[ServiceBackend | HTTP2Backend | TCPListener | UDPListener, StreamServer]:
-        """Return the owner of the connections to the service, and the object that serves streams.
-
-        :param local: a part of this program that replaces the service at ``addr``.
-        """
+        """Return the owner of the connections to the service, and the object that serves streams."""
         if config.protocol == "http":
-            return self._make_http(config, local, gate)
-        raw = self._make_udp(config, service) if config.protocol == UDP else self._make_tcp(config, service, local)
+            return self._make_http(config, reach, gate)
+        raw = (self._make_udp if config.protocol == UDP else self._make_tcp)(config, service, reach)
         raw.gate = gate
         return raw, raw
 
     def _make_http(
-        self, config: ListenerConfig, local: LocalService | None, gate: Gate | None
+        self, config: ListenerConfig, reach: _Reach, gate: Gate | None
     ) -> tuple[ServiceBackend | HTTP2Backend, StreamServer]:
         """Connect an endpoint with its main service and the services of its routes; see :meth:`_make_listener`."""
         shared = self._make_filters(config, gate)
         if not config.routes:
-            return self._make_service(AgentListener, config, local, gate, shared)
+            return self._make_service(AgentListener, config, reach, gate, shared)
         from pico.agent.route_table import RouteTable  # Most agents do not need these.
         from pico.agent.router import RouteListener, Router
 
         table = RouteTable(config.routes)
         routes = [
             self._make_service(
-                partial(RouteListener, route), config.for_route(route.config), None, gate, shared, route
+                partial(RouteListener, route),
+                config.for_route(route.config),
+                attrs.evolve(reach, local=None),
+                gate,
+                shared,
+                route,
             )[1]
             for route in table.routes
         ]
-        return self._make_service(partial(Router, table, routes, shared), config, local, gate, shared)
+        return self._make_service(partial(Router, table, routes, shared), config, reach, gate, shared)
 
     def _make_service(
         self,
         make_listener: Callable[..., _Listener],
         config: ListenerConfig,
-        local: LocalService | None,
+        reach: _Reach,
         gate: Gate | None,
         shared: Sequence[Filter],
         route: PathRoute | None = None,
@@ -416,9 +495,9 @@ class EndpointFactory:
 
         :param shared: the filters that all services of the endpoint have in common.
         """
-        service = _parse_service(config)
+        service, local = _parse_service(config), reach.local
         cache = HeaderCache(protected_header_rule if config.access else header_rule, skip_first=REQUEST_ID_LINE)
-        connector = self._connector(local, config, service, route)
+        connector = self._connector(reach, config, service, route)
         backend = self._make_backend(connector, config, service, cache)
         filters = [*shared]
         if route is not None and route.stripped:
@@ -476,11 +555,11 @@ class EndpointFactory:
 
         return [*first, *make_filters(config, gate, self._runtime.clock.seconds)]
 
-    def _make_tcp(self, config: ListenerConfig, service: ServiceAddress, local: LocalService | None) -> TCPListener:
+    def _make_tcp(self, config: ListenerConfig, service: ServiceAddress, reach: _Reach) -> TCPListener:
         return TCPListener(
             config.endpoint_id,
-            local.name if local is not None else str(service),
-            connector=self._connector(local, config, service),
+            reach.local.name if reach.local is not None else str(service),
+            connector=self._connector(reach, config, service),
             access_log=AccessLogger(config.access_log, self._config.log, "proxy.tcp.access"),
             clock=self._runtime.clock,
             on_served=self._on_served,
@@ -488,27 +567,30 @@ class EndpointFactory:
             tls=config.protocol == TLS,
         )
 
-    def _make_udp(self, config: ListenerConfig, service: ServiceAddress) -> UDPListener:
-        return UDPListener(
+    def _make_udp(self, config: ListenerConfig, service: ServiceAddress, reach: _Reach) -> UDPListener:
+        listener = UDPListener(
             config.endpoint_id,
             service,
             reactor=cast(IReactorUDP, self._runtime.reactor),
             access_log=AccessLogger(config.access_log, self._config.log, "proxy.udp.access"),
             deadlines=self._runtime.deadlines,
             on_served=self._on_served,
+            permit=reach.permit,
         )
+        listener.on_result = partial(reach.state.seen, "")
+        return listener
 
     def _make_check(
         self,
         config: ListenerConfig,
         service: ServiceAddress,
-        local: LocalService | None,
+        reach: _Reach,
         status: EndpointStatus,
     ) -> HealthCheck:
         """Make the health check of a service."""
         from pico.agent.health import HealthCheck, ServiceProbe  # most agents do not need it
 
-        probe = ServiceProbe(config, service, self._connector(local, config, service), self._runtime.clock)
+        probe = ServiceProbe(config, service, self._connector(reach, config, service), self._runtime.clock)
         check = HealthCheck(
             probe.check, config.health.seconds, deadlines=self._runtime.deadlines, on_change=status.service_checked
         )
@@ -518,7 +600,7 @@ class EndpointFactory:
             if probe.use_link(link.url, certain=bool(tunnel.proxy.host)):
                 check.restart()
 
-        status.on_tunnel = use_link
+        status.on_tunnel.append(use_link)
         return check
 
     def _make_backend(
@@ -540,14 +622,14 @@ class EndpointFactory:
 
     def _connector(
         self,
-        local: LocalService | None,
+        reach: _Reach,
         config: ListenerConfig,
         service: ServiceAddress,
         route: PathRoute | None = None,
     ) -> IStreamClientEndpoint:
         """Return the client endpoint that connects to the service."""
-        if local is not None:
-            return cast(IStreamClientEndpoint, local)
+        if reach.local is not None:
+            return cast(IStreamClientEndpoint, reach.local)
         if service.folder:
             from pico.agent.files.server import make_folder_service  # Most agents do not need it.
 
@@ -557,7 +639,9 @@ class EndpointFactory:
             return make_folder_service(
                 self._config, config, route, reactor, deadlines, may_be_missing=self._wait_for_folders
             )
-        return ServiceConnector(config, service, self._runtime.reactor, self._runtime.clock)
+        connector = ServiceConnector(config, service, self._runtime.reactor, self._runtime.clock, reach.permit)
+        connector.on_result = partial(reach.state.seen, route.config.path if route is not None else "")
+        return connector
 
 
 def _parse_service(config: ListenerConfig) -> ServiceAddress:

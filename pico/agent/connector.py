@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, cast
 
 from twisted.internet.defer import CancelledError, Deferred
@@ -24,7 +25,7 @@ from pico.agent.unix import UnixEndpoint
 from pico.config.addresses import ServiceAddress
 from pico.config.agent import ListenerConfig
 from pico.errors import describe_error
-from pico.net.ports import make_client_endpoint
+from pico.net.ports import Permit, make_client_endpoint
 from pico.net.socket_limit import limit_sockets
 from pico.net.tls_advice import with_advice
 from pico.net.tls_endpoint import MALFORMED_CERTIFICATE, TLSEndpoint, TLSFailed, make_trust
@@ -46,12 +47,12 @@ _OF_OLD_TLS: Final = (
 
 
 def make_service_endpoint(
-    reactor: IReactorTCP, clock: IReactorTime, service: ServiceAddress, timeout: float
+    reactor: IReactorTCP, clock: IReactorTime, service: ServiceAddress, timeout: float, permit: Permit | None = None
 ) -> IStreamClientEndpoint:
     """Return the client endpoint for the Unix socket or the port of a service, without TLS."""
     if service.socket:
         return UnixEndpoint(cast(IReactorSocket, reactor), clock, service.socket, timeout)
-    return make_client_endpoint(reactor, service.host, service.port, timeout)
+    return make_client_endpoint(reactor, service.host, service.port, timeout, permit=permit)
 
 
 @implementer(IStreamClientEndpoint)
@@ -63,16 +64,23 @@ class ServiceConnector:
 
     :ivar problem: why the latest connection has failed, with the next step; empty if it has not failed, or if it was
         only refused or timed out.
+    :ivar on_result: is called with the error of each connection that fails, and with ``None`` for each other.
     """
 
     def __init__(
-        self, config: ListenerConfig, service: ServiceAddress, reactor: IReactorTCP, clock: IReactorTime
+        self,
+        config: ListenerConfig,
+        service: ServiceAddress,
+        reactor: IReactorTCP,
+        clock: IReactorTime,
+        permit: Permit | None = None,
     ) -> None:
         """:raises pico.errors.ConfigError: a file of the TLS settings cannot be used."""
         self.problem = ""
+        self.on_result: Callable[[BaseException | None], None] = lambda error: None
         self._config = config
         self._service = service
-        plain = limit_sockets(make_service_endpoint(reactor, clock, service, config.timeout), reactor)
+        plain = limit_sockets(make_service_endpoint(reactor, clock, service, config.timeout, permit), reactor)
         self._endpoints = [plain]
         if service.scheme == "https":
             trust = make_trust(config.tls, f"{config.endpoint_id}: tls", legacy=config.tls.legacy)
@@ -100,12 +108,15 @@ class ServiceConnector:
 
     def _connected(self, protocol: IProtocol) -> IProtocol:
         self.problem = ""
+        self.on_result(None)
         return protocol
 
     def _failed(self, reason: Failure) -> Failure:
         if reason.check(TLSFailed):
             self._tls_failed(reason.getErrorMessage())
             return Failure(TLSFailed(self.problem))
+        if not reason.check(CancelledError, ConnectingCancelledError):
+            self.on_result(reason.value)
         if reason.check(DNSLookupError):
             self.problem = f"there is no address for the name {self._service.host}; correct it"
         elif self._service.socket and reason.check(FileNotFoundError):
@@ -119,6 +130,7 @@ class ServiceConnector:
         return reason
 
     def _tls_failed(self, reason: str) -> None:
+        self.on_result(TLSFailed(reason))
         if "alert internal error" in reason:
             # Servers that are written in Go, such as Caddy, send this alert for an unknown name.
             name = self._config.server_names(self._service)[0]

@@ -1,4 +1,4 @@
-"""The endpoints of a running agent, which a reload or a container can add, change and remove.
+"""The endpoints of a running agent, which a reload, a container or a fleet's operator can add, change and remove.
 
 A listener whose settings have changed gets a new :class:`Endpoint` with new tunnels. The previous endpoint is retired:
 nodes send it no more requests, and its open connections continue unless the new access rules deny them.
@@ -25,11 +25,14 @@ from twisted.internet.interfaces import (
 from pico.agent.backend import ServiceBackend
 from pico.agent.connect.listener import Listener
 from pico.agent.endpoints import EndpointStatus
+from pico.agent.events import AgentEvent
+from pico.agent.service_state import ServiceState
 from pico.agent.tcp import TCPListener
 from pico.agent.udp import UDPListener
 from pico.config.agent import ListenerConfig
 from pico.errors import PicoError
 from pico.net.deadlines import Deadline, Deadlines
+from pico.net.ports import Permit
 from pico.tunnel.stream import TunnelStream
 
 if TYPE_CHECKING:
@@ -83,6 +86,21 @@ class StreamServer(TypingProtocol):
         """Break reference cycles after the last stream has ended."""
 
 
+@attrs.frozen
+class ManagedTerms:
+    """What the endpoint of a managed service has besides a listener's settings.
+
+    :ivar permit: decides about every address that is dialled.
+    :ivar expires: see :attr:`pico.wire.check_in.ManagedService.expires`.
+    :ivar on_event: gets the events of the endpoint's tunnels, instead of the agent's observers.
+    """
+
+    permit: Permit
+    is_private: bool
+    expires: int
+    on_event: Callable[[AgentEvent], None]
+
+
 @attrs.frozen(eq=False, kw_only=True)
 class Endpoint:
     """The running parts of one configured listener.
@@ -95,6 +113,7 @@ class Endpoint:
 
     config: ListenerConfig
     status: EndpointStatus
+    state: ServiceState
     listener: Listener
     server: StreamServer
     served: ServiceBackend | HTTP2Backend | TCPListener | UDPListener
@@ -119,12 +138,14 @@ class Endpoint:
         """
         if self.check is not None:
             self.check.stop()
+        self.state.close()
         return self.listener.stop(grace)
 
     def close(self) -> None:
         """Close the idle connections to the service, and break reference cycles. Call this after the last request."""
         if self.backend is not None:
             self.backend.stop()
+        self.state.close()
         self.listener.close()
         self.server.close()
 
@@ -139,9 +160,13 @@ class ListenerChanges:
 
 
 class UseListeners(TypingProtocol):
-    """A callback that replaces the list of listeners of a running agent; see :meth:`EndpointSet.use`."""
+    """A callback that replaces the list of listeners of a running agent; see :meth:`EndpointSet.use`. With
+    ``targets``, it also replaces the agent's targets.
+    """
 
-    def __call__(self, listeners: Sequence[ListenerConfig], /, *, hand_over: bool = True) -> ListenerChanges: ...
+    def __call__(
+        self, listeners: Sequence[ListenerConfig], /, *, hand_over: bool = True, targets: Sequence[str] | None = None
+    ) -> ListenerChanges: ...
 
 
 #: Creates a service that changes an agent's listeners while the agent runs, such as the receiver of reloads.
@@ -152,6 +177,7 @@ class EndpointSet:
     """Keeps the endpoints of an agent in line with a list of listeners.
 
     :ivar current: the endpoints of the latest list, in its order.
+    :ivar managed: the endpoints of the services that a fleet's operator has opened.
     """
 
     def __init__(
@@ -165,7 +191,10 @@ class EndpointSet:
         :param grace: seconds for the requests of an endpoint that is removed or stopped.
         """
         self.current = endpoints
-        #: Called with the current endpoints after each new list of listeners.
+        self.managed: Sequence[Endpoint] = []
+        #: Called after each new list of listeners.
+        self.on_use: Callable[[], None] = lambda: None
+        #: Called with the current and the managed endpoints after each change.
         self.on_change: Callable[[Sequence[Endpoint]], None] = lambda current: None
         self._clock = deadlines.clock
         self._deadlines = deadlines
@@ -179,13 +208,18 @@ class EndpointSet:
         self._timer: Deadline | None = None
 
     @property
+    def serving(self) -> Sequence[Endpoint]:
+        """The current and the managed endpoints."""
+        return [*self.current, *self.managed]
+
+    @property
     def all(self) -> Sequence[Endpoint]:
-        """The current endpoints, and the retired endpoints that still have connections."""
-        return [*self.current, *self._retired]
+        """The serving endpoints, and the retired endpoints that still have connections."""
+        return [*self.serving, *self._retired]
 
     def start(self) -> None:
         self._running = True
-        for endpoint in self.current:
+        for endpoint in self.serving:
             endpoint.start()
 
     def stop(self) -> Deferred[None]:
@@ -218,18 +252,34 @@ class EndpointSet:
         except PicoError:
             for endpoint in made:
                 endpoint.close()
-            self.on_change(self.current)
+            self.on_change(self.serving)
             raise
         before, new = _names(self.current), iter(made)
         self.current = [found or next(new) for found in kept]
         self._replace(unused, made, HANDOVER_TIMEOUT if hand_over else 0.0)
-        self.on_change(self.current)
+        self.on_use()
+        self.on_change(self.serving)
         after = _names(self.current)
         return ListenerChanges(
             added=[name for name in after if name not in before],
             changed=[name for name in _names([*made, *unused]) if name in before and name in after],
             removed=[name for name in before if name not in after],
         )
+
+    def add_managed(self, endpoint: Endpoint) -> None:
+        """Serve a managed service from now on."""
+        self.managed = [*self.managed, endpoint]
+        if self._running:
+            endpoint.start()
+        self.on_change(self.serving)
+
+    def cut_managed(self, endpoint: Endpoint) -> None:
+        """Close a managed service and its open connections at once."""
+        self.managed = [each for each in self.managed if each is not endpoint]
+        endpoint.status.mute()
+        self._retired[endpoint] = 0.0
+        self._drain(endpoint, 0.0)
+        self.on_change(self.serving)
 
     def _replace(self, old: Sequence[Endpoint], new: Sequence[Endpoint], handover_seconds: float) -> None:
         if not self._running:

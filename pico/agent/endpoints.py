@@ -55,7 +55,7 @@ class EndpointStatus:
     :ivar disconnects: the number of tunnels that ended before they were replaced.
     :ivar failed_dials: the number of attempts to connect that failed.
     :ivar refusals: the number of permanent rejections by nodes, each reason counted once.
-    :ivar on_tunnel: called with each new tunnel.
+    :ivar on_tunnel: the functions to call with each new tunnel.
     :ivar service_up: whether the service works; ``None`` if that is not checked, or not known yet.
     :ivar service_problem: why the service does not work; empty if it works.
     """
@@ -80,7 +80,7 @@ class EndpointStatus:
         self.disconnects = 0
         self.failed_dials = 0
         self.refusals = 0
-        self.on_tunnel: Callable[[Tunnel], None] = lambda tunnel: None
+        self.on_tunnel: list[Callable[[Tunnel], None]] = []
         self.service_problem = ""
         self.service_up: bool | None = None
         # All that may still carry streams, and the bytes of those that are over.
@@ -115,7 +115,8 @@ class EndpointStatus:
                 wanted=self.wanted,
             )
         )
-        self.on_tunnel(tunnel)
+        for call in self.on_tunnel:
+            call(tunnel)
 
     def refused(self, endpoint: str, reason: str) -> None:
         self.refusals += 1

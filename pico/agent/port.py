@@ -18,6 +18,7 @@ from pico.agent.udp import UDPListener
 from pico.base.exposition import Description, Kind, Samples
 from pico.base.metrics import Metrics
 from pico.config.addresses import Address
+from pico.net.addresses import port_of
 from pico.net.pages.routes import health_page, make_site, metrics_handler, ready_page, timestamp
 from pico.net.pages.site import Site
 from pico.net.ports import listen_tcp
@@ -44,6 +45,11 @@ class AgentPort:
             self._port = listen_tcp(self._reactor, host, number, self._site, setting="server.bind_addr")
             bound = Address(host, getattr(self._port.getHost(), "port", number))
             _log.info("health and metrics: {address}", address=str(bound))
+
+    @property
+    def numbers(self) -> Sequence[int]:
+        """The number of the port, while it is open."""
+        return [port_of(self._port.getHost())] if self._port is not None else []
 
     def close(self) -> Deferred[None]:
         port, self._port = self._port, None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from twisted.application.service import Service
@@ -12,7 +13,9 @@ from pico.agent.endpoint_set import EndpointSet
 if TYPE_CHECKING:
     from pico.agent.connect.check_in import CheckIn
     from pico.agent.inspector.service import Inspector
+    from pico.agent.managed.services import ManagedServices
     from pico.agent.port import AgentPort
+    from pico.config.targets import Targets
 
 
 class AgentService(Service):
@@ -29,6 +32,10 @@ class AgentService(Service):
         self.source: Service | None = None
         #: Follows the fleet's instructions once it has a part; ``None`` for an agent without an identity.
         self.check_in: CheckIn | None = None
+        #: The services of the fleet's operator; ``None`` while the agent has never had targets.
+        self.managed: ManagedServices | None = None
+        #: Creates :attr:`managed`. It is set for an agent with an identity.
+        self.make_managed: Callable[[Targets], ManagedServices] | None = None
 
     @property
     def ready(self) -> bool:

@@ -31,7 +31,7 @@ from pico.net.addresses import format_address
 from pico.net.datagrams import DatagramStream
 from pico.net.deadlines import Deadlines
 from pico.net.http.access_log import AccessLogger
-from pico.net.ports import IPAddress, look_up
+from pico.net.ports import IPAddress, Permit, look_up
 from pico.net.socket_limit import check_room
 from pico.tunnel.errors import StreamReset
 from pico.tunnel.opening import AcceptedStream
@@ -59,6 +59,7 @@ class UDPListener(RawListener):
     :ivar dropped: the datagrams dropped in either direction because the tunnel or the socket was full.
     :ivar sockets: the socket of each client, by host and request ID. The port is not part of the key, because a
         WebSocket client may reconnect from another port.
+    :ivar on_result: is called with the error if the service cannot be reached, and with ``None`` when it responds.
     """
 
     def __init__(
@@ -70,14 +71,17 @@ class UDPListener(RawListener):
         access_log: AccessLogger,
         deadlines: Deadlines,
         on_served: Callable[[ConnectionServed], None] | None = None,
+        permit: Permit | None = None,
     ) -> None:
         super().__init__(endpoint, str(service), access_log=access_log, clock=deadlines.clock, on_served=on_served)
         self._address: IPAddress | None = None
         self._address_until = 0.0
+        self._permit = permit
         self._reactor = reactor
         self._service = service
         self.deadlines = deadlines
         self.dropped = 0
+        self.on_result: Callable[[BaseException | None], None] = lambda error: None
         self.sockets: dict[tuple[str, bytes], ServiceSocket] = {}
 
     def serve(self, stream: TunnelStream) -> None:
@@ -94,6 +98,7 @@ class UDPListener(RawListener):
         resolver = IReactorPluggableNameResolver(self._reactor).nameResolver
 
         def found(addresses: list[IPAddress]) -> IPAddress:
+            addresses = addresses if self._permit is None else self._permit(addresses)
             addresses.sort(key=lambda each: not isinstance(each, IPv4Address))
             self._address = addresses[0]
             self._address_until = self.clock.seconds() + _ADDRESS_AGE
@@ -135,7 +140,8 @@ class ServiceSocket(DatagramProtocol):
         self._deadline = listener.deadlines.watch(self.close)
         self._key = key
         self._listener = listener
-        self._refused = False
+        #: Whether the last news from the service's port was a refusal; ``None`` before the first.
+        self._refused: bool | None = None
         self._stream: DatagramStream | None = None
 
     def use(self, stream: DatagramStream) -> None:
@@ -182,7 +188,9 @@ class ServiceSocket(DatagramProtocol):
     # DatagramProtocol
 
     def datagramReceived(self, datagram: bytes, addr: tuple[str, int]) -> None:
-        self._refused = False
+        if self._refused is not False:
+            self._refused = False
+            self._listener.on_result(None)
         if self._stream is None or not self._stream.send(datagram):
             self._listener.dropped += 1
 
@@ -192,6 +200,7 @@ class ServiceSocket(DatagramProtocol):
         """
         if not self._refused:
             self._refused = True
+            self._listener.on_result(OSError("nothing listens on its port"))
             _log.warn(
                 "{endpoint}: nothing listens on {service}",
                 endpoint=self._listener.endpoint,
@@ -246,6 +255,7 @@ class _Connection(AcceptedStream):
     def _failed(self, reason: Failure) -> None:
         reason.trap(CannotListenError, DNSLookupError, OSError)
         error = reason.value
+        self._listener.on_result(error)
         _log.warn(
             "{endpoint}: cannot send to {service}: {reason}",
             endpoint=self._listener.endpoint,

@@ -63,6 +63,7 @@ _SECTIONS = {
     "admin": "Admin port",
     "cluster": "Cluster",
     "access_key": "Access",
+    "targets": "Managed services",
     "connect": "Connection to the node",
     "server": "The agent's own port",
     "docker": "Containers (pico agent docker)",
@@ -79,7 +80,7 @@ _SHARED = {("connect", "url"): "--url", ("connect", "token"): "--token"}
 _SHARED |= {("server", key): flag for (_, key), flag in _SHARED.items()}
 
 #: Short aliases for settings that are often typed by hand.
-_SHORT = {("health", "path"): "--health"}
+_SHORT = {("health", "path"): "--health", ("targets",): "--target"}
 
 #: Matches a description that says in words what happens if its setting is not given.
 _EXPLAINS_DEFAULT = re.compile(r"The default is|By default")
@@ -103,6 +104,7 @@ _METAVARS = {
     Kind.FACTOR: "NUMBER",
     Kind.PUBLIC_URL: "URL",
     Kind.SEEDS: "HOSTS",
+    Kind.TARGETS: "TARGET",
     Kind.PUBLIC_KEY_HASHES: "HASHES",
     **{kind: f"[{'|'.join(kind.choices)}]" for kind in Kind if kind.choices},
 }
@@ -119,6 +121,7 @@ _VALUES = {
     Kind.WORDS: f"one or more words, {_REPEATABLE}",
     Kind.PATHS: f"one or more files, {_REPEATABLE}",
     Kind.PUBLIC_KEY_HASHES: f"one or more hashes in base64 after sha256//, {_REPEATABLE}",
+    Kind.TARGETS: f"hosts, addresses or networks with optional ports, such as db:80,8000-8099, {_REPEATABLE}",
     Kind.SEEDS: f"names or addresses with an optional :port, {_REPEATABLE}",
     Kind.SECRETS: "one or more secrets, separated by commas; other users can see flags, so better use a file",
     Kind.NETWORKS: f"addresses, or networks such as 10.0.0.0/8, {_REPEATABLE}",

@@ -86,7 +86,8 @@ class ServedService(ServedEndpoint):
         self._listener = listener
         self._local = local
         self._reactor = reactor
-        config, clock = replace(loaded.config, listeners=(listener,), server=AgentServer()), IReactorTime(reactor)
+        config = replace(loaded.config, listeners=(listener,), targets=(), server=AgentServer())
+        clock = IReactorTime(reactor)
         self._agent = make_agent(
             config,
             Runtime(reactor, clock),

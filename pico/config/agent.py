@@ -523,6 +523,12 @@ class AgentConfig(msgspec.Struct, frozen=True, kw_only=True):
         "Endpoints to expose: a list of sections, or ENDPOINT/ADDR[,…].",
         Traits(aliases=("endpoints",), items=ListenerConfig, short_form=parse_listener),
     ] = ()
+    targets: Annotated[
+        tuple[str, ...],
+        Kind.TARGETS,
+        "Hosts, addresses or networks to which the fleet's operator may open services, each with optional ports, such "
+        "as localhost or 10.0.5.0/24:80,443. By default, the operator can open nothing.",
+    ] = ()
     connections: Annotated[
         Count,
         "Number of tunnels to keep open per endpoint, to different nodes if possible.",

@@ -23,6 +23,7 @@ from pico.config.addresses import (
 from pico.config.conditions import parse_method, parse_rule_path, parse_url_path
 from pico.config.faults import did_you_mean
 from pico.config.passwords import parse_password
+from pico.config.targets import split_targets
 from pico.config.text import (
     bare,
     in_curly_quotes,
@@ -517,6 +518,7 @@ class Kind(enum.Enum):
     WORDS = "list", parse_word_list
     PUBLIC_KEY_HASHES = "list of sha256//…", _each(_parse_public_key_hash)
     NETWORKS = "addresses, networks", _each(_parse_network)
+    TARGETS = "hosts, addresses, networks, with or without ports", split_targets
     DOMAIN = "domain", _optional(_parse_own_domain)
     DOMAINS = "*.DOMAIN, HOST=ENDPOINT", _each(_parse_domain)
     PUBLIC_URL = "URL such as https://*.example.com", _optional(_as_written(parse_public_url))
@@ -573,7 +575,7 @@ class Kind(enum.Enum):
     def several(self) -> bool:
         """Whether a value is a list of words."""
         lists = (Kind.WORDS, Kind.PATHS, Kind.NETWORKS, Kind.DOMAINS, Kind.SEEDS, Kind.SECRETS, Kind.URLS)
-        others = (Kind.PUBLIC_KEY_HASHES, Kind.CLIENTS, Kind.VISITORS, Kind.ACCOUNTS, Kind.URL_PATHS)
+        others = (Kind.PUBLIC_KEY_HASHES, Kind.CLIENTS, Kind.VISITORS, Kind.ACCOUNTS, Kind.URL_PATHS, Kind.TARGETS)
         more = (Kind.HEADERS, Kind.HEADER_NAMES, Kind.ORIGINS, Kind.SIGNING_SECRETS, Kind.METHODS, Kind.STATUSES)
         return self in lists or self in others or self in more
 

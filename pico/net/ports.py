@@ -55,6 +55,9 @@ from pico.net.waiters import SingleProtocolFactory
 
 IPAddress = IPv4Address | IPv6Address
 
+#: Returns those addresses of a host that may be dialled, or raises :class:`OSError` if there is none.
+Permit = Callable[[list[IPAddress]], list[IPAddress]]
+
 _log = Logger(namespace="net")
 
 
@@ -212,6 +215,7 @@ def make_client_endpoint(
     timeout: float = 30.0,
     random_bytes: Callable[[int], bytes] | None = None,
     attempt: Attempt | None = None,
+    permit: Permit | None = None,
 ) -> IStreamClientEndpoint:
     """Make an endpoint that connects to an address or name. All addresses of a name are tried in parallel (RFC 8305).
 
@@ -221,7 +225,7 @@ def make_client_endpoint(
         one that the system prefers, often always the same.
     :param attempt: for an endpoint that is used once, to reach a node.
     """
-    return _DirectEndpoint(reactor, host, port, timeout, random_bytes, attempt)
+    return _DirectEndpoint(reactor, host, port, timeout, random_bytes, attempt, permit)
 
 
 class DirectPort(tcp.Port):
@@ -416,6 +420,7 @@ class _DirectEndpoint:
     _timeout: float
     _random_bytes: Callable[[int], bytes] | None
     _attempt: Attempt | None
+    _permit: Permit | None
 
     def connect(self, protocolFactory: IProtocolFactory) -> Deferred[IProtocol]:  # noqa: N803 - Twisted's name
         reactor: object = self._reactor
@@ -438,7 +443,8 @@ class _DirectEndpoint:
             return _unwrapped(protocol)
 
         def race(addresses: list[IPAddress]) -> Deferred[IProtocol]:
-            return Race(dial, self._ordered(addresses), clock, delay=ATTEMPT_DELAY).won
+            permitted = addresses if self._permit is None else self._permit(addresses)
+            return Race(dial, self._ordered(permitted), clock, delay=ATTEMPT_DELAY).won
 
         return self._addresses().addCallback(race).addTimeout(self._timeout, clock, _timed_out)
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, cast
 
 import msgspec
@@ -23,8 +24,13 @@ if TYPE_CHECKING:
 
     from pico.agent.endpoint_set import ListenerChanges, ListenerSource
     from pico.agent.events import AgentEvent
+    from pico.agent.service import AgentService
     from pico.runtime.agent_output import AgentLog, AgentProgress, JSONOutput, TextOutput
     from pico.runtime.approvals import TerminalPrompts
+
+
+#: The maximum size of the status for systemd, which drops messages of more than 4096 bytes.
+_MAX_STATUS = 3900
 
 
 class OutputOptions(NamedTuple):
@@ -109,6 +115,28 @@ def _misnamed(event: AgentEvent) -> str:
     return f"{event.endpoint}: {problem}; --endpoints NAME/ADDR accepts the name as it is" if problem else ""
 
 
+def _keep_summary(service: AgentService) -> None:
+    """Keep the targets and managed services in a file for ``pico service status`` on Windows, whose services have no
+    status text.
+    """
+    if sys.platform == "win32":
+        from pico.agent.connect.settings import state_directory
+        from pico.base.state_files import StateFile
+        from pico.base.windows_files import STATUS_FILE
+
+        file, managed = StateFile(Path(state_directory(), STATUS_FILE), bytes.decode, str.encode), service.managed
+        if managed is None:
+            with suppress(OSError):
+                file.path.unlink()
+            return
+
+        def save() -> None:
+            file.save(lambda _: managed.summary, "pico service status shows former services")
+
+        managed.on_change = save
+        save()
+
+
 def _no_listeners() -> ConfigError:
     default = os.path.join(configuration_directory(os.environ, os.path.exists), AGENT_FILE)
     return ConfigError(
@@ -165,7 +193,7 @@ def run_agent(
     :param source: changes the listeners while the agent runs. With a source, the agent may start without listeners.
     :param unnamed: whether the endpoint's name was generated, so that a joined agent may use its own name instead.
     """
-    if not config.listeners and source is None:
+    if not (config.listeners or config.targets) and source is None:
         raise _no_listeners()
     # A mistyped folder should fail at once, unless the agent is unattended. A script wants the error too.
     wait_for_folders = not sys.stderr.isatty() and (source is not None or "NOTIFY_SOCKET" in os.environ)
@@ -175,7 +203,7 @@ def run_agent(
     from pico.runtime.foreground import Supervisor, install, open_log, raise_file_limit, run_service
 
     reactor, tcp, clock = install()
-    from pico.agent.assembly import DialOptions, Observers, Runtime, make_agent, warn_if_down
+    from pico.agent.assembly import DialOptions, Observers, Runtime, make_agent, prepare_targets, warn_if_down
     from pico.agent.connect.dialer import make_agent_token
     from pico.agent.connect.settings import state_directory
     from pico.agent.connect.token import FleetToken
@@ -232,9 +260,12 @@ def run_agent(
             wait_for_folders=wait_for_folders,
         )
 
-        def use(listeners: Sequence[ListenerConfig], *, hand_over: bool = True) -> ListenerChanges:
+        def use(
+            listeners: Sequence[ListenerConfig], *, hand_over: bool = True, targets: Sequence[str] | None = None
+        ) -> ListenerChanges:
             nonlocal written
             new = named(listeners)
+            use_targets = prepare_targets(service, targets) if targets is not None else lambda: None
             for each in new.listeners:
                 local.update({each.endpoint_id: local[first]} if local else {})
                 mcp.update([each.endpoint_id] if mcp else [])
@@ -243,6 +274,8 @@ def run_agent(
                 (_without_access_logs(new) if quiet else new).listeners, hand_over=hand_over
             )
             written = listeners
+            use_targets()
+            _keep_summary(service)
             output.use(new, changes)
             progress.use(changes)
             states.use(new, changes)
@@ -257,12 +290,19 @@ def run_agent(
                 except PicoError as error:
                     loops.stop(error)
 
+        def describe() -> str:
+            if service.managed is None:
+                return progress.status
+            own = f"{progress.status}; " if service.endpoints.current else ""
+            return (own + service.managed.summary).encode()[:_MAX_STATUS].decode(errors="ignore")
+
+        _keep_summary(service)
         if fleet is not None:
             fleet.on_change = follow_name
         if source is not None:
             service.source = source(use, tcp)
         supervised = Supervisor(clock).watch(
-            service, lambda: progress.status if service.running else "stopping", progress.when_tried
+            service, lambda: describe() if service.running else "stopping", progress.when_tried
         )
         if program is None:
             clock.callLater(0, warn_if_down, config, tcp)

@@ -25,7 +25,9 @@ _log = Logger(namespace="main")
 
 
 class AgentReloader(Service):
-    """Reads an agent's configuration again on request, and applies its listeners. Other settings need a restart."""
+    """Reads an agent's configuration again on request, and applies its listeners and targets. Other settings need a
+    restart.
+    """
 
     def __init__(
         self,
@@ -46,6 +48,7 @@ class AgentReloader(Service):
         self._port: IListeningPort | None = None
         self._reactor = reactor
         self._started_with = config
+        self._targets = config.targets
         self._use = use
 
     def startService(self) -> None:
@@ -65,22 +68,25 @@ class AgentReloader(Service):
             listeners = [
                 each for each in loaded.config.listeners if each.endpoint_id in (self._names or [each.endpoint_id])
             ]
-            if not listeners:
+            if not listeners and not loaded.config.targets:
                 # A script may be writing the file.
                 raise ConfigError(
                     f"{sources.path} has no listeners for this agent any more; to remove them all, stop it"
                 )
             _check_still_protected(self._protected, listeners)
             _check_copies(loaded)
-            changes = self._use(listeners)
+            changes = self._use(listeners, targets=loaded.config.targets)
         except PicoError as error:
             text = f"configuration not reloaded, nothing has changed: {'; '.join(str(error).splitlines())}"
             _log.error("{text}", text=text)
             return Outcome(False, text)
         self._protected |= _protected_in(listeners)
+        former, self._targets = self._targets, loaded.config.targets
         for warning in loaded.warnings:
             _log.warn("{text}", text=warning)
         text = f"configuration reloaded; {_describe(changes)}"
+        if former != self._targets:
+            text += f"; targets: {', '.join(self._targets) or 'none'}"
         if fixed := list(_changed_settings(self._started_with, loaded)):
             text += f"; restart the agent to apply changes of {', '.join(fixed)}"
         _log.info("{text}", text=text)
@@ -128,8 +134,8 @@ def _changed_settings(before: AgentConfig, loaded: Loaded[AgentConfig]) -> Itera
     }
     for leaf in keys_of(AgentConfig).leaves:
         is_followed = followed.get(leaf.dotted, False)
-        is_fixed = leaf.setting.kind is not Kind.LISTENERS and not is_followed and not leaf.dotted.endswith("_file")
-        if is_fixed and leaf.value_in(before) != leaf.value_in(loaded.config):
+        is_fixed = leaf.setting.kind not in (Kind.LISTENERS, Kind.TARGETS) and not is_followed
+        if is_fixed and not leaf.dotted.endswith("_file") and leaf.value_in(before) != leaf.value_in(loaded.config):
             yield leaf.dotted
 
 

@@ -50,7 +50,7 @@ class ConnectingTests(SynchronousTestCase):
             (b"authorization", b"Bearer token-1"),
             (b"x-piko-tenant-id", b"tenant-1"),
             (b"x-pico-version", __version__.encode()),
-            (b"x-pico-capabilities", b"callers, go-away"),
+            (b"x-pico-capabilities", b"callers, go-away, service-state"),
         ):
             self.assertEqual(header_value(head.headers, name), value, name)
         self.assertEqual(net.events, [AgentConnected("e", URL, "node-1", ProxyAddress(8080))])

@@ -53,6 +53,7 @@ SAMPLES: dict[Kind, tuple[str, str, str]] = {
     ),
     Kind.NETWORKS: ("10.0.0.0/8", "10.0.0.0/8,::1", "fd00::/8"),
     Kind.CLIENTS: ("10.0.0.0/8", "10.0.0.1,::1", "all"),
+    Kind.TARGETS: ("one", "two:1002,1003,10.0.0.0/8", "[::1]:1003"),
     Kind.PORT: ("1001", "1002-1003", "65535"),
     Kind.CLIENT_PORTS: ("1001/one", "1002/two,1003-1004", "1005"),
     Kind.LOCAL: ("1001", "localhost:1002", "0.0.0.0:1003"),

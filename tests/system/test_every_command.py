@@ -132,6 +132,11 @@ CASES: Mapping[str, Sequence[Use]] = {
         wrong("--nonsense", "No such option '--nonsense'"),
         Use("--docker.host=ssh://box", 1, "", "^pico: docker.host: 'ssh://box' is not the address of a container.*\n$"),
     ),
+    "agent managed": (
+        wrong("", "name what the operator may reach"),
+        Use("--target=localhost", 1, "", "^pico: targets: only an agent that has joined a fleet can be managed; .*\n$"),
+        Use("--target=127.1", 2, "", "^pico: --targets?: '127.1' is not a host, an address or a network.*\n$"),
+    ),
     "agent start": (
         Use("--config.path={folder}/agent.yaml", until="from-file: connected to"),
         Use("", 1, "", "^pico: no listeners configured.*\n$"),

@@ -131,6 +131,10 @@ class CheckIn(Service):
         """Return the time on the nodes' clocks, in seconds since the epoch."""
         return self._clock.seconds() + self._offset
 
+    def clock_error(self) -> float:
+        """Return the seconds by which this machine's clock is ahead of the nodes' clocks."""
+        return self._time_of_day() - self.node_time()
+
     def add(self, part: Part) -> None:
         """Add a part, before or after the start."""
         self._parts.append(part)
@@ -140,9 +144,12 @@ class CheckIn(Service):
         elif self.running and len(self._parts) == 1:
             self.resume()
 
-    def changed(self, within: float = _GATHER) -> None:
-        """Check in soon, if the report differs from the report that the node has."""
-        self._due = min(self._due, self._clock.seconds() + within)
+    def changed(self, *, settling: bool = False) -> None:
+        """Check in soon, if the report differs from the report that the node has.
+
+        :param settling: whether further changes are about to follow, so that the report should wait a little longer.
+        """
+        self._due = min(self._due, self._clock.seconds() + (_SETTLE if settling else _GATHER))
         self.token.reschedule()
 
     def startService(self) -> None:
@@ -222,7 +229,7 @@ class CheckIn(Service):
         for part in self._parts:
             self._tell(part)
         self.tunnels_changed()
-        self.changed(_SETTLE)
+        self.changed(settling=True)
 
     def _warn(self, text: str) -> None:
         if text != self._warning:
@@ -264,17 +271,16 @@ class CheckIn(Service):
         return report
 
     def granted(self, grant: Grant) -> None:
-        former = self.instructions
         stored = self._stored if grant.id == self._stored.agent else StoredInstructions(agent=grant.id)
         new = grant.instructions
         if new is not None and new.now > 0:
             self._offset = new.now - self._clock.seconds()
         if new is not None and self._accepts(new, stored.instructions):
-            stored = replace(stored, instructions=new, clock_error=self._time_of_day() - self.node_time())
+            stored = replace(stored, instructions=new, clock_error=self.clock_error())
         self._stored = stored
         self._save()
         self._is_delivered, self.has_checked_in, self._due = True, self._sent is not None, inf
-        self.changed(_GATHER if self.instructions.revision == former.revision else _SETTLE)
+        self.changed(settling=True)
         for part in self._parts:
             self._tell(part)
 

@@ -51,7 +51,7 @@ from pico.tunnel.handshake import (
 )
 from pico.tunnel.session import TunnelSession, TunnelSettings
 from pico.tunnel.stream import TunnelStream
-from pico.wire.check_in import CHECK_IN, REVISION
+from pico.wire.check_in import CHECK_IN, EXPIRES_HEADER, PRIVATE, RESTRICTED_SUFFIX, REVISION
 from pico.wire.fleet import RENEW_NOW, WAIT
 from pico.wire.websocket.connection import ByteStream
 from pico.wire.yamux.session import Role
@@ -230,6 +230,7 @@ class Dialer:
         #: The tunnel paths to try, beginning with the path that the node recognized last.
         self._paths = PATHS
         self._offered = settings.offered
+        self._suffix = ""
         self._lines = [*machine_lines(), *keepalive_lines(settings.tunnel.keepalive_interval)] if node is None else ()
 
     def for_replica(self, service: str, *, sticky: bool, standby: bool) -> Dialer:
@@ -240,10 +241,22 @@ class Dialer:
         dialer = copy.copy(self)
         if standby:
             dialer._offered |= {STANDBY}
+            dialer._suffix = STANDBY_SUFFIX
         if sticky:
             replica = sha256(f"{process_agent_id(os.getpid())} {service}".encode(errors="replace")).hexdigest()[:16]
             dialer._offered |= {STICKY}
             dialer._lines = [*self._lines, REPLICA_HEADER + b": " + replica.encode()]
+        return dialer
+
+    def restricted(self, *, private: bool, expires: int) -> Dialer:
+        """Return a copy of this dialer for a managed service, which may be private and may expire."""
+        dialer = copy.copy(self)
+        if private:
+            dialer._offered |= {PRIVATE}
+        if expires:
+            dialer._lines = [*self._lines, b"%b: %d" % (EXPIRES_HEADER, expires)]
+        if private or expires:
+            dialer._suffix = RESTRICTED_SUFFIX
         return dialer
 
     @property
@@ -277,7 +290,7 @@ class Dialer:
         try:
             tunnel = await self._try(other, endpoint, user)
         except DialError as error:
-            too_old = _NO_STANDBY if STANDBY in self._offered else "" if endpoint else _NO_CONTROL
+            too_old = _NO_STANDBY if STANDBY in self._offered else _NO_CONTROL if self._suffix or not endpoint else ""
             if error.status == 404 and too_old:
                 raise DialError(f"{not_found}; if the URL is right, {too_old}", 404) from None
             if error.status == 404:
@@ -292,7 +305,7 @@ class Dialer:
             return self._start_session(accepted, stream, endpoint, user)
 
         offered, token = self._offered, self._settings.token
-        target = path + quote(endpoint, safe="") + (STANDBY_SUFFIX if STANDBY in offered else "")
+        target = path + quote(endpoint, safe="") + self._suffix
         if isinstance(token, FleetToken):
             offered |= {WAIT} if token.can_wait and endpoint else set()
             offered |= {CHECK_IN} if token.follower is not None else set()
@@ -303,6 +316,9 @@ class Dialer:
         if STANDBY in offered - tunnel.capabilities:
             tunnel.session.close()
             raise DialError(_NO_STANDBY, 501)
+        if PRIVATE in offered - tunnel.capabilities:
+            tunnel.session.close()
+            raise DialError("this node would not keep the service private; update it", 501)
         if STICKY in offered - tunnel.capabilities and self._notices.is_new(endpoint, STICKY):
             _log.warn("{endpoint}: this node ignores sticky, because it is too old or a Piko server", endpoint=endpoint)
         if self._settings.protocol == UDP and UDP not in tunnel.capabilities:
@@ -326,7 +342,7 @@ class Dialer:
             clock=self.clock,
             turn=self._turn,
             settings=self._settings.tunnel,
-            on_stream=None if waits else user.stream_opened,
+            on_stream=None if waits or PRIVATE in self._offered - accepted.capabilities else user.stream_opened,
             on_going_away=stop_waiting if waits else user.node_leaves,
             on_closed=waiting_ended if waits else user.tunnel_closed,
         )
@@ -414,7 +430,13 @@ def make_dialers(
     return [
         Dialer(
             attrs.evolve(
-                settings, protocol=protocol, machine=machine, tunnel=tunnel, access=access, unprotected=unprotected
+                settings,
+                protocol=protocol,
+                machine=machine,
+                tunnel=tunnel,
+                access=access,
+                unprotected=unprotected,
+                service_state=node is None,
             ),
             reactor=reactor,
             clock=deadlines.clock,

@@ -58,6 +58,7 @@ from pico.tunnel.handshake import (
     is_valid_header_value,
 )
 from pico.tunnel.session import TunnelSettings
+from pico.wire.check_in import SERVICE_STATE
 from pico.wire.fleet import RENEW
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.websocket.connection import ByteStream, Side, no_masks
@@ -94,6 +95,7 @@ class DialSettings:
     :ivar unprotected: whether the endpoints allow every client although ``access`` is set.
     :ivar segment_size: see :class:`pico.net.attempts.Attempt`.
     :ivar order: is shared by all connections with these settings, and with copies of them.
+    :ivar service_state: whether the agent can say if its services work.
     """
 
     url: NodeURL
@@ -111,6 +113,7 @@ class DialSettings:
     unprotected: bool = False
     segment_size: int = 0
     order: AddressOrder = attrs.field(factory=AddressOrder, eq=False, repr=False)
+    service_state: bool = False
 
     @property
     def offered(self) -> frozenset[str]:
@@ -118,7 +121,8 @@ class DialSettings:
         access = {ACCESS, UNPROTECTED} if self.unprotected else {ACCESS}
         renew = RENEW if isinstance(self.token, FleetToken) else ""
         callers = "" if self.protocol else CALLERS
-        return OFFERED | ({self.protocol, renew, callers} - {""}) | (access if self.access else frozenset())
+        state = SERVICE_STATE if self.service_state else ""
+        return OFFERED | ({self.protocol, renew, callers, state} - {""}) | (access if self.access else frozenset())
 
 
 @cache

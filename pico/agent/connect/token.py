@@ -180,7 +180,9 @@ class RenewingToken:
             )
 
 
-class _HasCapabilities(Protocol):
+class _Tunnel(Protocol):
+    @property
+    def session(self) -> TunnelSession: ...
     @property
     def capabilities(self) -> frozenset[str]: ...
 
@@ -189,7 +191,7 @@ class TunnelOwner(Protocol):
     """The part of :class:`pico.agent.connect.listener.Listener` that a :class:`Follower` uses."""
 
     @property
-    def tunnels(self) -> Sequence[_HasCapabilities]: ...
+    def tunnels(self) -> Sequence[_Tunnel]: ...
     @property
     def is_connecting(self) -> bool: ...
     def replace(self) -> None: ...

@@ -173,6 +173,11 @@ class Inspector:
         """Update the open pages. Call this whenever the result of :attr:`endpoints` may have changed."""
         self._api.wake()
 
+    @property
+    def numbers(self) -> Sequence[int]:
+        """The number of the page's port, while it is open."""
+        return [port_of(each.getHost()) for each in self._ports]
+
     def open(self) -> None:
         """Open the page's port and the socket for commands, unless they are already open.
 

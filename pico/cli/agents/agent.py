@@ -22,6 +22,7 @@ from pico.cli.options import (
     PREFIX,
     TreeCommand,
     TreeGroup,
+    TreeOption,
     load_config,
     names_file,
     options_of,
@@ -96,7 +97,9 @@ class _AgentGroup(TreeGroup):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name, *rest = args
-        kinds = [each for each in self.list_commands(ctx) if each not in ("docker", "start")]  # which take no address
+        kinds = [
+            each for each in self.list_commands(ctx) if each not in ("docker", "managed", "start")
+        ]  # which take no address
         if _is_address(name):
             args = ["http", *args]
         elif (
@@ -142,7 +145,7 @@ def agent(**values: object) -> None:
             raise click.UsageError("--endpoints cannot be combined with a subcommand")
         return
     loaded = load_config(AgentConfig, flags)
-    if not loaded.config.listeners:
+    if not loaded.config.listeners and not loaded.config.targets:
         raise click.UsageError("no endpoints given; use 'pico agent 3000', or --endpoints web/3000,api/4000")
     run_agent(loaded.config, loaded.files, output_options(), source=_reloader(flags, (), loaded.config))
 
@@ -502,11 +505,38 @@ def start(endpoints: Sequence[str], **values: object) -> None:
     run_agent(config, loaded.files, output_options(), source=_reloader(flags, endpoints, config))
 
 
+@agent.command("managed", cls=TreeCommand, tree=AgentConfig)
+@output_flags
+def managed(**values: object) -> None:
+    """Let your fleet's operator open services within your targets.
+
+    The agent must have joined a fleet. It connects to nothing outside the targets, whatever the operator asks for, and
+    logs every change.
+
+    \b
+    Examples:
+      pico agent managed --target localhost
+      pico agent managed --target db:5432 --target 10.0.5.0/24:80,443
+    """
+    flags = {**_outer_flags(), **settings_in(values)}
+    loaded = load_config(AgentConfig, flags)
+    if not loaded.config.targets:
+        raise click.UsageError(
+            "name what the operator may reach, as in: pico agent managed --target localhost --target 10.0.5.0/24:5432"
+        )
+    run_agent(loaded.config, loaded.files, output_options(), source=_reloader(flags, (), loaded.config))
+
+
+for _param in managed.params:
+    if isinstance(_param, TreeOption) and _param.leaf.dotted == "targets":
+        _param.common = True
+
+
 def _reloader(flags: Mapping[str, str], names: Sequence[str], config: AgentConfig) -> ListenerSource | None:
     """Return a factory for the Twisted service that reloads the agent's listeners on ``pico reload --agent``; ``None``
-    if the agent has no listeners or no configuration file.
+    if the agent has neither listeners nor targets, or no configuration file.
     """
-    if not config.listeners or not names_file(flags):
+    if not (config.listeners or config.targets) or not names_file(flags):
         return None
 
     def make(use: UseListeners, reactor: IReactorTCP) -> Service:

@@ -114,7 +114,7 @@ def examine(arguments: Sequence[str], root: click.Context, environment: Mapping[
         read_files=[each for each in (*paths, *secret_files) if os.path.isfile(each)],
         # Any argument of another program could be a relative path.
         needs_directory=bool(server) or not all(map(os.path.isabs, paths)) or any(map(_RELATIVE.search, arguments)),
-        reloads=parsed.name == "server" or (bool(file) and parsed.name in ("agent", "start")),
+        reloads=parsed.name == "server" or (bool(file) and parsed.name in ("agent", "managed", "start")),
         ends_itself=bool(config and (config.ttl or config.start_timeout)),
         uses_docker=parsed.name == "docker",
         identity=config.connect.identity if config else "",

@@ -131,7 +131,7 @@ def checks_of_agent(config: AgentConfig, limit: float) -> tuple[Sequence[Check],
             for listener in config.listeners
             for each in listener.services
         ),
-        *([] if config.listeners else [Check("listeners", lambda: [nothing])]),
+        *([] if config.listeners or config.targets else [Check("listeners", lambda: [nothing])]),
         *([Check("ports", partial(check_ports, own, limit=step))] if own else []),
         *([Check("certificates", partial(check_certificates, own_certificate))] if own_certificate else []),
         *_checks_of_machine(files_of_agent(config), bbr=config.connect.bbr),

@@ -29,6 +29,7 @@ import win32service  # noqa: E402
 
 from pico.base.windows_files import (  # noqa: E402
     SERVICE,
+    STATUS_FILE,
     create_private_directory,
     has_trusted_owner,
     let_service_read,
@@ -115,6 +116,7 @@ def _files_for(command: ServiceCommand, directory: Path) -> dict[Path, bytes | N
     profiles = Path(configuration_directory(os.environ, os.path.exists), "profiles.yaml")
     return {
         directory / PLAN_FILE: msgspec.json.encode(plan),
+        directory / STATUS_FILE: None,
         directory / profiles.name: profiles.read_bytes() if profiles.is_file() else None,
         **_identity_files(identity, directory / identity.name),
     }
@@ -188,11 +190,15 @@ def describe() -> Mapping[str, object]:
         access = win32service.SERVICE_QUERY_STATUS | win32service.SERVICE_QUERY_CONFIG
         service = win32service.OpenService(manager, SERVICE, access)
         status, config = win32service.QueryServiceStatusEx(service), win32service.QueryServiceConfig(service)
+    text = f"runs as {config[7]}"
+    if status["CurrentState"] == win32service.SERVICE_RUNNING:
+        with suppress(OSError):  # Only a managed agent has the file, and only administrators can read it.
+            text += f"; {(service_directory() / STATUS_FILE).read_text('utf-8', 'replace')}"
     return {
         "unit": SERVICE,
         "file": str(service_directory() / PLAN_FILE),
         "state": _STATES.get(status["CurrentState"], "failed" if status["ServiceSpecificExitCode"] else "inactive"),
-        "status": f"runs as {config[7]}",
+        "status": text,
         "enabled": config[1] == win32service.SERVICE_AUTO_START,
         "pid": status["ProcessId"],
     }

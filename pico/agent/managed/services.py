@@ -1,0 +1,269 @@
+"""Keeps an agent's managed services in line with its instructions, its targets, its own listeners and the time."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final, cast
+
+import attrs
+from msgspec.structs import replace
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.interfaces import IDelayedCall, IReactorPluggableNameResolver, IReactorTCP, IReactorTime
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from pico.agent.connect.check_in import CheckIn
+from pico.agent.endpoint_set import Endpoint, EndpointSet, ManagedTerms
+from pico.agent.events import AgentConnected, AgentEvent, AgentLost, AgentRefused
+from pico.agent.managed.limits import Guard, Limits, NotAllowed, listener_for
+from pico.config.addresses import ServiceAddress, is_ip, without_secrets
+from pico.config.agent import ListenerConfig
+from pico.config.targets import Targets
+from pico.config.text import format_duration
+from pico.errors import PicoError
+from pico.net.ports import look_up
+from pico.tunnel.handshake import shown
+from pico.wire.check_in import APPLIED, FAILED, REFUSED, Instructions, ManagedService, Report, ServiceReport
+
+_log: Final = Logger(namespace="client")
+
+#: Seconds that the lookup of a name may take, and seconds after which a service that is not open is tried again.
+_LOOKUP_TIMEOUT: Final = 5.0
+_RETRY: Final = 30.0
+
+
+@attrs.define(eq=False)
+class _Entry:
+    """One service of the instructions.
+
+    :ivar state: as in a report; empty until the first result.
+    :ivar guard: is set while the service's name is looked up, and while the service is open.
+    :ivar trouble: the last logged reason for a reconnect.
+    """
+
+    service: ManagedService
+    state: str = ""
+    problem: str = ""
+    guard: Guard | None = None
+    lookup: Deferred[None] | None = None
+    endpoint: Endpoint | None = None
+    trouble: str = ""
+
+    @property
+    def text(self) -> str:
+        return f"{shown(self.service.endpoint)} -> {shown(without_secrets(self.service.address))}"
+
+
+class ManagedServices:
+    """The :class:`~pico.agent.connect.check_in.Part` for services.
+
+    :ivar on_change: is called when :attr:`summary` may have changed.
+    """
+
+    def __init__(
+        self,
+        limits: Limits,
+        check_in: CheckIn,
+        endpoints: EndpointSet,
+        make: Callable[[ListenerConfig, ManagedTerms], Endpoint],
+        reactor: IReactorTCP,
+        clock: IReactorTime,
+    ) -> None:
+        self.on_change: Callable[[], None] = lambda: None
+        self._limits = limits
+        self._check_in = check_in
+        self._endpoints = endpoints
+        self._make = make
+        self._reactor = reactor
+        self._clock = clock
+        self._entries: list[_Entry] = []
+        self._timer: IDelayedCall | None = None
+        self._is_stopped = False
+        self._logged_targets: Sequence[str] | None = None
+
+    @property
+    def summary(self) -> str:
+        """The targets and the present services, as one line for the customer."""
+        services = [f"{each.text} ({each.state or 'connecting'})" for each in self._entries]
+        listed = ", ".join(services) or "none"
+        if not self._check_in.is_following:
+            listed = "this process does not follow the fleet's instructions"
+        return f"targets: {', '.join(self._limits.targets.written) or 'none'}; managed services: {listed}"
+
+    def use_targets(self, targets: Targets) -> None:
+        """Close the connections that new targets do not cover, and open the services that they now permit."""
+        if targets.written != self._limits.targets.written:
+            self._limits.targets = targets
+            for entry in self._entries:
+                if entry.guard is not None and not entry.guard.still_holds():
+                    self._close(entry)
+            self.reconcile()
+
+    # Part
+
+    def follow(self, instructions: Instructions) -> None:
+        unused, entries = list(self._entries), []
+        for service in instructions.services:
+            entry = next((each for each in unused if replace(each.service, by=service.by) == service), None)
+            if entry is not None:
+                unused.remove(entry)
+                entry.service = service
+            entries.append(entry or _Entry(service))
+        former, self._entries = self._entries, entries
+        for entry in unused:
+            self._close(entry)
+            _log.info("{by} has closed {service}", by=_operator(instructions.by), service=entry.text, log_always=True)
+        for entry in entries:
+            if entry not in former:
+                self._log_request(entry)
+        self.reconcile()
+
+    def add_to(self, report: Report) -> Report:
+        services = [
+            ServiceReport(service=each.service, state=each.state, problem=each.problem) for each in self._entries
+        ]
+        return replace(report, targets=self._limits.targets.written, services=tuple(services))
+
+    def stop(self) -> None:
+        """Change nothing more. The open services drain with the agent's other endpoints."""
+        self._is_stopped = True
+        self._cancel_timer()
+        for entry in self._entries:
+            if entry.lookup is not None:
+                entry.lookup.cancel()
+
+    # Opening and closing
+
+    def reconcile(self) -> None:
+        """Close each service that must not be open now, and try to open the others."""
+        if self._is_stopped:
+            return
+        if self._logged_targets != self._limits.targets.written:
+            self._logged_targets = targets = self._limits.targets.written
+            _log.info("the fleet's operator may open services to: {targets}", targets=", ".join(targets) or "nothing")
+        now, delays = self._check_in.node_time(), [_RETRY]
+        taken = {each.config.endpoint_id.lower(): "a listener of its own" for each in self._endpoints.current}
+        for entry in self._entries:
+            name, expires = entry.service.endpoint.lower(), entry.service.expires
+            if expires and expires <= now:
+                self._give_up(entry, FAILED, "it has expired")
+            elif name in taken:
+                self._give_up(entry, REFUSED, f"already has {taken[name]} for {shown(entry.service.endpoint)}")
+            else:
+                taken[name] = "another managed service"
+                delays += [expires - now] if expires else []
+                self._try(entry)
+        self._cancel_timer()
+        if self._entries:
+            self._timer = self._clock.callLater(max(min(delays), 0.01), self.reconcile)
+        self._changed()
+
+    def _try(self, entry: _Entry) -> None:
+        try:
+            config, address = listener_for(entry.service)
+            guard = entry.guard or Guard(self._limits, address)
+            guard.check()
+        except NotAllowed as error:
+            self._give_up(entry, REFUSED, str(error))
+            return
+        if entry.guard is not None:
+            return
+        entry.guard = guard
+        if is_ip(address.host):
+            self._open(entry, config, guard)
+            return
+        # This lookup only gives the operator an early answer. The guard decides again for each connection.
+        resolver = IReactorPluggableNameResolver(self._reactor).nameResolver
+        found = look_up(resolver, address.host, address.port).addTimeout(_LOOKUP_TIMEOUT, self._clock)
+        entry.lookup = cast("Deferred[None]", found.addCallback(guard.permit))
+        entry.lookup.addBoth(self._looked_up, entry, config, address, guard)
+
+    def _looked_up(
+        self, result: object, entry: _Entry, config: ListenerConfig, address: ServiceAddress, guard: Guard
+    ) -> None:
+        entry.lookup = None
+        error = result.value if isinstance(result, Failure) else None
+        if isinstance(error, CancelledError):
+            return
+        if isinstance(error, NotAllowed):
+            self._give_up(entry, REFUSED, str(error))
+        elif error is not None and not self._limits.targets.names(address.host, address.port):
+            self._give_up(entry, FAILED, f"there is no address for the name {address.host}")
+        else:
+            self._open(entry, config, guard)
+
+    def _open(self, entry: _Entry, config: ListenerConfig, guard: Guard) -> None:
+        service = entry.service
+        terms = ManagedTerms(guard.permit, not service.public, service.expires, partial(self._event, entry))
+        try:
+            entry.endpoint = self._make(config, terms)
+        except Exception as error:
+            if not isinstance(error, PicoError):
+                _log.failure("opening {service} failed", service=entry.text)
+            self._give_up(entry, FAILED, str(error) if isinstance(error, PicoError) else "internal error")
+        else:
+            self._set_state(entry, "", "")
+            self._endpoints.add_managed(entry.endpoint)
+
+    def _give_up(self, entry: _Entry, state: str, problem: str) -> None:
+        self._close(entry)
+        self._set_state(entry, state, problem)
+
+    def _close(self, entry: _Entry) -> None:
+        endpoint, entry.endpoint, entry.guard = entry.endpoint, None, None
+        if entry.lookup is not None:
+            entry.lookup.cancel()
+        if endpoint is not None:
+            self._endpoints.cut_managed(endpoint)
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None and self._timer.active():
+            self._timer.cancel()
+
+    # The states
+
+    def _event(self, entry: _Entry, event: AgentEvent) -> None:
+        if isinstance(event, AgentConnected):
+            entry.trouble = ""
+            self._set_state(entry, APPLIED, "")
+        elif isinstance(event, AgentLost | AgentRefused) and entry.endpoint is not None:
+            listener = entry.endpoint.listener
+            # A temporary refusal counts only at first, so that reconnects cause no check-ins.
+            is_refused = isinstance(event, AgentRefused) or not (entry.state or listener.is_connecting)
+            if is_refused and not (listener.connected and event.tunnels):
+                self._set_state(entry, FAILED, event.reason)
+            elif event.reason != entry.trouble:
+                entry.trouble = event.reason
+                _log.warn("{endpoint}: {reason}; reconnecting", endpoint=event.endpoint, reason=event.reason)
+
+    def _set_state(self, entry: _Entry, state: str, problem: str) -> None:
+        if (entry.state, entry.problem) == (state, shown(problem)):
+            return
+        entry.state, entry.problem = state, shown(problem)
+        if state == APPLIED:
+            _log.info("{service} is connected", service=entry.text, log_always=True)
+        elif state:
+            reason = f"this agent {entry.problem}" if state == REFUSED else entry.problem
+            _log.warn("{service} is not open: {reason}", service=entry.text, reason=reason, log_always=True)
+        self._changed()
+
+    def _changed(self) -> None:
+        self._check_in.changed(settling=not all(each.state for each in self._entries))
+        self.on_change()
+
+    def _log_request(self, entry: _Entry) -> None:
+        service = entry.service
+        left = format_duration(max(0, round(service.expires - self._check_in.node_time())))
+        _log.info(
+            "{by} has asked for {service}, for {clients}{until}",
+            by=_operator(service.by),
+            service=entry.text,
+            clients="all clients" if service.public else "clients with a token",
+            until=f", for the next {left}" if service.expires else "",
+            log_always=True,
+        )
+
+
+def _operator(subject: str) -> str:
+    return f"the operator {shown(subject)}" if subject else "the fleet's operator"
