@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import io
 import json
 import re
 import shutil
@@ -21,6 +22,7 @@ from tests.net.tls import Authority
 from tests.platforms.case import FILES, STANDALONE, TIMEOUT, Downloads, PlatformTestCase
 from tests.system.http_client import fetch
 from tests.system.processes import ROOT, eventually, free_port
+from tests.system.test_releases import PROGRAM, LineTestCase
 from tests.units import agent_units
 
 _WINE = "/usr/lib/wine"
@@ -218,3 +220,37 @@ class InstallScriptTests(PlatformTestCase):
         (downloads.directory / archive).write_bytes(b"changed")
         self.assertIn("checksum", self.install(downloads.url, 1))
         self.assertEqual(sorted(self.target.iterdir()), [program, runtime])
+
+
+class LineTests(PlatformTestCase, LineTestCase):
+    """PowerShell for Linux runs the line, with a program that only records how it was called."""
+
+    def paste(self, line, status=0):
+        (self.home / "line.ps1").write_text(line.replace(" -Curl ", f" -Directory '{self.home}/Pico' -KeepPath -Curl "))
+        variables = [
+            f"HOME={self.home}",
+            f"PATH={self.home}:/usr/bin:/bin",
+            "POWERSHELL_TELEMETRY_OPTOUT=1",
+            "NO_COLOR=1",
+        ]
+        variables += [f"DOTNET_ROOT={FILES}/powershell/lib/dotnet", "DOTNET_SYSTEM_GLOBALIZATION_INVARIANT=1"]
+        command = [f"{FILES}/powershell/bin/pwsh", "-NoProfile", "-File", f"{self.home}/line.ps1"]
+        return self.execute(["env", *variables, *command], status)
+
+    def test_line_installs_repairs_and_runs_nothing_else(self):
+        with zipfile.ZipFile(packed := io.BytesIO(), "w") as archive:
+            (program := zipfile.ZipInfo("pico/pico.exe")).external_attr = 0o100755 << 16
+            archive.writestr(program, PROGRAM)
+            archive.writestr("pico/runtime-1/Lib/library", "whole")
+        script = (ROOT / "etc/standalone/install.ps1").read_bytes()
+        self.serve({"pico-windows-amd64.zip": packed.getvalue(), "install.ps1": script})
+        (self.home / "curl.exe").symlink_to(shutil.which("curl"))
+        made, expected = self.invite()
+        line, library = made["install"]["windows"], self.home / "Pico/runtime-1/Lib/library"
+        for _ in range(2):
+            self.paste(line)
+            self.assertEqual((self.calls(), library.read_text()), (expected, "whole"))
+            library.write_text("damaged")
+        for name in ("pico-windows-amd64.zip", "install.ps1"):
+            (self.release / name).write_bytes((self.release / name).read_bytes().swapcase())
+            self.assertEqual(("checksum" in self.paste(line, 1), self.calls()), (True, []))

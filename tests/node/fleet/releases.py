@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
 from dev.release.checksums import write_manifest
+from tests.signing import Signer, ssh_keygen
 
 ARCHIVE = "pico-linux-amd64.tar.gz"
 
@@ -19,8 +19,6 @@ def publish(releases: Path, version: str, files: Mapping[str, bytes] | None = No
         (folder / name).write_bytes(content)
     write_manifest(folder, version)
     if not key.exists():
-        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "a 'comment'", "-f", key], check=True)
-    subprocess.run(
-        ["ssh-keygen", "-q", "-Y", "sign", "-n", "pico-release", "-f", key, folder / "release.json"], check=True
-    )
+        Signer(key)
+    ssh_keygen("-Y", "sign", "-n", "pico-release", "-f", key, folder / "release.json")
     return folder
