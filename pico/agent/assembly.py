@@ -203,13 +203,10 @@ def _add_managed(agent: AgentService, factory: EndpointFactory, runtime: Runtime
     from pico.agent.managed.limits import Limits
     from pico.agent.managed.services import ManagedServices
 
-    def own_ports() -> Sequence[int]:
-        return [number for each in (agent.port, agent.inspector) if each is not None for number in each.numbers]
-
     def make(config: ListenerConfig, terms: ManagedTerms) -> Endpoint:
         return factory.make(config, terms=terms)
 
-    check_in, limits = agent.check_in, Limits(targets, own_ports)
+    check_in, limits = agent.check_in, Limits(targets, lambda: agent.own_ports)
     assert check_in is not None
     services = ManagedServices(limits, check_in, agent.endpoints, make, runtime.reactor, runtime.clock)
     agent.endpoints.on_use = services.reconcile

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from twisted.application.service import Service
@@ -28,6 +28,8 @@ class AgentService(Service):
         #: Opened before the agent connects, and closed last.
         self.port: AgentPort | None = None
         self.inspector: Inspector | None = None
+        #: The own ports of the process that this process is about to replace.
+        self.other_ports: Sequence[int] = ()
         #: Changes the listeners while the agent runs. It is started after the endpoints, and stopped before them.
         self.source: Service | None = None
         #: Follows the fleet's instructions once it has a part; ``None`` for an agent without an identity.
@@ -36,6 +38,12 @@ class AgentService(Service):
         self.managed: ManagedServices | None = None
         #: Creates :attr:`managed`. It is set for an agent with an identity.
         self.make_managed: Callable[[Targets], ManagedServices] | None = None
+
+    @property
+    def own_ports(self) -> Sequence[int]:
+        """The numbers of the inspector's port and the health port, which managed services must not reach."""
+        ports = [each for each in (self.port, self.inspector) if each is not None]
+        return [*self.other_ports, *(number for each in ports for number in each.numbers)]
 
     @property
     def ready(self) -> bool:

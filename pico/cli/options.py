@@ -67,6 +67,8 @@ _SECTIONS = {
     "connect": "Connection to the node",
     "server": "The agent's own port",
     "docker": "Containers (pico agent docker)",
+    "update_key": "Updates",
+    "update_window": "Updates",
     "log": "Logging",
     "profile": "Connection to the node",
     "config": "Configuration file",
@@ -106,6 +108,7 @@ _METAVARS = {
     Kind.SEEDS: "HOSTS",
     Kind.TARGETS: "TARGET",
     Kind.PUBLIC_KEY_HASHES: "HASHES",
+    Kind.UPDATE_KEYS: "KEYS",
     **{kind: f"[{'|'.join(kind.choices)}]" for kind in Kind if kind.choices},
 }
 
@@ -122,6 +125,8 @@ _VALUES = {
     Kind.PATHS: f"one or more files, {_REPEATABLE}",
     Kind.PUBLIC_KEY_HASHES: f"one or more hashes in base64 after sha256//, {_REPEATABLE}",
     Kind.TARGETS: f"hosts, addresses or networks with optional ports, such as db:80,8000-8099, {_REPEATABLE}",
+    Kind.UPDATE_KEYS: f'public SSH keys such as "ssh-ed25519 AAAA...", {_REPEATABLE}',
+    Kind.HOURS: "two times of day, such as 22:00-04:30",
     Kind.SEEDS: f"names or addresses with an optional :port, {_REPEATABLE}",
     Kind.SECRETS: "one or more secrets, separated by commas; other users can see flags, so better use a file",
     Kind.NETWORKS: f"addresses, or networks such as 10.0.0.0/8, {_REPEATABLE}",

@@ -546,6 +546,15 @@ class AgentConfig(msgspec.Struct, frozen=True, kw_only=True):
     start_timeout: Annotated[
         Duration, "Exit with status 1 if an endpoint has not connected this long after the start (0 = keep trying)."
     ] = 0.0
+    update_key: Annotated[
+        tuple[str, ...],
+        Kind.UPDATE_KEYS,
+        "Let the fleet update this agent to releases that are signed with one of these keys. Anyone with such a key "
+        "can run any code under the agent's account.",
+    ] = ()
+    update_window: Annotated[
+        str, Kind.HOURS, "Hours of the local time in which an update may begin. The default is any time."
+    ] = ""
     connect: Connect = Connect()
     server: AgentServer = AgentServer()
     inspect: Inspect = Inspect()

@@ -47,6 +47,8 @@ _COUNT = re.compile("(-?)([0-9]+)")
 _PORT = re.compile("[0-9]{1,5}")
 _FACTOR = re.compile(r"[0-9]{1,9}(\.[0-9]{0,9})?|\.[0-9]{1,9}")
 _PUBLIC_KEY_HASH = re.compile("sha256//[A-Za-z0-9+/]{43}=")
+_UPDATE_KEY = re.compile(r"(?:sk-)?(?:ssh-ed25519|ecdsa-sha2-nistp256)(?:@openssh\.com)? +AAAA[\w+/]{64,}=*(?: .*)?")
+_HOURS = re.compile("([01]?[0-9]|2[0-3]):([0-5][0-9]) *- *([01]?[0-9]|2[0-3]):([0-5][0-9])")
 _NAME = re.compile(r"[A-Za-z0-9._~-]*")
 _MAX_NAME = 255
 #: A URL may contain commas, too, but not in its host.
@@ -234,6 +236,27 @@ def _split_hosts(text: str) -> list[str]:
     end = found.end() if found else 0
     hosts = text[:end].split(",")
     return [*hosts[:-1], hosts[-1] + text[end:]]
+
+
+def parse_hours(text: str) -> tuple[int, int]:
+    """Read a part of the day such as ``22:00-04:30``, and return its start and its end in minutes after midnight.
+
+    :raises ValueError: for any other text.
+    """
+    found = _HOURS.fullmatch(text.strip())
+    start, end = (int(found[number]) * 60 + int(found[number + 1]) if found else 0 for number in (1, 3))
+    if start == end:
+        raise ValueError(f"{quoted(text)} is not a part of the day; write two different times, as in 22:00-04:30")
+    return start, end
+
+
+def _parse_update_key(text: str) -> str:
+    if not _UPDATE_KEY.fullmatch(text):
+        # The text may be a private key.
+        raise ValueError(
+            'must be the line in the .pub file of an Ed25519 or hardware key, in quotes: "ssh-ed25519 AAAA..."'
+        )
+    return text
 
 
 def _parse_public_key_hash(word: str) -> str:
@@ -517,6 +540,8 @@ class Kind(enum.Enum):
     CHALLENGE = _one_of("auto", "http-01", "tls-alpn-01", "dns-01", "dns-persist-01")
     WORDS = "list", parse_word_list
     PUBLIC_KEY_HASHES = "list of sha256//…", _each(_parse_public_key_hash)
+    UPDATE_KEYS = "list of public SSH keys", _each(_parse_update_key)
+    HOURS = "hours such as 22:00-04:30", _optional(_as_written(parse_hours))
     NETWORKS = "addresses, networks", _each(_parse_network)
     TARGETS = "hosts, addresses, networks, with or without ports", split_targets
     DOMAIN = "domain", _optional(_parse_own_domain)
@@ -577,7 +602,7 @@ class Kind(enum.Enum):
         lists = (Kind.WORDS, Kind.PATHS, Kind.NETWORKS, Kind.DOMAINS, Kind.SEEDS, Kind.SECRETS, Kind.URLS)
         others = (Kind.PUBLIC_KEY_HASHES, Kind.CLIENTS, Kind.VISITORS, Kind.ACCOUNTS, Kind.URL_PATHS, Kind.TARGETS)
         more = (Kind.HEADERS, Kind.HEADER_NAMES, Kind.ORIGINS, Kind.SIGNING_SECRETS, Kind.METHODS, Kind.STATUSES)
-        return self in lists or self in others or self in more
+        return self in lists or self in others or self in more or self is Kind.UPDATE_KEYS
 
 
 #: Types of the most common kinds. ``Annotated[Duration, "What it is for."]`` describes a setting.

@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 
 import msgspec
 
+from pico import __version__
+from pico.base.standalone import PIPES, why_not_standalone
 from pico.config.addresses import parse_service_of, without_secrets
 from pico.config.agent import AgentConfig, ListenerConfig
 from pico.config.directories import AGENT_FILE, configuration_directory
@@ -195,8 +197,16 @@ def run_agent(
     """
     if not (config.listeners or config.targets) and source is None:
         raise _no_listeners()
+    pipes, unable = None, why_not_standalone() or "has no update key"
+    if config.update_key or PIPES in os.environ:
+        from pico.agent.update.pipes import inherited_pipes
+        from pico.runtime.agent_updates import Launched, launch
+
+        pipes = inherited_pipes()
+        unable = launch(config, password) if pipes is None else ""
     # A mistyped folder should fail at once, unless the agent is unattended. A script wants the error too.
-    wait_for_folders = not sys.stderr.isatty() and (source is not None or "NOTIFY_SOCKET" in os.environ)
+    is_unattended = source is not None or pipes is not None or "NOTIFY_SOCKET" in os.environ
+    wait_for_folders = not sys.stderr.isatty() and is_unattended
     _announce(config, options)  # before the slow imports
     if program is not None:
         program.start(config.grace_period)
@@ -213,6 +223,7 @@ def run_agent(
     from pico.net.process import watch_log
     from pico.runtime.agent_output import AgentLog, AgentProgress, make_inspector
     from pico.tools.doctor.open_files import files_of_agent
+    from pico.wire.check_in import UpdateReport
 
     with closing(open_log(config.log, clock)) as log:
         raise_file_limit(files_of_agent(config))
@@ -220,6 +231,7 @@ def run_agent(
         fleet = None
         if config.connect.identity:
             fleet = cast(FleetToken, make_agent_token(config.connect, "", os.environ, reactor=tcp, clock=clock))
+            fleet.member.update = UpdateReport(unable=unable[:255], installed=__version__) if unable else None
 
         def named(listeners: Sequence[ListenerConfig]) -> AgentConfig:
             if fleet is not None:
@@ -230,6 +242,8 @@ def run_agent(
         config = named(written)
         output = _make_output(config, options, path, program.name if program is not None else "", password)
         states = AgentLog(config, token_file, os.environ)
+        if config.update_key and unable:
+            states.cannot_update(unable)
         progress = AgentProgress([listener.endpoint_id for listener in config.listeners])
         loops = LoopCheck(config, tcp)
         # The program and the MCP server of the only endpoint, under each name that the endpoint has had.
@@ -301,8 +315,9 @@ def run_agent(
             fleet.on_change = follow_name
         if source is not None:
             service.source = source(use, tcp)
+        launched = Launched(pipes, config, service, progress, describe, tcp) if pipes is not None else None
         supervised = Supervisor(clock).watch(
-            service, lambda: describe() if service.running else "stopping", progress.when_tried
+            launched or service, lambda: describe() if service.running else "stopping", progress.when_tried
         )
         if program is None:
             clock.callLater(0, warn_if_down, config, tcp)
@@ -313,5 +328,6 @@ def run_agent(
             log,
             failed=loops.found,
             on_stop=lambda: states.stopping(service.requests, service.connections),
+            until=launched.dismissed if launched is not None else None,
         )
     sys.exit(status)

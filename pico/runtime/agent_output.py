@@ -337,6 +337,9 @@ class AgentLog:
             return "is this the upstream port of a node?"
         return "a firewall may block the port, or connect.url is wrong"
 
+    def cannot_update(self, reason: str) -> None:
+        _log.warn("the agent cannot update itself, because it {reason}", reason=reason)
+
     def expired(self) -> None:
         """Stop the agent because the time in its ``ttl`` setting has passed."""
         _log.info("stopping after {ttl}, as ttl says", ttl=format_duration(self._config.ttl))

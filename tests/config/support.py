@@ -9,6 +9,7 @@ from pico.config.fields import Leaf, Path
 from pico.config.kinds import Kind
 
 _KEY = "-----BEGIN PUBLIC KEY-----MCowBQYDK2VwAyEA{}-----END PUBLIC KEY-----"
+_SSH_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI" + "{0}" * 43
 
 #: Three different values of each kind; none is a default.
 SAMPLES: dict[Kind, tuple[str, str, str]] = {
@@ -51,6 +52,12 @@ SAMPLES: dict[Kind, tuple[str, str, str]] = {
         "sha256//iGfBNRPGggNLGYa//2VwdII5MDlszQjM9+bhtLSdjfM=,sha256//u6Ap4UPCvuBa9C1lLV8Mop22S+Dt1SFZuu9sDAkLCww=",
         "sha256//u6Ap4UPCvuBa9C1lLV8Mop22S+Dt1SFZuu9sDAkLCww=",
     ),
+    Kind.UPDATE_KEYS: (
+        _SSH_KEY.format("A"),
+        f"{_SSH_KEY.format('B')} one,{_SSH_KEY.format('C')}",
+        _SSH_KEY.format("D"),
+    ),
+    Kind.HOURS: ("1:00-2:00", "22:00-04:30", "00:00-23:59"),
     Kind.NETWORKS: ("10.0.0.0/8", "10.0.0.0/8,::1", "fd00::/8"),
     Kind.CLIENTS: ("10.0.0.0/8", "10.0.0.1,::1", "all"),
     Kind.TARGETS: ("one", "two:1002,1003,10.0.0.0/8", "[::1]:1003"),

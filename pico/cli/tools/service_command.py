@@ -117,6 +117,7 @@ def examine(arguments: Sequence[str], root: click.Context, environment: Mapping[
         reloads=parsed.name == "server" or (bool(file) and parsed.name in ("agent", "managed", "start")),
         ends_itself=bool(config and (config.ttl or config.start_timeout)),
         uses_docker=parsed.name == "docker",
+        updates=bool(config and config.update_key),
         identity=config.connect.identity if config else "",
     )
 

@@ -1,0 +1,341 @@
+"""Carries out the fleet's requests for another version, in the process that serves.
+
+Invariants:
+
+- Nothing is unpacked before its checksum has matched a manifest that an update key has signed for this version.
+- The agent goes back only to the version that it ran just before, and never below the installed version.
+- Only one step runs at a time, and a trial is never interrupted, so no folder is removed while the launcher needs it.
+- A request that was refused or has failed is not tried again. A problem of the network or the nodes is neither.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import random
+import shutil
+import time
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import attrs
+import msgspec
+from msgspec.structs import replace
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.defer import TimeoutError as DeferredTimeout
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+from twisted.logger import Logger
+
+from pico.agent.connect.check_in import CheckIn
+from pico.agent.connect.identity import reason_of
+from pico.agent.connect.machine import system_name
+from pico.agent.update import folders
+from pico.agent.update.contract import ATTEMPT_FILE, SERVING, TRIAL, Briefing
+from pico.agent.update.download import Downloader
+from pico.base.state_files import write_private
+from pico.config.kinds import parse_hours
+from pico.errors import PicoError
+from pico.net.waiters import Waiters, background
+from pico.tunnel.handshake import DialError
+from pico.wire.check_in import (
+    APPLIED,
+    DOWNLOADING,
+    FAILED,
+    ON_TRIAL,
+    REFUSED,
+    WAITING,
+    Instructions,
+    Report,
+    UpdateReport,
+    UpdateRequest,
+)
+from pico.wire.releases import MANIFEST, SIGNATURE, BadRelease, ReleaseKey, archive_name, verify, version_key
+
+_log = Logger(namespace="update")
+
+_T = TypeVar("_T")
+
+#: The seconds before the first and before the latest repetition after a temporary problem.
+_FIRST_DELAY: Final = 5.0
+_LONGEST_DELAY: Final = 1800.0
+
+#: Seconds between the check-ins that show, during a trial, that the nodes can be reached.
+PROBE_INTERVAL: Final = 10.0
+
+#: An update needs this many times the size of its archive on the disk.
+_ROOM: Final = 5
+
+
+class _TrialFailed(Exception):
+    """The version is bad."""
+
+
+@attrs.frozen(kw_only=True)
+class Limits:
+    """What the agent's own configuration allows.
+
+    :ivar window: see ``update_window``.
+    """
+
+    keys: Sequence[ReleaseKey]
+    window: str = ""
+
+    def is_open(self, now: time.struct_time) -> bool:
+        if not self.window:
+            return True
+        start, end = parse_hours(self.window)
+        return (now.tm_hour * 60 + now.tm_min - start) % 1440 < (end - start) % 1440
+
+
+@attrs.frozen(kw_only=True)
+class Tools:
+    """What an updater uses of its process.
+
+    :ivar in_thread: runs a function that blocks.
+    :ivar ask_for_trial: asks the launcher to try a version.
+    """
+
+    clock: IReactorTime
+    downloader: Downloader
+    in_thread: Callable[[Callable[[], Any]], Deferred[Any]]
+    ask_for_trial: Callable[[str], object]
+    local_time: Callable[[], time.struct_time] = time.localtime
+
+
+class Updater:
+    """The :class:`~pico.agent.connect.check_in.Part` for :attr:`~pico.wire.check_in.Instructions.update`."""
+
+    def __init__(self, version: str, limits: Limits, briefing: Briefing, check_in: CheckIn, tools: Tools) -> None:
+        """:param version: the version of this process.
+        :param briefing: the launcher's first message.
+        """
+        self._version = version
+        self._limits = limits
+        self._briefing = briefing
+        self._check_in = check_in
+        self._tools = tools
+        self._directory = Path(briefing.directory)
+        self._request: UpdateRequest | None = None
+        self._briefed: Waiters[None] = Waiters()
+        self._work: Deferred[None] | None = None
+        #: The wait that another request interrupts.
+        self._step: Deferred[Any] | None = None
+        self._is_stopped = False
+        self._delay = _FIRST_DELAY
+        self._attempt = UpdateReport()
+        with suppress(OSError, ValueError):
+            self._attempt = msgspec.json.decode((self._directory / ATTEMPT_FILE).read_bytes(), type=UpdateReport)
+        if briefing.role == SERVING:
+            self._begin_serving()
+
+    @property
+    def is_online(self) -> bool:
+        """Whether this process has checked in, and has a tunnel."""
+        return self._check_in.has_checked_in and any(each.tunnels for each in self._check_in.token.listeners)
+
+    def briefed(self, briefing: Briefing) -> None:
+        former, self._briefing = self._briefing, briefing
+        if (former.role, briefing.role) == (TRIAL, SERVING):
+            self._begin_serving()
+            self.follow(self._check_in.instructions)
+        elif briefing.role != SERVING:
+            self.stop()
+        self._briefed.notify(None)
+
+    def _begin_serving(self) -> None:
+        """Record what has become of the latest attempt."""
+        attempt, briefing = self._attempt, self._briefing
+        if attempt.version == self._version:
+            self._report(attempt, APPLIED)
+        elif attempt.version and attempt.version == briefing.ended:
+            self._report(attempt, FAILED, f"version {attempt.version} {briefing.problem}")
+        elif attempt.state == APPLIED:
+            self._report(attempt, FAILED, f"the agent has started version {self._version} instead")
+        elif attempt.state == ON_TRIAL:
+            self._report(attempt, WAITING, "the agent was restarted during the trial")
+
+    # Part
+
+    def follow(self, instructions: Instructions) -> None:
+        # Stored instructions may have been withdrawn long ago.
+        if self._briefing.role != SERVING or self._is_stopped or not self._check_in.has_checked_in:
+            return
+        former, self._request = self._request, instructions.update and replace(instructions.update, by="")
+        if self._work is None:
+            self._work = Deferred.fromCoroutine(self._run())
+            background(self._work, _log, "updating the agent")
+        elif self._request != former and self._step is not None:
+            self._step.cancel()
+
+    def add_to(self, report: Report) -> Report:
+        keys, briefing = tuple(key.fingerprint for key in self._limits.keys), self._briefing
+        is_back = briefing.previous and version_key(briefing.previous) < version_key(self._version)
+        previous = briefing.previous if is_back else ""
+        return replace(
+            report, update=replace(self._attempt, keys=keys, installed=briefing.installed, previous=previous)
+        )
+
+    def stop(self) -> None:
+        self._is_stopped = True
+        if self._work is not None:
+            self._work.cancel()
+
+    def _report(self, request: UpdateRequest | UpdateReport, state: str, problem: str = "") -> None:
+        attempt = UpdateReport(version=request.version, attempt=request.attempt, state=state, problem=problem[:255])
+        if attempt == self._attempt:
+            return
+        self._attempt = attempt
+        log = _log.warn if state in (REFUSED, FAILED) else _log.info
+        log("update to {version!r}: {state}", version=request.version, state=f"{state}: {problem}".removesuffix(": "))
+        self._check_in.changed()
+        if state not in (WAITING, DOWNLOADING):
+            with suppress(OSError):  # After a restart, the agent then tries once more.
+                write_private(self._directory / ATTEMPT_FILE, msgspec.json.encode(attempt))
+
+    # The steps
+
+    async def _run(self) -> None:
+        while not self._is_stopped:
+            request = self._request
+            with suppress(CancelledError):
+                if request is not None:
+                    await self._carry_out(request)
+                elif self._attempt.state in (WAITING, DOWNLOADING):
+                    self._attempt = UpdateReport()
+                    self._check_in.changed()
+                await self._tidy()
+                await self._interruptible(request, Deferred[None]())
+
+    async def _interruptible(self, request: UpdateRequest | None, step: Deferred[_T] | Coroutine[Any, Any, _T]) -> _T:
+        """Wait for a step, and raise ``CancelledError`` if the request is replaced."""
+        self._step = waiting = step if isinstance(step, Deferred) else Deferred.fromCoroutine(step)
+        try:
+            if request != self._request:
+                waiting.cancel()
+            result = await waiting
+        finally:
+            self._step = None
+        if request != self._request:
+            raise CancelledError
+        return result
+
+    async def _carry_out(self, request: UpdateRequest) -> None:
+        attempt = self._attempt
+        if request.version == self._version:
+            self._report(request, APPLIED)
+        elif (attempt.version, attempt.attempt) != (request.version, request.attempt) or attempt.state not in (
+            REFUSED,
+            FAILED,
+        ):
+            try:
+                await self._update(request)
+            except BadRelease as error:
+                self._report(request, REFUSED, str(error))
+            except _TrialFailed as error:
+                self._report(request, FAILED, str(error))
+            except OSError as error:
+                self._report(request, FAILED, f"cannot write to {self._directory}: {reason_of(error)}")
+            except CancelledError:
+                raise
+            except Exception as error:
+                # Only another update can repair such a bug, so the next request must still be carried out.
+                _log.failure("updating the agent failed")
+                self._report(request, FAILED, f"internal error: {type(error).__name__}")
+
+    async def _update(self, request: UpdateRequest) -> None:
+        version, briefing, self._delay = request.version, self._briefing, _FIRST_DELAY
+        if version_key(version) < version_key(briefing.installed):
+            raise BadRelease(f"the agent does not go below its installed version, {briefing.installed}")
+        if version_key(version) < version_key(self._version) and version != briefing.previous:
+            raise BadRelease(f"the agent did not run {version} just before {self._version}, so it does not go back")
+        is_unpacked = version == briefing.previous
+        while True:
+            try:
+                if not is_unpacked:
+                    await self._wait_for_window(request)
+                    await self._fetch(request)
+                    is_unpacked = True
+                await self._wait_for_window(request)
+                await self._try(request)
+            except PicoError as error:
+                self._report(request, WAITING, str(error))
+                asked = error.retry_after if isinstance(error, DialError) else 0.0
+                seconds = (asked or self._delay) * (1 + random.random() / 2)
+                self._delay = min(2 * self._delay, _LONGEST_DELAY)
+                await self._interruptible(request, deferLater(self._tools.clock, seconds))
+
+    async def _wait_for_window(self, request: UpdateRequest) -> None:
+        while not self._limits.is_open(self._tools.local_time()):
+            self._report(request, WAITING, f"the update window is {self._limits.window}")
+            await self._interruptible(request, deferLater(self._tools.clock, 30.0))
+        if request != self._request:
+            raise CancelledError
+
+    def _tidy(self, *others: str) -> Deferred[None]:
+        if self._is_stopped:
+            raise CancelledError
+        keep = (self._version, self._briefing.previous, *others)
+        return self._tools.in_thread(partial(folders.tidy, self._directory, keep))
+
+    async def _fetch(self, request: UpdateRequest) -> None:
+        """Download, verify and unpack a version."""
+        version, name = request.version, archive_name(system_name())
+        downloader, in_thread = self._tools.downloader, self._tools.in_thread
+        self._report(request, DOWNLOADING)
+        files = [await self._interruptible(request, downloader.read(version, each)) for each in (MANIFEST, SIGNATURE)]
+        manifest = verify(files[0], files[1], self._limits.keys)
+        if manifest.version != version:
+            raise BadRelease(f"the node has sent the signed manifest of version {manifest.version} instead")
+        if (signed := manifest.files.get(name)) is None:
+            raise BadRelease(f"the release has no {name}")
+        archive = self._directory / f"{signed.sha256[:16]}.part"
+        await self._tidy(archive.name)
+        start = folders.size_of(archive)
+        if shutil.disk_usage(self._directory).free + start < _ROOM * signed.size:
+            raise OSError(
+                errno.ENOSPC, f"{os.strerror(errno.ENOSPC)}; {_ROOM * signed.size // 10**6 + 1} MB are needed"
+            )
+
+        def store(piece: bytes) -> Deferred[None]:
+            self._delay = _FIRST_DELAY if piece else self._delay
+            return in_thread(partial(folders.append, archive, piece))
+
+        await store(b"")
+        if start < signed.size:
+            await self._interruptible(request, downloader.stream(version, name, start, signed.size, store))
+        if not await in_thread(partial(folders.matches, archive, signed)):
+            archive.unlink()
+            # A power cut may have damaged the first part.
+            raise (PicoError if start else BadRelease)(f"{name} does not have the signed checksum")
+        await in_thread(partial(folders.unpack, archive, self._directory / version, is_zip=name.endswith(".zip")))
+        await self._tidy(version)
+
+    async def _try(self, request: UpdateRequest) -> None:
+        """Wait for a trial. If it succeeds, this process is retired, which cancels the wait.
+
+        :raises PicoError: the trial has failed while this process could not reach the nodes either.
+        """
+        if not self.is_online:
+            raise PicoError("the agent is not connected")
+        self._report(request, ON_TRIAL)
+        before, was_online = self._briefing, True
+        self._tools.ask_for_trial(request.version)
+        while self._briefing is before:
+            with suppress(DeferredTimeout):
+                await self._briefed.wait().addTimeout(PROBE_INTERVAL, self._tools.clock)
+            if self._briefing is before or self._briefing.unconnected:
+                was_online = was_online and await self._can_check_in()
+        if self._briefing.unconnected and not was_online:
+            raise PicoError("the nodes could not be reached during the trial")
+        raise _TrialFailed(f"version {request.version} {self._briefing.problem}")
+
+    async def _can_check_in(self) -> bool:
+        try:
+            await self._check_in.token.member.renew()
+        except PicoError:
+            return False
+        return self.is_online
