@@ -284,7 +284,7 @@ class Demo:
         nodes = f"{len(self.nodes)} nodes" if len(self.nodes) > 1 else "a node"
         self._say(f"Starting {nodes} behind a load balancer{', a sample service and agents' * self.sample} ...")
         if self.sample:
-            fleet.write_invitations(self.directory, f"http://localhost:{self.ports['upstream']}")
+            fleet.write_invitations(self.directory, f"http://localhost:{self.ports['upstream']}", self.ports["service"])
         self._running = {name: self.start(command) for name, command in commands.items()}
         self._wait_until(self._is_complete)
         member = self._start_fleet() if self.sample else 0

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.agent.assembly import Observers, Runtime, make_agent
 from pico.agent.connect.identity import read_identity
 from pico.agent.events import AgentConnected, AgentRefused
-from pico.config.agent import AgentConfig
+from pico.config.agent import AgentConfig, HealthConfig, ListenerConfig
 from pico.errors import ConfigError
 from pico.node.tokens.keys import sign_token
 from pico.runtime.sources import gather
@@ -40,11 +40,13 @@ class FleetTestCase(SynchronousTestCase):
         return load_node(f"state_dir: {self.directory}/node\nupstream: {{{auth}}}\nadmin: {{{auth}}}")
 
     def send(self, method, path, **body):
-        rights = ["fleet", "ports", "status"]
+        rights = ["expose", "fleet", "ports", "status"]
         token = sign_token({"exp": 2**32, "pico": {"rights": rights, "endpoints": ["*"]}}, KEY)
         content = json.dumps(body).encode() if body else b""
         client = self.net.request(request_bytes(method, path, f"Authorization: Bearer {token}", body=content), ADMIN)
         self.net.advance(0.1)
+        if not client.status:  # A change of services waits for the agent.
+            self.net.advance(2)
         self.assertIn(client.status, (200, 201), client.received)
         return client.body.decode()
 
@@ -151,6 +153,17 @@ class JoinTests(FleetTestCase):
         self.net.advance(10)
         self.stop(self.start(self.invite(name="b", endpoints=["e", "f"]), "f/4000"))
         self.net.advance(80)
+        self.assert_serves()
+
+
+class ManagedTests(FleetTestCase):
+    def test_agent_whose_only_tunnel_is_suspended_still_gets_instructions(self):
+        flags = {"connect.invitation": self.invite(name="a", endpoints=["e", "f"]), "connect.identity": str(self.file)}
+        config = gather({**flags, "targets": "localhost"}, {}).load(AgentConfig).config
+        down = ListenerConfig(endpoint_id="f", addr="4001", health=HealthConfig(interval=10))
+        make_agent(msgspec.structs.replace(config, listeners=(down,)), Runtime(self.host, self.host)).startService()
+        self.net.advance(60)
+        self.call("PUT", "/fleet/agents/a/services/e", address="http://localhost:4000", public=True)
         self.assert_serves()
 
 

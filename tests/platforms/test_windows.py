@@ -20,6 +20,7 @@ from pathlib import Path
 from tests.deploy.clean_root import Root
 from tests.net.tls import Authority
 from tests.platforms.case import FILES, STANDALONE, TIMEOUT, Downloads, PlatformTestCase
+from tests.system.case import pico
 from tests.system.http_client import fetch
 from tests.system.processes import ROOT, eventually, free_port
 from tests.system.test_releases import PROGRAM, LineTestCase
@@ -139,6 +140,21 @@ class AgentTests(WineTestCase):
         self.assert_echoes("new")
         config.write_text("listeners: 5")
         self.assertIn("nothing has changed", self.pico("reload", "--agent", status=1))
+
+    def test_managed_service_opens_checks_and_closes_services_within_its_targets(self):
+        address = f"http://127.0.0.1:{self.service.port}"
+        self.pico("service", "install", "agent", "managed", f"--target=localhost:{self.service.port}")
+        eventually(lambda: "waiting for the fleet" in self.pico("service", "logs"), "the agent", timeout=TIMEOUT)
+        self.fleet("expose", "device", "web", address, "--public")
+        self.assert_echoes("web")
+        self.assertIn(f"web -> {address} (applied)", self.pico("service", "status"))
+        self.assertEqual([each["status"] for each in self.fleet("check", "device")["results"]], [200])
+        refused = pico("fleet", "expose", "device", "ssh", "tcp://localhost:22", f"--url=127.0.0.1:{self.node.admin}")
+        self.assertIn("device does not allow localhost:22", refused.stderr)
+        self.pico("service", "restart")
+        self.assert_echoes("web")
+        self.fleet("unexpose", "device", "web")
+        self.node.wait_for_tunnels("web", 0)
 
     def test_sdks_use_the_identity(self):
         program = "from tests.system.windows_program import main; main()"

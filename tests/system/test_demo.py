@@ -35,6 +35,8 @@ class DemoTests(SystemTestCase):
         self.assertEqual(fetch(int(port), path, host=f"127.0.0.1:{port}", endpoint=None).status, 200)
         stream = self.testbed.start("stream", ["bash", "-c", f"exec {events}"])
         stream.wait_for_log(r"data: .*\n\ndata: ")
+        eventually(lambda: fetch(8000, endpoint="warehouse").status == 200, "the managed service")
+        self.assertIn("HTTP 200", run([*PICO, "fleet", "check", "warehouse"]).stdout)
         freeze, thaw = re.findall(r"^  (kill .*)$", demo.log, re.MULTILINE)
         run(["bash", "-c", freeze])
         demo.wait_for_log("event   Agent plant-2 has been offline since")

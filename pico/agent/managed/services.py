@@ -113,7 +113,7 @@ class ManagedServices:
         former, self._entries = self._entries, entries
         for entry in unused:
             self._close(entry)
-            _log.info("{by} has closed {service}", by=_operator(instructions.by), service=entry.text, log_always=True)
+            self._log_end(entry, instructions.by)
         for entry in entries:
             if entry not in former:
                 self._log_request(entry)
@@ -251,6 +251,12 @@ class ManagedServices:
     def _changed(self) -> None:
         self._check_in.changed(settling=not all(each.state for each in self._entries))
         self.on_change()
+
+    def _log_end(self, entry: _Entry, by: str) -> None:
+        if 0 < entry.service.expires <= self._check_in.node_time():
+            _log.info("{service} has expired, and is removed", service=entry.text, log_always=True)
+        else:
+            _log.info("{by} has closed {service}", by=_operator(by), service=entry.text, log_always=True)
 
     def _log_request(self, entry: _Entry) -> None:
         service = entry.service

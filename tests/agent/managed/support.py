@@ -131,6 +131,28 @@ class _Echo(Protocol):
         self._service.open -= 1
 
 
+class Service(ServerFactory):
+    """An HTTP service.
+
+    :ivar response: is sent for every request; if it is empty, the service never responds.
+    """
+
+    noisy = False
+    received = b""
+
+    def __init__(self, body=b"hello"):
+        self.response = b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body) if body else b""
+
+    def buildProtocol(self, addr):
+        def respond(data):
+            self.received += data
+            protocol.transport.write(self.response)
+
+        protocol = Protocol()
+        protocol.dataReceived = respond
+        return protocol
+
+
 class ManagedTestCase(SynchronousTestCase):
     """The node is at 10.0.0.1, the agent at 10.0.0.2, and the host ``db`` at 10.0.0.3.
 

@@ -2,9 +2,8 @@ from __future__ import annotations
 
 import msgspec
 
-from tests.agent.managed.support import DAY, Echoes, ManagedTestCase, service
+from tests.agent.managed.support import DAY, Echoes, ManagedTestCase, Service, service
 from tests.net.tls import Authority
-from tests.node.server.support import Service
 
 
 def outcomes(diagnosis):

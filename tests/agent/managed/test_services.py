@@ -4,14 +4,13 @@ from pathlib import Path
 
 from twisted.internet.protocol import DatagramProtocol
 
-from pico.agent.assembly import prepare_targets
-from pico.config.agent import parse_listener
+from pico.agent.assembly import Runtime, make_agent, prepare_targets
+from pico.config.agent import AgentConfig, parse_listener
 from pico.errors import ConfigError
 from pico.net.http.headers import header_value
 from pico.wire.link_streams import Kind
 from tests.agent.connect.support import refusal
-from tests.agent.managed.support import START, ManagedTestCase, service
-from tests.node.server.support import Network, Service
+from tests.agent.managed.support import START, ManagedTestCase, Service, service
 
 DB = service("db", "tcp://10.0.0.3:5432", by="ada")
 WEB = service("web", "http://db", public=True)
@@ -226,7 +225,9 @@ class ServiceTests(ManagedTestCase):
         self.assertEqual(self.states, ["applied"])
 
     def test_targets_need_an_identity(self):
-        error = self.assertRaises(ConfigError, prepare_targets, Network().agent(None), ["localhost"])
+        error = self.assertRaises(
+            ConfigError, make_agent, AgentConfig(targets=("localhost",)), Runtime(self.host, self.host)
+        )
         self.assertIn("pico join", str(error))
 
 
