@@ -79,7 +79,7 @@ class LineTestCase(SystemTestCase):
     def invite(self) -> tuple[dict, list[str]]:
         """Return an invitation, and what the program should record."""
         key = (self.release.parent / "key.pub").read_text()
-        flags = ["--target", "[fd00::]/8", "--target", "*.lan", "--update-key"]
+        flags = ["--target", "[fd00::]/8", "--target", "db:22,80", "--update-key"]
         made = json.loads(self.operate("invite", "plant", "--endpoint=*", *flags, key, "-o", "json").stdout)
         service = ["service", "install", "agent", "managed", *flags, ReleaseKey.parse(key).format()]
         return made, ["join", "-", made["invitation"], *service]

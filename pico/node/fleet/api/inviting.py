@@ -13,6 +13,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from pico import __version__
+from pico.config.targets import split_targets
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import Caller
 from pico.node.fleet.api.listing import get_agent
@@ -86,7 +87,7 @@ class InstallRequest(Arguments, frozen=True):
 
     release: Annotated[str, msgspec.Meta(max_length=40, description="The version; by default, the node's.")] = ""
     targets: Annotated[
-        list[Annotated[str, matching(r"[A-Za-z0-9*\[:][A-Za-z0-9*\[\]:.,/_-]{0,254}", "a host or a network")]],
+        list[str],
         msgspec.Meta(max_length=MAX_TARGETS, description="The values of `--target`; by default, `localhost`."),
     ] = []
     update_keys: Annotated[
@@ -95,10 +96,11 @@ class InstallRequest(Arguments, frozen=True):
 
     def flags(self) -> list[str]:
         try:
+            targets = split_targets(",".join(self.targets or ["localhost"]))
             keys = [ReleaseKey.parse(each).format() for each in self.update_keys]
         except ValueError as error:
-            raise RemoteProtocolError(409, "invalid update key", str(error)) from None
-        pairs = [*product(["--target"], self.targets or ["localhost"]), *product(["--update-key"], keys)]
+            raise RemoteProtocolError(409, "invalid target or key", str(error)) from None
+        pairs = [*product(["--target"], targets), *product(["--update-key"], keys)]
         return [word for pair in pairs for word in pair]
 
 

@@ -142,8 +142,12 @@ class Updating:
 
     async def _start(self, rollout: RolloutRecord, choose: _Chooser) -> Rollout:
         """Choose the agents in short transactions. If that is interrupted, the rollout asks none of them."""
+
+        def choose_page(after: str, transaction: Transaction) -> str:
+            return choose(_get(transaction, Caller(), rollout.id), after, transaction)
+
         after = ""
-        while after := await self._ledger.change(rollout.tenant, partial(choose, rollout, after)):
+        while after := await self._ledger.change(rollout.tenant, partial(choose_page, after)):
             pass
         if not await self._ledger.change(rollout.tenant, partial(_begin, rollout.id)):
             raise RemoteProtocolError(404, "no such agent", "no agent matches; 'pico fleet list' shows the agents")
