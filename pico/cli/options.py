@@ -145,6 +145,16 @@ def _only_file(ctx: click.Context, param: click.Parameter, paths: Sequence[str])
     return next(filter(None, paths), "") if paths else None
 
 
+def _check_targets(ctx: click.Context, param: click.Parameter, values: Sequence[str]) -> Sequence[str]:
+    """Check each flag by itself. Once they are joined, a bare port would extend the target before it."""
+    try:
+        for value in values:
+            Kind.TARGETS.parse(value)
+    except ValueError as error:
+        raise click.BadParameter(str(error), ctx, param) from None
+    return values
+
+
 class TreeOption(Option):
     """The flag of a setting. Its value remains text until the configuration is loaded."""
 
@@ -166,7 +176,7 @@ class TreeOption(Option):
             # A metavar or type would make a boolean take a value.
             **({} if kind is Kind.BOOL else {"metavar": _METAVARS.get(kind, kind.name), "type": str}),
             multiple=kind.several or leaf is FILE_LEAVES[0],
-            callback=_only_file if leaf is FILE_LEAVES[0] else None,
+            callback=_only_file if leaf is FILE_LEAVES[0] else _check_targets if kind is Kind.TARGETS else None,
             default=None,
         )
         self.leaf = leaf

@@ -119,7 +119,9 @@ def split_targets(text: str) -> tuple[str, ...]:
         if _PORTS.fullmatch(word) and targets and parse_target(targets[-1]).ports:
             word = f"{targets.pop()},{word}"
         elif _PORTS.fullmatch(word):
-            raise ValueError(f'{quoted(word)} has no host; write localhost:{word}, or in YAML "localhost:22,{word}"')
+            raise ValueError(
+                f"{quoted(word)} has no host; write HOST:{word}, and in YAML put a list of ports in quotes"
+            )
         parse_target(word)
         targets.append(word)
     return tuple(targets)

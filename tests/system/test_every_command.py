@@ -135,7 +135,7 @@ CASES: Mapping[str, Sequence[Use]] = {
     "agent managed": (
         wrong("", "name what the operator may reach"),
         Use("--target=localhost", 1, "", "^pico: targets: only an agent that has joined a fleet can be managed; .*\n$"),
-        Use("--target=127.1", 2, "", "^pico: --targets?: '127.1' is not a host, an address or a network.*\n$"),
+        wrong("--target=db:5432 --target=22", "Invalid value for '--target'.*: '22' has no host"),
     ),
     "agent start": (
         Use("--config.path={folder}/agent.yaml", until="from-file: connected to"),
