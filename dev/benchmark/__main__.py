@@ -24,6 +24,7 @@ from dev.benchmark.fleet import make_fleet_table, measure_fleet
 from dev.benchmark.handshakes import connect
 from dev.benchmark.history import measure_history, measure_instructions
 from dev.benchmark.lines import make_lines_table, measure_lines
+from dev.benchmark.managed import measure_managed
 from dev.benchmark.programs import Bench, start_inspected, start_tls
 from dev.benchmark.streams import measure_passthrough, measure_tcp, start_streams
 from pico.errors import PicoError
@@ -131,6 +132,7 @@ MEASUREMENTS = {
     "nodes": measure_two_nodes,
     "tunnels": measure_tunnels,
     "history": measure_history,
+    "managed": measure_managed,
     "instructions": measure_instructions,
     "lines": measure_lines,
     "fleet": measure_fleet,

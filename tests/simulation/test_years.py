@@ -1,4 +1,6 @@
-"""Complete agents and nodes, through three years of key changes, power cuts, outages, removals and restored backups."""
+"""Complete agents and nodes, through three years of key changes, power cuts, outages, removals, changes of
+services and restored backups.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +15,11 @@ from tests.node.fleet.support import DAY, Fleet, FleetTestCase, json_of
 YEAR = 365 * DAY
 STEP = DAY / 2
 
-#: The agents that have to stay reachable. "steady" always has power.
+#: The agents that have to stay reachable. "steady" always has power, and "shop" is managed.
 NAMES = ("steady", "shop", "cabin")
+
+#: The services that come and go at "shop".
+SERVICES = ("shop-1", "shop-2", "shop-3")
 
 
 class Years:
@@ -22,11 +27,15 @@ class Years:
 
     :ivar counts: how often each kind of event has happened.
     :ivar removed: the last token of each removed agent. These agents keep their identities, and keep trying.
+    :ivar exposed: the services of "shop" that the operator wants.
     """
 
     def __init__(self, fleet: Fleet, seed: int) -> None:
         self.fleet, self.rng, self.counts = fleet, random.Random(seed), Counter()
-        self.running = {name: fleet.power_on(name, fleet.invite(name, endpoints=[name])) for name in NAMES}
+        self.running = {name: self.power_on(name, fleet.invite(name, endpoints=[f"{name}*"])) for name in NAMES}
+        self.exposed: set[str] = set()
+        self._unheard: set[str] = set()
+        self.change("shop")
         self.removed: dict[str, str] = {}
         self._power_returns: dict[str, float] = {}
         self._database_returns = 0.0
@@ -44,15 +53,42 @@ class Years:
             return
         for name in [name for name, time in self._power_returns.items() if time <= self.now]:
             del self._power_returns[name]
-            self.running[name] = self.fleet.power_on(name)
+            self.running[name] = self.power_on(name)
+            if name == "shop":
+                self.repeat_lost_requests()
         events = (self.cut_power, self.change_key, self.stop_database, self.remove_and_restore, self.restart_node)
-        if self.rng.random() < 0.04:
+        events += (self.change_service,)
+        if self.rng.random() < 0.05:
             event = self.rng.choice(events)
             self.counts[event.__name__] += 1
             # An outage of six days is only promised to be harmless if the agents could renew before it.
             self.fleet.advance(400)
             event()
             self.fleet.advance(40)
+
+    def power_on(self, name: str, invitation: str = ""):
+        return self.fleet.power_on(name, invitation, targets=("localhost",) if name == "shop" else (), seconds=4)
+
+    def change(self, endpoint: str) -> None:
+        """Expose a service of "shop", or close it if it is exposed."""
+        terms = None if endpoint in self.exposed else {"address": "http://localhost:4000", "public": True}
+        path = f"/fleet/agents/shop/services/{endpoint}"
+        assert self.fleet.api("PUT" if terms else "DELETE", path, terms, node=self.rng.choice("ab")).status == 200
+        self.exposed ^= {endpoint}
+        if "shop" not in self.running:
+            self._unheard.add(endpoint)
+
+    def change_service(self) -> None:
+        self.change(self.rng.choice(SERVICES))
+
+    def repeat_lost_requests(self) -> None:
+        """Expose the services again whose request a restore has dropped, because the agent had never received it."""
+        listed = json_of(self.fleet.api("GET", "/fleet/agents/shop/services"))["services"]
+        for endpoint in sorted(self.exposed & self._unheard - {each["endpoint"] for each in listed}):
+            self.exposed.remove(endpoint)
+            self.change(endpoint)
+        self._unheard.clear()
+        self.fleet.advance(2)
 
     def cut_power(self, name: str = "shop", days: float = 0) -> None:
         if name in self.running:
@@ -78,10 +114,13 @@ class Years:
         self.fleet.restart(self.rng.choice("ab"))
 
     def remove_and_restore(self) -> None:
-        """Remove a new agent at the moment at which it renews, then restore a backup in which it is a member."""
+        """Remove a new agent at the moment at which it renews, then restore a backup in which it is a member,
+        and which lacks a change of a service.
+        """
         fleet, name = self.fleet, f"former-{len(self.removed)}"
         fleet.power_on(name, fleet.invite(name, endpoints=[name])).stopService()
         backup = fleet.back_up()
+        self.change_service()
         if self.rng.random() < 0.5:
             self._set_database(works=False)
         agent = fleet.power_on(name, seconds=self.rng.random())
@@ -101,7 +140,7 @@ class Years:
 
     def serves(self, name: str) -> bool:
         client = self.fleet.get("/", "Connection: close", endpoint=name, node=self.rng.choice("ab"))
-        return client.status == 200 and client.body == name.encode()
+        return client.status == 200 and client.body == (b"shop" if name in SERVICES else name.encode())
 
     def returns(self, name: str) -> bool:
         """Return whether a removed agent gets in with its last token, or with its identity."""
@@ -112,16 +151,18 @@ class Years:
 
 
 class ThreeYearsTests(FleetTestCase):
-    def test_no_agent_needs_a_person_and_no_removed_agent_returns(self):
+    def test_no_agent_needs_a_person_and_no_removed_agent_or_closed_service_returns(self):
         years = Years(self.make_fleet("ab"), seed=1)
         years.cut_power("cabin", days=400)
         while years.now < 3 * YEAR:
             years.step()
             for name in years.running:
                 self.assertTrue(years.serves(name), (name, years.now / DAY))
+            if "shop" in years.running:
+                self.assertEqual(set(filter(years.serves, SERVICES)), years.exposed - {"shop"}, years.now / DAY)
             if years.removed and years.rng.random() < 0.03:
                 self.assertFalse(years.returns(years.rng.choice(list(years.removed))), years.now / DAY)
             self.log.events.clear()
         self.assertIn("cabin", years.running)
         self.assertEqual(list(filter(years.returns, years.removed)), [])
-        self.assertEqual((len(years.counts), min(years.counts.values()) >= 5), (5, True), years.counts)
+        self.assertEqual((len(years.counts), min(years.counts.values()) >= 5), (6, True), years.counts)

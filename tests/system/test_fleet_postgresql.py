@@ -20,6 +20,7 @@ from tests.node.fleet import (
     test_presence,
     test_removal,
     test_rollouts,
+    test_services,
     test_usage,
 )
 from tests.system.postgres import PASSWORD, PostgreSQL
@@ -153,6 +154,18 @@ class RestoreTests(OnPostgreSQL, test_removal.RestoreTests):
 
 
 class RolloutTests(OnPostgreSQL, test_rollouts.RolloutTests):
+    pass
+
+
+class ServiceChangeTests(OnPostgreSQL, test_services.ChangeTests):
+    pass
+
+
+class ServiceDiagnosisTests(OnPostgreSQL, test_services.DiagnosisTests):
+    pass
+
+
+class ServiceRestoreTests(OnPostgreSQL, test_services.RestoreTests):
     pass
 
 

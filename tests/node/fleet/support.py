@@ -39,7 +39,7 @@ def admin_token(*rights: str, endpoints: tuple[str, ...] = (), tenant: str = "")
 
 
 #: A token that may do everything.
-OPERATOR = admin_token("fleet", "ports", "operate", "status", endpoints=("*",))
+OPERATOR = admin_token("fleet", "expose", "ports", "operate", "status", endpoints=("*",))
 
 
 def json_of(response: Client) -> dict:
@@ -148,19 +148,31 @@ class Fleet(Network):
         return self.request(request, UPSTREAM, node=node)
 
     def power_on(
-        self, name: str, invitation: str = "", *, service: Service | None = None, seconds: float = 2
+        self,
+        name: str,
+        invitation: str = "",
+        *,
+        service: Service | None = None,
+        seconds: float = 2,
+        targets: tuple[str, ...] = (),
+        nodes: str = "",
     ) -> AgentService:
-        """Start a complete agent for the endpoint ``name``, with the identity that this name had before."""
+        """Start a complete agent for the endpoint ``name``, with the identity that this name had before.
+
+        :param targets: make it a managed agent instead, which has no listener of its own.
+        :param nodes: the nodes that it connects to; by default, all.
+        """
         host = self.host(f"device-{name}")
         if 4000 not in host.ports:
             host.listenTCP(4000, service or Service(name.encode()))
         connect = Connect(
-            url=tuple(f"http://{node}:{UPSTREAM}" for node in self.machines),
+            url=tuple(f"http://{node}:{UPSTREAM}" for node in nodes or self.machines),
             identity=str(self.directory / f"{name}.json"),
             invitation=invitation,
             keepalive_interval=0,
         )
-        config = AgentConfig(connect=connect, listeners=(ListenerConfig(endpoint_id=name, addr="4000"),))
+        listeners = () if targets else (ListenerConfig(endpoint_id=name, addr="4000"),)
+        config = AgentConfig(connect=connect, listeners=listeners, targets=targets)
         agent = make_agent(config, Runtime(host, host, rng=random.Random(name)), Observers(self.events.append))
         self.agents.append(agent)
         agent.startService()

@@ -1,0 +1,65 @@
+"""A real PostgreSQL server and a real SSH server, exposed from a desk through a cluster."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+
+import psycopg
+
+from tests.executables import tool
+from tests.node.tokens.support import sign
+from tests.system.case import pico
+from tests.system.fleets import FleetTestCase
+from tests.system.postgres import PASSWORD, PostgreSQL
+from tests.system.processes import DEADLINE, PICO, eventually, free_port
+from tests.system.ssh_clients import start_sshd
+
+TOKEN = sign({"sub": "support-7", "pico": {"tenant": "acme", "endpoints": ["*"], "rights": ["connect"]}}).decode()
+
+
+class ServiceTests(FleetTestCase):
+    def test_database_and_shell_are_exposed_used_and_closed(self):
+        database, (sshd, options) = self.testbed.run(PostgreSQL()), start_sshd(self.testbed)
+        self.start_nodes(database.url, count=2)
+        identity = f"--connect.identity={self.testbed.directory}/identity.json"
+        self.assertEqual(pico("join", self.invite("acme/hq", "--label=ring=early"), identity).returncode, 0)
+        agent = self.testbed.start("agent", [*PICO, "agent", "managed", "--target=127.0.0.1", identity])
+        eventually(lambda: "127.0.0.1\n" in self.fleet("show", "acme/hq").partition("targets")[2], "the report")
+        self.assertIn("is connected, for clients with", self.fleet("expose", "acme/hq", "db", self.at(database.port)))
+        self.assertEqual(
+            self.fleet("expose", "--label=ring", "ssh", self.at(sshd), "--for=1h", "--yes"), "1 connected\n"
+        )
+        agent.wait_for_log("state_dir")
+        refused = self.command("fleet", "expose", "acme/hq", "files", "tcp://10.0.9.9:445", node="b")
+        self.assertEqual(refused.stderr, "pico: acme/hq does not allow 10.0.9.9:445. It allows 127.0.0.1.\n")
+        self.assertEqual(self.fleet("unexpose", "acme/hq", "files"), "files is closed\n")
+        self.assertRegex(self.fleet("check", "acme/hq"), rf"ssh +\S*{sshd} +connected in")
+        url = f"postgresql://pico:{PASSWORD}@127.0.0.1:{self.forward('db')}/postgres"
+        command = [tool("ssh", "openssh-client"), *options.split(), "-p", str(self.forward("ssh")), "root@127.0.0.1"]
+        with (
+            psycopg.connect(url, autocommit=True) as connection,
+            subprocess.Popen([*command, "cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as ssh,
+        ):
+            self.addCleanup(ssh.kill)
+            self.assertEqual(connection.execute("SELECT 6 * 7").fetchone(), (42,))
+            self.fleet("unexpose", "acme/hq", "db")
+            self.assertRaises(psycopg.OperationalError, connection.execute, "SELECT 1")
+            print("still here", file=ssh.stdin, flush=True)
+            self.assertEqual(ssh.stdout.readline(), "still here\n")
+            self.fleet("unexpose", "acme/hq", "ssh")
+            self.assertEqual(ssh.wait(DEADLINE), 255)
+        self.assertEqual(json.loads(self.fleet("show", "acme/hq", "-o", "json"))["services"], [])
+
+    def fleet(self, *words):
+        """The agent is connected to the node a."""
+        return self.output("fleet", *words, node="b")
+
+    def at(self, port):
+        return f"tcp://127.0.0.1:{port}"
+
+    def forward(self, endpoint):
+        port = free_port()
+        node = [f"--connect.url=http://127.0.0.1:{self.nodes['b'].proxy}", f"--connect.token={TOKEN}"]
+        self.testbed.start(endpoint, [*PICO, "forward", "tcp", str(port), endpoint, *node]).wait_for_log(str(port))
+        return port
