@@ -99,6 +99,9 @@ MAX_CONTROLS = 4
 #: A notice from an agent is truncated to this many bytes.
 MAX_NOTICE = 300
 
+#: Stands for the endpoint of a control tunnel in logs.
+_CONTROL = "(control)"
+
 _ELSEWHERE = "connect to another node"
 
 _log = Logger(namespace="upstream")
@@ -363,7 +366,7 @@ class UpstreamPort(Application):
             self._refuse(server, error_response(error.code, error.reason, error.detail, lines=more), step)
             return None
         upstream = self._accept(server, agent, key, lines, access, self._settings.tunnel_for(head))
-        log_connection(endpoint, upstream.address, identity)
+        log_connection(key.endpoint or _CONTROL, upstream.address, identity)
         if upstream.session is not None:
             limits = self._settings.tenants.get(key.tenant) or self._settings
             self._authorized.add(upstream, key, identity, expires=limits.end_with_token)
@@ -686,7 +689,8 @@ class UpstreamPort(Application):
 
     def _agent_leaves(self, upstream: TunnelUpstream) -> None:
         self._withdraw(upstream)
-        _log.info("tunnel leaving: {endpoint} from {peer}", endpoint=upstream.key.name, peer=upstream.address)
+        if upstream.key.endpoint:
+            _log.info("tunnel leaving: {endpoint} from {peer}", endpoint=upstream.key.name, peer=upstream.address)
 
     def _closed(self, upstream: TunnelUpstream, server: HTTPServerProtocol, reason: Failure) -> None:
         if upstream in self._controls:
@@ -711,13 +715,14 @@ class UpstreamPort(Application):
         self._tell_observers(upstream)
         server.switched_lost()
         detail = upstream.end or describe_disconnect(reason, "the agent closed it")
+        key = EndpointKey(upstream.key.tenant, upstream.key.endpoint or _CONTROL)
         _log.info(
             "tunnel closed: {endpoint} from {peer}: {reason}",
-            endpoint=upstream.key.name,
+            endpoint=key.name,
             peer=upstream.address,
             reason=detail,
         )
-        log_disconnection(upstream.key, upstream.address, upstream.agent.identity, detail)
+        log_disconnection(key, upstream.address, upstream.agent.identity, detail)
 
     def _withdraw(self, upstream: TunnelUpstream) -> None:
         self._unregister(upstream)

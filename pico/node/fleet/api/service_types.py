@@ -136,11 +136,10 @@ def make_service(caller: Caller, endpoint: str, terms: ServiceTerms, is_private:
 def list_services(transaction: Transaction, agent: str) -> ServiceList:
     """Compare the instructions for an agent's ID with its report."""
     report, tunnels = read_report(transaction, agent), open_tunnels(transaction, agent)
-    presence = transaction.execute("SELECT online, since FROM presence WHERE agent = ?", agent)
-    online, since = presence[0] if presence else (False, None)
+    is_new = not (tunnels or transaction.execute("SELECT 1 FROM presence WHERE agent = ? AND since > 0", agent))
     # The report stays when the owner starts the agent without targets, or goes back to an earlier version.
     follows = not tunnels or any(each.follows for each in tunnels)
-    managed = follows and (bool(report.targets) or (since is None and not tunnels and report.revision is None))
+    managed = follows and (bool(report.targets) or (is_new and report.revision is None))
     reported = {each.service: each for each in report.services}
     states: dict[str, _State] = {"applied": "applied", "refused": "refused", "failed": "failed"}
     services = []
@@ -153,7 +152,7 @@ def list_services(transaction: Transaction, agent: str) -> ServiceList:
         if service.endpoint not in requested and not 0 < service.expires <= transaction.now:
             services.append(_status(service, "closing", ""))
     return ServiceList(
-        online=bool(online and tunnels),
+        online=bool(tunnels),
         managed=managed,
         targets=list(report.targets) if managed else [],
         services=sorted(services, key=lambda each: each.endpoint),

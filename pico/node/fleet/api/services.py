@@ -30,6 +30,7 @@ from pico.node.fleet.api.service_types import (
     make_service,
 )
 from pico.node.fleet.database.transaction import Transaction
+from pico.node.fleet.history.presence import open_tunnels
 from pico.node.fleet.membership.invitations import NAME, random_text
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import AgentRecord
@@ -46,6 +47,9 @@ MAX_AGENTS: Final = 100
 #: The first and the longest pause between two looks at the agents' reports, in seconds.
 _FIRST_PAUSE: Final = 0.1
 _LONGEST_PAUSE: Final = 0.5
+
+#: Seconds within which another node records the tunnel of an agent that has just connected.
+_PRESENCE_DELAY: Final = 1.5
 
 #: Seconds for which a check waits for the agent, which needs up to five of them for the services.
 _CHECK_TIMEOUT: Final = 12.0
@@ -184,6 +188,9 @@ class Services:
                     found.append(error)
             return found
 
+        def is_online(transaction: Transaction) -> bool:
+            return all(open_tunnels(transaction, each.agent.id) for each in changed)
+
         def look(transaction: Transaction) -> bool:
             for each in changed:
                 if each.agent.id not in outcomes or outcomes[each.agent.id].is_awaited:
@@ -197,6 +204,8 @@ class Services:
         unheard = [each for each in changed if each.closed and (len(results) == 1 or not each.online)]
         self._removals.remember_closings([(each.agent, each.endpoint, each.closed) for each in unheard])
         outcomes: dict[str, ServiceOutcome] = {}
+        if len(results) == 1:
+            await self._wait(caller.tenant, is_online, min(change.wait, _PRESENCE_DELAY))
         await self._wait(caller.tenant, look, change.wait)
         return [outcomes[each.agent.id] if isinstance(each, _Changed) else each for each in results]
 
