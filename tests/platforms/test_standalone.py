@@ -9,7 +9,10 @@ import subprocess
 from pathlib import Path
 
 from dev.release.smoke import serve_request
+from pico import __version__
 from tests.platforms.case import FILES, STANDALONE, Downloads, PlatformTestCase
+from tests.platforms.releases import Operator, for_linux
+from tests.system.processes import eventually
 from tests.systemd.machine import Machine
 
 _ARCHIVE = "pico-linux-amd64.tar.gz"
@@ -79,6 +82,74 @@ class InstallationTests(PlatformTestCase):
             self.install(self.downloads.url)
             self.assertEqual(self.runtimes(), ["runtime-next"])
             self.assert_echoes("web")
+
+
+class UpdateTests(PlatformTestCase):
+    def setUp(self):
+        super().setUp()
+        self.operator = Operator(self, {name: (STANDALONE / name).read_bytes() for name in (_ARCHIVE, "install.sh")})
+
+    def test_pasted_line_installs_an_agent_that_updates_twice_under_load_and_keeps_its_version_after_a_reboot(self):
+        line = self.fleet("invite", "device", "--endpoint=*", f"--update-key={self.operator.key}")["install"]["linux"]
+        machine = Machine(FILES / "no-python.tar", self.testbed.directory / "machine", own_network=False)
+        machine.root.variables["HOME"] = "/root"
+
+        def processes():
+            return machine.run("cat /sys/fs/cgroup/system.slice/pico-agent.service/cgroup.procs").split()
+
+        with machine:
+            self.assertNotEqual(machine.try_run("command -v python3").returncode, 0)
+            machine.run(line)
+            self.fleet("expose", "device", "web", f"http://localhost:{self.service.port}", "--public")
+            self.assert_echoes("web")
+            main = machine.run("systemctl show --value --property=MainPID pico-agent").strip()
+            with self.operator.losing_no_request("web"):
+                for version in ("90.0.0", "91.0.0"):
+                    self.operator.update("device", version, for_linux(version))
+                eventually(lambda: len(processes()) == 2, "the former versions to exit", interval=0.5)
+            self.assertIn(main, processes())
+            self.assertIn("active", machine.run("pico service status"))
+            self.assertEqual(machine.run("pico --version"), f"pico {__version__}\n")
+        self.node.wait_for_tunnels("web", 0)
+        with machine:
+            self.assert_echoes("web")
+            self.assertIn("/91.0.0/pico/", machine.run(f"ls -l /proc/{{{','.join(processes())}}}/exe"))
+            machine.run("systemctl stop pico-agent")
+            self.assertEqual(machine.run("systemctl show --value --property=Result pico-agent"), "success\n")
+
+    def test_agents_give_up_releases_that_exit_hang_or_crash_later_and_the_rollouts_stop(self):
+        program = str(unpack(self.testbed.directory) / "pico")
+        releases = {
+            "90.0.0": ("raise SystemExit(5)", "exited with status 5 during its trial"),
+            "91.0.0": ("import time; time.sleep(3600)", "did not respond for 60s during its trial"),
+            "92.0.0": (
+                "import os, threading; threading.Timer(70, os._exit, [6]).start()",
+                "exited with status 6 soon after its trial",
+            ),
+        }
+        groups = {version: [f"v{version[:2]}-{each}" for each in "ab"] for version in releases}
+        names = [name for group in groups.values() for name in group]
+        for name in names:
+            invitation = self.fleet("invite", name, "--endpoint=*")["invitation"]
+            command = [program, "agent", "http", name, str(self.service.port), f"--update-key={self.operator.key}"]
+            state = str(self.testbed.directory / name)
+            self.testbed.start(
+                name, command, environment={"STATE_DIRECTORY": state, "PICO_CONNECT__INVITATION": invitation}
+            )
+            self.assert_echoes(name)
+        for version, (code, _) in releases.items():
+            self.operator.begin(version, for_linux(version, code), *groups[version], "--group=1")
+        for version, (_, problem) in releases.items():
+            eventually(
+                lambda each=version: self.operator.rollout(each)["problems"], "a failure", timeout=240, interval=2
+            )
+            rollout = self.operator.rollout(version)
+            self.assertIn(problem, rollout["reason"])
+            counts = {state: count for state, count in rollout["agents"].items() if count}
+            self.assertEqual((rollout["state"], counts), ("stopped", {"failed": 1, "pending": 1}))
+        for name in names:
+            self.operator.wait_for_version(name, __version__)
+            self.assert_echoes(name)
 
 
 class OldSystemTests(PlatformTestCase):

@@ -304,6 +304,40 @@ class UpdateTests(UpdateTestCase):
             self.assertIn("runs as root, but another user can change", self.front.proof["report"]["update"]["unable"])
 
 
+class ContractTests(UpdateTestCase):
+    """The test plays the launcher, as an installed program of any age would."""
+
+    def test_trial_that_does_not_connect_counts_against_the_version_only_without_an_outage(self):
+        (its_input, outgoing), (incoming, its_output) = os.pipe(), os.pipe()
+        briefings, pulses = self.enterContext(open(outgoing, "wb", 0)), self.enterContext(open(incoming, "rb"))
+        (directory := self.directory / "versions").mkdir()
+
+        def brief(**fields):
+            briefing = {"role": "serving", "directory": str(directory), "installed": __version__, "unknown": 1}
+            briefings.write(json.dumps({**briefing, **fields}).encode() + b"\n")
+
+        def fail_the_next_trial(*, is_down):
+            eventually(lambda: json.loads(pulses.readline()).get("trial") == "90.0.0", "the request for a trial")
+            self.front.is_down = is_down
+            brief(ended="90.0.0", problem="did not connect", unconnected=True)
+
+        command = [*PICO, "agent", "http", "web", str(self.service.port), f"--update-key={self.signer.public}"]
+        environment = {**self.environment, "_PICO_LAUNCHER": f"{its_input} {its_output}"}
+        agent = self.testbed.start("agent", command, environment=environment, pass_fds=(its_input, its_output))
+        os.close(its_input)
+        os.close(its_output)
+        brief()
+        self.assert_serves()
+        self.request("90.0.0", self.release("90.0.0"))
+        fail_the_next_trial(is_down=True)
+        agent.wait_for_log("waiting: the nodes could not be reached during the trial")
+        self.front.is_down = False
+        fail_the_next_trial(is_down=False)
+        self.wait_for("failed", "version 90.0.0 did not connect")
+        briefings.close()
+        self.assertEqual(agent.wait(), 0)
+
+
 class TakenOverNodeTests(UpdateTestCase):
     def test_nothing_runs_that_the_update_key_has_not_signed_as_this_update(self):
         ran = self.directory / "ran"

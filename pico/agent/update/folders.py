@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import hashlib
 import os
 import re
@@ -64,7 +65,7 @@ def unpack(archive: Path, folder: Path, *, is_zip: bool) -> None:
     scratch.mkdir(0o755)
     try:
         _write(_zip_entries(archive) if is_zip else _tar_entries(archive), scratch)
-    except (tarfile.TarError, zipfile.BadZipFile, zlib.error, EOFError) as error:
+    except (tarfile.TarError, zipfile.BadZipFile, gzip.BadGzipFile, zlib.error, EOFError) as error:
         raise BadRelease(f"the archive is damaged: {error}") from None
     scratch.rename(folder)
 
@@ -97,7 +98,7 @@ def _write(entries: Iterator[_Entry], folder: Path) -> None:
 
 
 def _tar_entries(path: Path) -> Iterator[_Entry]:
-    with tarfile.open(path, "r|gz") as archive:
+    with tarfile.open(path, "r:gz") as archive:
         for each in archive:
             content = each.linkname if each.issym() else archive.extractfile(each) if each.isfile() else None
             yield each.name, stat.S_IFDIR if each.isdir() else each.mode & 0o777, each.size, content
