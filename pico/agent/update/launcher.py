@@ -48,6 +48,11 @@ PROBATION: Final = 600
 _MAX_FAILURES: Final = 3
 _FAILURE_MEMORY: Final = 3600
 
+#: Seconds without a connection after which the previous version is started for comparison, and seconds for which it has
+#: to be connected, so that the serving version has had its own chance after an outage.
+MAX_OFFLINE: Final = 1800
+_LEAD: Final = 90
+
 #: Seconds beyond the grace period after which a process that drains is killed.
 _EXIT_TIME: Final = 15
 
@@ -61,15 +66,22 @@ class Versions(msgspec.Struct, frozen=True):
 
 @attrs.define(eq=False)
 class _Child:
-    """:ivar deadline: the tick at which its trial or its drain ends."""
+    """:ivar deadline: the tick at which its trial or its drain ends.
+    :ivar since: the tick at which it last gained or lost its connection.
+    """
 
     version: str
     process: subprocess.Popen[bytes]
     pipes: Pipes[Pulse]
     heard: int
+    since: int
     deadline: float = float("inf")
     pulse: Pulse = attrs.Factory(lambda: Pulse(status="starting"))
     hangs: bool = False
+
+    @property
+    def is_connected(self) -> bool:
+        return self.pulse.online or bool(self.pulse.endpoints)
 
 
 @attrs.frozen(kw_only=True)
@@ -103,6 +115,7 @@ class Launcher(Service):
         self._children: list[_Child] = []
         self._serving: _Child | None = None
         self._trial: _Child | None = None
+        self._comparison: _Child | None = None
         self._now = 0
         self._probation_end = 0
         self._failures: list[int] = []
@@ -130,7 +143,7 @@ class Launcher(Service):
 
     def stopService(self) -> Deferred[None]:
         Service.stopService(self)
-        self._serving = self._trial = None
+        self._serving = self._trial = self._comparison = None
         for child in self._children:
             self._dismiss(child)
         stopped = self._stopped.wait() if self._children else succeed(None)
@@ -164,7 +177,7 @@ class Launcher(Service):
             installation.command if version == installation.version else command_of(installation.directory / version)
         )
         process, pipes = spawn([*program, *installation.arguments], installation.environment)
-        child = _Child(version, process, pipes, self._now)
+        child = _Child(version, process, pipes, heard=self._now, since=self._now)
         self._children.append(child)
         pipes.listen(partial(self._from_thread, self._heard, child))
         Thread(target=lambda: self._from_thread(self._ended, child, process.wait()), daemon=True).start()
@@ -189,6 +202,7 @@ class Launcher(Service):
 
     def _tick(self) -> None:
         self._now += 1
+        self._compare()
         for child in self._children:
             if self._now - child.heard > MAX_SILENCE:
                 child.hangs = True
@@ -201,7 +215,9 @@ class Launcher(Service):
                 child.process.kill()
 
     def _heard(self, child: _Child, pulse: Pulse) -> None:
-        child.heard, child.pulse = self._now, pulse
+        was_connected, child.heard, child.pulse = child.is_connected, self._now, pulse
+        if child.is_connected != was_connected:
+            child.since = self._now
         if child is self._trial and pulse.started and pulse.online and not self._missing(child):
             self._promote(child)
         elif child is self._serving and pulse.started:
@@ -217,7 +233,9 @@ class Launcher(Service):
         child.pipes.close()
         problem = f"exited with status {status}" if status >= 0 else f"was ended by signal {-status}"
         problem = f"did not respond for {MAX_SILENCE}s" if child.hangs else problem
-        if child is self._trial:
+        if child is self._comparison:
+            self._comparison = None
+        elif child is self._trial:
             self._end_trial(child.version, f"{problem} during its trial")
         elif child is self._serving:
             self._failed(problem, status if status >= 0 else 1)
@@ -234,7 +252,7 @@ class Launcher(Service):
         else:
             self._brief(self._serving, SERVING, ended, problem)
 
-    def _failed(self, problem: str, status: int) -> None:
+    def _failed(self, problem: str, status: int, *, is_final: bool = False) -> None:
         """Restart the serving version, or go back to the version before it."""
         version, installed = self._versions.current, self._installation.version
         if self._trial is not None:
@@ -244,11 +262,12 @@ class Launcher(Service):
         if version == installed:
             _log.warn("the agent {problem}", problem=problem)
             self.exited.callback(status)
-        elif self._now >= self._probation_end and len(self._failures) < _MAX_FAILURES:
+        elif not is_final and self._now >= self._probation_end and len(self._failures) < _MAX_FAILURES:
             _log.warn("version {version} {problem}, and is restarted", version=version, problem=problem)
             self._serve()
         else:
-            problem += " soon after its trial" if self._now < self._probation_end else ", and has failed repeatedly"
+            if not is_final:
+                problem += " soon after its trial" if self._now < self._probation_end else " and has failed repeatedly"
             self._versions, self._failures, self._probation_end = Versions(self._versions.previous or installed), [], 0
             _log.warn(
                 "version {version} {problem}; going back to {former}",
@@ -257,6 +276,24 @@ class Launcher(Service):
                 former=self._versions.current,
             )
             self._serve(version, problem)
+
+    def _compare(self) -> None:
+        """Give up a version that stays without a connection while the version before it gets one."""
+        serving, other, installed = self._serving, self._comparison, self._installation.version
+        if serving is None:
+            return
+        if other is None:
+            if serving.version != installed and not serving.is_connected and self._now - serving.since > MAX_OFFLINE:
+                serving.since = self._now
+                with suppress(OSError):
+                    self._comparison = self._spawn(self._versions.previous or installed)
+                    self._brief(self._comparison, TRIAL)
+        elif serving.is_connected or self._now - other.since > _LEAD:
+            self._comparison = None
+            self._dismiss(other)
+            if other.is_connected and not serving.is_connected and self._now - serving.since > _LEAD:
+                serving.process.kill()  # It has no requests, and its successor needs its ports.
+                self._failed(f"could not connect, but version {other.version} could", 1, is_final=True)
 
     # The trial
 

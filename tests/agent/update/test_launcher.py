@@ -12,11 +12,12 @@ from queue import Queue
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.update.launcher import MAX_SILENCE, MAX_TRIAL, PROBATION, Installation, Launcher
+from pico.agent.update.launcher import MAX_OFFLINE, MAX_SILENCE, MAX_TRIAL, PROBATION, Installation, Launcher
 
 #: Connects to the test's socket, and relays between that and the launcher's pipes. The line "exit" ends it.
 _PROGRAM = """#!{python} -IS
 import os, select, socket, sys
+sys.excepthook = lambda *error: None  # The test may end first.
 incoming, outgoing = map(int, os.environ["_PICO_LAUNCHER"].split())
 test = socket.create_connection(("127.0.0.1", int(sys.argv[-1])))
 test.sendall(b'"{version}"\\n')
@@ -151,7 +152,7 @@ class LauncherTests(SynchronousTestCase):
         process = self.update(self.start(), "2.0.0")
         versions = []
         for seconds in (PROBATION, 3620, 0, 0):
-            self.pass_time(seconds, process)
+            self.pass_time(seconds, process, online=True)
             process.exit()
             versions.append((process := Process(self)).version)
         self.assertEqual(versions, ["2.0.0", "2.0.0", "2.0.0", "1.0.0"])
@@ -161,6 +162,22 @@ class LauncherTests(SynchronousTestCase):
         self.pass_time(MAX_SILENCE + 20)
         self.deliver()
         self.assertEqual(Process(self).briefing["problem"], "did not respond for 60s soon after its trial")
+
+    def test_version_that_stays_offline_is_given_up_only_if_the_previous_version_connects(self):
+        process = self.update(self.start(), "2.0.0")
+        self.pass_time(MAX_OFFLINE + 20, process)
+        other = Process(self)
+        self.assertEqual((other.version, other.briefing["role"]), ("1.0.0", "trial"))
+        self.pass_time(80, process, other)
+        self.assertIsNone(other.read())
+        self.deliver()
+        self.pass_time(MAX_OFFLINE - 80, process)
+        other = Process(self)
+        for _ in range(5):
+            other.pulse(online=True)
+            self.pass_time(20, process)
+        self.assertEqual((process.read(), other.read()), (None, None))
+        self.assertEqual(Process(self).briefing["problem"], "could not connect, but version 1.0.0 could")
 
     def test_suspended_machine_blames_no_version(self):
         process = self.update(self.start(), "2.0.0")
