@@ -20,6 +20,7 @@ from pathlib import Path
 from tests.deploy.clean_root import Root
 from tests.net.tls import Authority
 from tests.platforms.case import FILES, STANDALONE, TIMEOUT, Downloads, PlatformTestCase
+from tests.platforms.releases import Operator, for_windows
 from tests.system.case import pico
 from tests.system.http_client import fetch
 from tests.system.processes import ROOT, eventually, free_port
@@ -211,6 +212,31 @@ class AgentTests(WineTestCase):
             self.assertEqual((slow.result().status, "removed the service" in removed.result()), (200, True))
         self.assertEqual(self.node.tunnels("web"), 0)
         self.assertIn("no such service", self.pico("service", "status", status=1))
+
+
+class UpdateTests(WineTestCase):
+    def test_service_updates_under_load_keeps_its_version_after_a_reboot_and_stops_cleanly(self):
+        operator = Operator(self, {"install.ps1": b""})
+        self.join()
+        agent = ("agent", "http", "web", f"127.0.0.1:{self.service.port}", "--update-key", operator.key)
+        self.pico("service", "install", *agent)
+        self.assert_echoes("web")
+        status = self.pico("service", "status", "-o", "json")
+        with operator.losing_no_request("web"):
+            operator.update("device", "90.0.0", for_windows("90.0.0"))
+            self.assert_echoes("web")
+        self.assertEqual(
+            json.loads(self.pico("service", "status", "-o", "json"))[0]["pid"], json.loads(status)[0]["pid"]
+        )
+        self.assertIn("/echo", self.pico("requests"))
+
+        self.power_off()
+        self.node.wait_for_tunnels("web", 0)
+        self.boot()
+        self.assert_echoes("web")
+        self.assertEqual(self.fleet("show", "device")["version"], "90.0.0")
+        self.pico("service", "uninstall")
+        self.assertEqual(self.node.tunnels("web"), 0)
 
 
 class InstallScriptTests(PlatformTestCase):
