@@ -46,7 +46,7 @@ class _Get(Protocol):
         head = [b"Host: " + url.authority, *(line.encode("ascii") for line in lines)]
         self.request = core.send_request(b"GET", url.target(path), head, length=0, close=True) + core.send_end()
         self.body = bytearray()
-        self.has_ended = self.is_complete = False
+        self.has_ended = self.is_complete = self.is_lost = False
         self._head: ResponseHead | None = None
         self._arrived: Waiters[None] = Waiters()
 
@@ -77,7 +77,7 @@ class _Get(Protocol):
             self._take(self._core.receive_data(data))
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        self.has_ended = True
+        self.has_ended = self.is_lost = True
         self._arrived.notify(None)
 
     def _take(self, events: list[Event]) -> None:
@@ -154,6 +154,7 @@ class Downloader:
         except DeferredTimeout:
             raise DialError(f"the download of {name} is too slow") from None
         finally:
-            transport.abortConnection()
+            if not get.is_lost:  # A TLS connection cannot be aborted after its end.
+                transport.abortConnection()
         if not get.is_complete:
             raise DialError(f"the download of {name} was interrupted")
