@@ -102,9 +102,6 @@ install_program() {
 
 join_fleet() {
     [ $# -ge 2 ] && [ -n "$2" ] || fail "--join needs an address and a checksum; paste the whole line"
-    if [ "$(id -u)" != 0 ] && command -v sudo >/dev/null; then
-        exec sudo --set-home --preserve-env=https_proxy,HTTPS_PROXY,http_proxy,no_proxy,NO_PROXY sh "$0" --join "$@"
-    fi
     invitation=$(cat)
     pinned=$2
     install_program "$1"

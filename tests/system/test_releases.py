@@ -112,7 +112,15 @@ class LineTests(LineTestCase):
 
         self.assertEqual(pico("join", made["invitation"], f"--connect.identity={self.home}/id.json").returncode, 0)
         library.write_bytes(b"damaged")
-        self.assertEqual((self.paste(line).stderr, self.calls(), library.stat().st_size), ("", expected, 2_000_000))
+        # With sudo, nothing is downloaded or created before that command runs.
+        (tools / "sudo").write_text('#!/bin/sh\nls "$TMPDIR" >>"$HOME/calls"; echo sudo >>"$HOME/calls"; shift 2; "$@"')
+        (tools / "sudo").chmod(0o755)
+        (self.home / "tmp").mkdir()
+        self.assertEqual(
+            (self.paste(f"export TMPDIR=$HOME/tmp; {line}").stderr, self.calls()), ("", ["sudo", *expected])
+        )
+        (tools / "sudo").unlink()
+        self.assertEqual(library.stat().st_size, 2_000_000)
         self.assertRegex(self.operate("update", __version__, "plant").stdout, f"^{__version__}: 1 updated\n")
         self.assertIn(", paused", self.operate("update", __version__, "--pause").stdout)
 

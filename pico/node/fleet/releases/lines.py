@@ -2,7 +2,8 @@
 
 A line downloads the release's own script from a node, and runs it only if it has the checksum in the line. The script
 checks ``release.json`` against the line, and the archive against ``release.json``. The whole line is one compound
-command, so a paste that was cut off runs nothing. Only built-in commands get the invitation as an argument.
+command, so a paste that was cut off runs nothing. Only built-in commands get the invitation as an argument. The
+line calls ``sudo`` before the download, so root never runs a file that another account could change.
 """
 
 from __future__ import annotations
@@ -20,6 +21,12 @@ from pico.node.fleet.releases.store import Release
 from pico.wire.releases import RELEASES_PATH
 
 _CURL: Final = ("-fsSg", "--retry", "5")
+
+#: Makes ``"$@"`` the command that gives root's rights, or nothing.
+_SUDO: Final = (
+    'set --; [ "$(id -u)" = 0 ] || ! command -v sudo >/dev/null || '
+    "set -- sudo -H --preserve-env=https_proxy,HTTPS_PROXY,http_proxy,no_proxy,NO_PROXY"
+)
 
 
 @attrs.frozen
@@ -59,16 +66,17 @@ class Installation:
         if not (checksum := self._script_checksum("install.sh", "-linux-")):
             return None
         curl = ["curl", *_CURL, *(["--cacert", "ca.pem"] if self.ca else []), "-H", "@headers"]
-        script = ["sh", "install.sh", "--join", self._address, self._checksum, *self.flags]
+        pem = " ".join(f'"{line}"' for line in self._pem_lines)
         steps = [
-            'd=$(mktemp -d) && trap \'rm -rf "$d"\' EXIT && cd "$d"',
-            f"echo 'Authorization: Bearer {self.ticket}' >headers",
-            *([f"printf '%s\\n' {shlex.join(self._pem_lines)} >ca.pem"] if self.ca else []),
+            r'd=$(mktemp -d) && trap "rm -rf \"\$d\"" EXIT && cd "$d"',
+            'read -r h && echo "$h" >headers',
+            *([f'printf "%s\\n" {pem} >ca.pem'] if self.ca else []),
             shlex.join([*curl, "-O", f"{self._address}/install.sh"]),
-            f"echo '{checksum}  install.sh' | sha256sum -c --quiet",
-            f"echo {self.invitation} | {shlex.join(script)}",
+            f'echo "{checksum}  install.sh" | sha256sum -c --quiet',
+            shlex.join(["sh", "install.sh", "--join", self._address, self._checksum]) + ' "$@"',
         ]
-        return f"({' && '.join(steps)})"
+        secrets = shlex.join(["printf", r"%s\n", f"Authorization: Bearer {self.ticket}", self.invitation])
+        return f'({_SUDO}; {secrets} | "$@" {shlex.join(["sh", "-c", " && ".join(steps), "sh", *self.flags])})'
 
     def for_windows(self) -> str | None:
         if not (checksum := self._script_checksum("install.ps1", "-windows-")):
