@@ -273,9 +273,13 @@ def _write(path: Path, content: bytes) -> None:
         with suppress(OSError):
             os.unlink(temporary)
         raise
-    # The new name survives a power cut only once the directory is synced. Windows and some file systems cannot do that.
+    sync_directory(path.parent)
+
+
+def sync_directory(path: Path | str) -> None:
+    """Make the names in a directory survive a power cut. Windows and some file systems cannot do that."""
     with suppress(OSError):
-        descriptor = os.open(path.parent, os.O_RDONLY)
+        descriptor = os.open(path, os.O_RDONLY)
         try:
             os.fsync(descriptor)
         finally:

@@ -10,6 +10,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IListeningPort, IReactorTCP
 from twisted.logger import Logger
 
+from pico import __version__
 from pico.agent.connect.settings import find_file
 from pico.agent.endpoint_set import ListenerChanges, UseListeners
 from pico.config.agent import AgentConfig, ListenerConfig
@@ -27,6 +28,8 @@ _log = Logger(namespace="main")
 class AgentReloader(Service):
     """Reads an agent's configuration again on request, and applies its listeners and targets. Other settings need a
     restart.
+
+    :ivar installed: the version that reads the configuration first at the next start.
     """
 
     def __init__(
@@ -41,6 +44,7 @@ class AgentReloader(Service):
         :param names: the endpoints that were chosen on the command line; empty for all endpoints of the file.
         :param config: the configuration that the agent was started with.
         """
+        self.installed = __version__
         self._flags = flags
         #: The endpoints that have had access rules since the agent started, including those that were removed.
         self._protected = _protected_in(config.listeners)
@@ -89,6 +93,11 @@ class AgentReloader(Service):
             text += f"; targets: {', '.join(self._targets) or 'none'}"
         if fixed := list(_changed_settings(self._started_with, loaded)):
             text += f"; restart the agent to apply changes of {', '.join(fixed)}"
+        if self.installed != __version__:
+            text += (
+                f"; warning: the agent will not start again if its installed version, {self.installed}, rejects a "
+                "newer setting, so restart it once while you can watch"
+            )
         _log.info("{text}", text=text)
         if loaded.warnings:
             text += "; the agent's log has warnings about the configuration"

@@ -104,6 +104,7 @@ def _run_launcher(config: AgentConfig, directory: Path) -> str:
             arguments=sys.argv[1:],
             environment={name: value for name, value in os.environ.items() if name != "_PICO_HOSTED"},
             directory=directory,
+            keys=[key.fingerprint for key in _keys_of(config)],
             grace_period=config.grace_period,
         )
         launcher, statuses = Launcher(installation, clock, reactor.callFromThread), list[int]()
@@ -143,11 +144,14 @@ class Launched(Service):
     ) -> None:
         from pico.agent.update.download import Downloader  # The launcher does not need these.
         from pico.agent.update.updater import Limits, Tools, Updater
+        from pico.runtime.agent_reload import AgentReloader
 
         briefing, check_in, threads = pipes.read(), agent.check_in, cast(IReactorThreads, reactor)
         if briefing is None or check_in is None:
             raise PicoError("the launcher of this process has ended" if check_in else "the agent has no identity")
         keep_private([briefing.directory])
+        if isinstance(agent.source, AgentReloader):
+            agent.source.installed = briefing.installed
         self.dismissed: Deferred[None] = Deferred()
         self._pipes = pipes
         self._agent = agent

@@ -160,7 +160,7 @@ class ReleaseKey:
         elif kind in _ECDSA and reader.string() == b"nistp256":
             key = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), reader.string())
         else:
-            raise BadRelease(f"{SIGNATURE} was made with an unsupported type of key; use ed25519 or a hardware key")
+            raise ValueError("the type of the key is not supported")
         application = reader.string() if kind.startswith(b"sk-") else None
         if reader.rest:
             raise ValueError("data follows the key")
@@ -193,17 +193,23 @@ def signers(manifest: bytes, signature: bytes) -> list[ReleaseKey]:
     if not blocks:
         raise BadRelease(f"{SIGNATURE} is not a signature from 'ssh-keygen -Y sign -n {NAMESPACE}'")
     try:
-        return [_signer(manifest, b64decode(block)) for block in blocks]
+        found = [key for block in blocks if (key := _signer(manifest, b64decode(block)))]
     except BadRelease:
         raise
     except (ValueError, InvalidSignature):
         raise BadRelease(f"{SIGNATURE} is damaged, or {MANIFEST} was changed after it was signed") from None
+    if not found:
+        raise BadRelease(f"{SIGNATURE} was made with an unsupported type of key; use ed25519 or a hardware key")
+    return found
 
 
-def _signer(manifest: bytes, blob: bytes) -> ReleaseKey:
+def _signer(manifest: bytes, blob: bytes) -> ReleaseKey | None:
+    """Return ``None`` for a type of key that only other versions may know."""
     reader = _Reader(blob)
     preamble = reader.take(len(_MAGIC) + 4)
     key, namespace, reserved, algorithm, signature = (reader.string() for _ in range(5))
+    if _Reader(key).string() not in (*_ED25519, *_ECDSA):
+        return None
     if preamble != _MAGIC + (1).to_bytes(4) or algorithm not in (b"sha256", b"sha512") or reader.rest:
         raise InvalidSignature
     if namespace != NAMESPACE.encode():

@@ -230,7 +230,9 @@ class UpdateTests(UpdateTestCase):
                 self.service.open_gate("slow")
         self.assertEqual((set(statuses.result()), slow.result().status, self.processes()[0]), ({200}, 200, launcher))
         eventually(lambda: fetch(health, "/ready").status == 200, "the agent's own port")
-        self.assertEqual(pico("reload", "--agent", str(launcher)).returncode, 0)
+        done = pico("reload", "--agent", str(launcher))
+        self.assertEqual((done.returncode, f"installed version, {INSTALLED}," in done.stdout + done.stderr), (0, True))
+        eventually(lambda: self.stored() == ["5.2.0"], "the withdrawn version to be removed")
         self.assertNotRegex(self.agent.log, "another agent|another process")
         os.kill(launcher, signal.SIGTERM)
         self.agent.wait()
@@ -254,6 +256,45 @@ class UpdateTests(UpdateTestCase):
         self.assertEqual(self.wait_for("failed", "was ended by signal 9 soon after its trial"), INSTALLED)
         self.assert_serves()
         eventually(lambda: not self.stored(), "the bad versions to be removed")
+
+    def test_trial_that_ends_the_whole_agent_fails_at_the_third_time(self):
+        self.start()
+        self.request("5.1.0", self.release("5.1.0", f"echo >> {self.directory}/runs; exec sleep 60"))
+        for count in (1, 2, 3):
+            eventually(
+                lambda count=count: (
+                    (self.directory / "runs").exists() and (self.directory / "runs").stat().st_size == count
+                ),
+                "the trial",
+            )
+            self.kill()
+            self.start()
+        self.wait_for("failed", "restarted during 3 of the trials")
+
+    def test_stored_state_limits_requests_and_a_newer_installation_is_no_failure(self):
+        self.start()
+        self.kill()
+        [directory] = self.directory.glob("agent/updates-*")
+        (directory / "versions.json").write_text('{"current": "4.0.0", "floor": "5.2.0"}')
+        (directory / "attempt.json").write_text('{"version": "4.0.0", "attempt": "2", "state": "applied"}')
+        self.request("4.0.0")
+        self.start()
+        self.wait_for("refused", "has been installed since")
+        self.request("5.1.0", self.release("5.1.0"))
+        self.wait_for("refused", "has been updated from 5.2.0")
+
+    def test_damaged_copy_is_downloaded_again_from_the_next_node(self):
+        other = self.testbed.run(TakenOverNode())
+        other.upstream, other.grant, other.files = (
+            self.node.upstream,
+            self.front.grant,
+            {"5.1.0": self.release("5.1.0")},
+        )
+        urls = ",".join(f"http://127.0.0.1:{each.server_port}" for each in (self.front, other))
+        self.request("5.1.0", {**other.files["5.1.0"], MANIFEST: b"damaged"})
+        other.instructions = self.front.instructions
+        self.start("http", "web", str(self.service.port), f"--connect.url={urls}")
+        self.agent.wait_for_log("5.1.0 has passed its trial")
 
     def test_download_waits_for_a_busy_node_and_resumes(self):
         files = self.release("5.1.0", padding=os.urandom(300_000))

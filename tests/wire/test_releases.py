@@ -70,7 +70,8 @@ class SignatureTests(SynchronousTestCase):
             self.assertRaises(BadRelease, signers, DATA + b" ", signature)
 
     def test_one_of_several_signatures_is_enough(self):
-        signatures = Signer(self.directory / "other").sign(DATA) + self.signer.sign(DATA)
+        others = Signer(self.directory / "other"), Signer(self.directory / "unsupported", "rsa")
+        signatures = b"".join(each.sign(DATA) for each in (*others, self.signer))
         self.assertEqual(verify(DATA, signatures, [self.key]), RELEASE)
 
     def test_other_signatures_are_refused_with_the_reason(self):

@@ -22,6 +22,9 @@ import msgspec
 #: serving version writes it.
 ATTEMPT_FILE: Final = "attempt.json"
 
+#: The file in a version's folder with the fingerprints of the update keys that have signed it, one on each line.
+SIGNERS_FILE: Final = "signers.txt"
+
 #: The roles of a process. A process on trial serves requests too, but opens no port. A retired process drains.
 TRIAL: Final = "trial"
 SERVING: Final = "serving"
@@ -32,7 +35,9 @@ class Briefing(msgspec.Struct, frozen=True, kw_only=True):
     """A message from the launcher.
 
     :ivar directory: where the versions are.
-    :ivar previous: the version that served before the serving one; empty if there is none.
+    :ivar previous: the lower version that served before the serving one; empty if there is none.
+    :ivar floor: the lowest version that a node may request.
+    :ivar running: the versions that have a process, and so need their folders.
     :ivar ended: the version whose trial has just failed, or that was given up before this process started.
     :ivar problem: why that version has ended.
     :ivar unconnected: whether it ran, but did not connect in time, which an outage would also explain.
@@ -43,6 +48,8 @@ class Briefing(msgspec.Struct, frozen=True, kw_only=True):
     directory: str
     installed: str
     previous: str = ""
+    floor: str = ""
+    running: tuple[str, ...] = ()
     ended: str = ""
     problem: str = ""
     unconnected: bool = False

@@ -109,6 +109,13 @@ class Downloader:
         self._clock = clock
         self._attempts = 0
 
+    @property
+    def node_count(self) -> int:
+        return len(make_dial_settings(self._token.member.connect, "", self._token.environment))
+
+    def use_next_node(self) -> None:
+        self._attempts += 1
+
     async def read(self, version: str, name: str) -> bytes:
         """Return a small file; otherwise like :meth:`stream`."""
         content = bytearray()
@@ -128,7 +135,7 @@ class Downloader:
         try:
             await try_with_token(self._token.get, partial(self._get, version, name, start, limit, store))
         except DialError:
-            self._attempts += 1
+            self.use_next_node()
             raise
 
     async def _get(self, version: str, name: str, start: int, limit: int, store: Sink, token: str) -> None:

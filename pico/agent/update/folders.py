@@ -16,6 +16,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Final
 
+from pico.agent.update.contract import SIGNERS_FILE
+from pico.base.state_files import sync_directory, write_private
 from pico.wire.releases import BadRelease, ReleaseFile
 
 #: The maximum size of a version on the disk. Each entry of the archive counts as at least one block.
@@ -53,9 +55,10 @@ def tidy(directory: Path, keep: Collection[str]) -> None:
                 path.unlink()
 
 
-def unpack(archive: Path, folder: Path, *, is_zip: bool) -> None:
+def unpack(archive: Path, folder: Path, signers: Collection[str] = (), *, is_zip: bool) -> None:
     """Unpack an archive whose checksum was verified into a new folder, which appears only when it is complete.
 
+    :param signers: the fingerprints of the update keys that have signed it.
     :raises BadRelease: the archive is damaged, or has an entry that could lead out of the folder.
     :raises OSError: the folder cannot be written.
     """
@@ -67,6 +70,9 @@ def unpack(archive: Path, folder: Path, *, is_zip: bool) -> None:
         _write(_zip_entries(archive) if is_zip else _tar_entries(archive), scratch)
     except (tarfile.TarError, zipfile.BadZipFile, gzip.BadGzipFile, zlib.error, EOFError) as error:
         raise BadRelease(f"the archive is damaged: {error}") from None
+    write_private(scratch / SIGNERS_FILE, "\n".join(signers).encode())
+    for directory, _, _ in os.walk(scratch):
+        sync_directory(directory)
     scratch.rename(folder)
 
 
@@ -88,8 +94,8 @@ def _write(entries: Iterator[_Entry], folder: Path) -> None:
             with path.open("xb") as file:
                 shutil.copyfileobj(content, file)
                 file.flush()
+                path.chmod(0o755 if mode & 0o100 else 0o644)
                 os.fsync(file.fileno())
-            path.chmod(0o755 if mode & 0o100 else 0o644)
         else:
             raise BadRelease(f"the archive's entry {name[:80]!r} is not a file, a folder or a symbolic link")
     # Links come last, so that nothing is written through them.

@@ -7,13 +7,14 @@ Invariants:
 - A version becomes the current one on the disk only after its trial, and before the former version drains.
 - A version is given up on the disk only when the version before it has started, so a mistake in the configuration,
   which stops every version, costs no update.
+- A stored version is started only while one of the keys that have signed it is configured.
 - Time is counted in ticks of this process, so a machine that was suspended blames no version.
 """
 
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -22,6 +23,7 @@ from typing import Final
 
 import attrs
 import msgspec
+from msgspec.structs import replace
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IReactorTime
@@ -29,7 +31,7 @@ from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
 from pico.agent.connect.identity import reason_of
-from pico.agent.update.contract import RETIRED, SERVING, TRIAL, Briefing, Pulse, command_of
+from pico.agent.update.contract import RETIRED, SERVING, SIGNERS_FILE, TRIAL, Briefing, Pulse, command_of
 from pico.agent.update.pipes import Pipes, spawn
 from pico.base.state_files import write_private
 from pico.net.waiters import Waiters, background
@@ -42,6 +44,10 @@ VERSIONS_FILE: Final = "versions.json"
 #: Seconds without a pulse after which a process is killed, and seconds within which a version has to pass its trial.
 MAX_SILENCE: Final = 60
 MAX_TRIAL: Final = 120
+
+#: Seconds after which the launcher counts as ready in any case. A service manager that ended it for a slow start, as
+#: systemd does after 160s, would start the same bad version again.
+MAX_START: Final = 120
 
 #: A version is given up if it fails within this many seconds after its trial, or three times within an hour.
 PROBATION: Final = 600
@@ -58,10 +64,14 @@ _EXIT_TIME: Final = 15
 
 
 class Versions(msgspec.Struct, frozen=True):
-    """The content of :data:`VERSIONS_FILE`, which only the launcher uses."""
+    """The content of :data:`VERSIONS_FILE`, which only the launcher uses.
+
+    :ivar floor: the highest version that has ever been ``previous``. Giving up a version does not lower it.
+    """
 
     current: str
     previous: str = ""
+    floor: str = ""
 
 
 @attrs.define(eq=False)
@@ -90,6 +100,7 @@ class Installation:
 
     :ivar command: runs the installed version, without the ``arguments``.
     :ivar directory: where the downloaded versions are.
+    :ivar keys: the fingerprints of the update keys.
     """
 
     version: str
@@ -97,6 +108,7 @@ class Installation:
     arguments: Sequence[str]
     environment: Mapping[str, str]
     directory: Path
+    keys: Collection[str]
     grace_period: float
 
 
@@ -129,7 +141,8 @@ class Launcher(Service):
         return self._serving.pulse.status if self._serving is not None else "stopping"
 
     def when_started(self) -> Deferred[None]:
-        return succeed(None) if self._serving is not None and self._serving.pulse.started else self._started.wait()
+        """Fires at the next pulse of a serving version that has started, or after :data:`MAX_START`."""
+        return self._started.wait()
 
     def send_signal(self, number: int) -> None:
         for child in self._children:
@@ -152,18 +165,21 @@ class Launcher(Service):
     # The versions on the disk
 
     def _read(self) -> Versions:
-        installed, directory = self._installation.version, self._installation.directory
+        installed, directory, keys = self._installation.version, self._installation.directory, self._installation.keys
 
         def is_usable(version: str) -> bool:
-            return version == installed or (
-                bool(version) and version_key(version) > version_key(installed) and (directory / version).is_dir()
-            )
+            with suppress(OSError, ValueError):
+                return version == installed or (
+                    version_key(version) > version_key(installed)
+                    and any(key in (directory / version / SIGNERS_FILE).read_text().split() for key in keys)
+                )
+            return False
 
         with suppress(OSError, ValueError):
             stored = msgspec.json.decode((directory / VERSIONS_FILE).read_bytes(), type=Versions)
-            if is_usable(stored.current):
-                return Versions(stored.current, stored.previous if is_usable(stored.previous) else "")
-        return Versions(installed)
+            current, previous, *_ = *filter(is_usable, (stored.current, stored.previous)), "", ""
+            return Versions(current or installed, previous, max(stored.floor or installed, installed, key=version_key))
+        return Versions(installed, floor=installed)
 
     def _store(self, versions: Versions) -> None:
         write_private(self._installation.directory / VERSIONS_FILE, msgspec.json.encode(versions))
@@ -189,6 +205,8 @@ class Launcher(Service):
             directory=str(self._installation.directory),
             installed=self._installation.version,
             previous=self._versions.previous,
+            floor=self._versions.floor,
+            running=tuple(each.version for each in self._children),
             ended=ended,
             problem=problem,
             unconnected=unconnected,
@@ -202,6 +220,8 @@ class Launcher(Service):
 
     def _tick(self) -> None:
         self._now += 1
+        if self._now >= MAX_START:
+            self._started.notify(None)
         self._compare()
         for child in self._children:
             if self._now - child.heard > MAX_SILENCE:
@@ -238,7 +258,9 @@ class Launcher(Service):
         elif child is self._trial:
             self._end_trial(child.version, f"{problem} during its trial")
         elif child is self._serving:
-            self._failed(problem, status if status >= 0 else 1)
+            self._failed(problem, status if status >= 0 else 1, is_final=child.hangs and not child.pulse.started)
+        elif self._serving is not None:
+            self._brief(self._serving, SERVING)
         elif not self._children:
             self._stopped.notify(None)
 
@@ -255,20 +277,22 @@ class Launcher(Service):
     def _failed(self, problem: str, status: int, *, is_final: bool = False) -> None:
         """Restart the serving version, or go back to the version before it."""
         version, installed = self._versions.current, self._installation.version
-        if self._trial is not None:
-            self._dismiss(self._trial)
-        self._serving = self._trial = None
-        self._failures = [*(each for each in self._failures if each > self._now - _FAILURE_MEMORY), self._now]
+        trial, self._serving, self._trial = self._trial, None, None
+        if trial is not None:  # It may have taken the memory. The serving version limits the repetitions.
+            self._dismiss(trial)
+        else:
+            self._failures = [*(each for each in self._failures if each > self._now - _FAILURE_MEMORY), self._now]
         if version == installed:
             _log.warn("the agent {problem}", problem=problem)
             self.exited.callback(status)
-        elif not is_final and self._now >= self._probation_end and len(self._failures) < _MAX_FAILURES:
+        elif not is_final and (trial or (self._now >= self._probation_end and len(self._failures) < _MAX_FAILURES)):
             _log.warn("version {version} {problem}, and is restarted", version=version, problem=problem)
             self._serve()
         else:
             if not is_final:
                 problem += " soon after its trial" if self._now < self._probation_end else " and has failed repeatedly"
-            self._versions, self._failures, self._probation_end = Versions(self._versions.previous or installed), [], 0
+            self._versions = replace(self._versions, current=self._versions.previous or installed, previous="")
+            self._failures, self._probation_end = [], 0
             _log.warn(
                 "version {version} {problem}; going back to {former}",
                 version=version,
@@ -283,7 +307,8 @@ class Launcher(Service):
         if serving is None:
             return
         if other is None:
-            if serving.version != installed and not serving.is_connected and self._now - serving.since > MAX_OFFLINE:
+            limit = MAX_OFFLINE if serving.pulse.started else MAX_START
+            if serving.version != installed and not serving.is_connected and self._now - serving.since > limit:
                 serving.since = self._now
                 with suppress(OSError):
                     self._comparison = self._spawn(self._versions.previous or installed)
@@ -319,8 +344,10 @@ class Launcher(Service):
             self._brief(self._serving, SERVING, version, problem, unconnected)
 
     def _promote(self, trial: _Child) -> None:
+        current, floor = self._versions.current, self._versions.floor
+        previous = current if version_key(current) < version_key(trial.version) else ""
         try:
-            self._store(Versions(trial.version, self._versions.current))
+            self._store(Versions(trial.version, previous, max(floor, previous or floor, key=version_key)))
         except OSError as error:
             self._end_trial(trial.version, f"cannot be recorded in {self._installation.directory}: {reason_of(error)}")
             return

@@ -3,7 +3,7 @@
 Invariants:
 
 - Nothing is unpacked before its checksum has matched a manifest that an update key has signed for this version.
-- The agent goes back only to the version that it ran just before, and never below the installed version.
+- The agent goes back only to the version that it ran just before, and never below the launcher's floor.
 - Only one step runs at a time, and a trial is never interrupted, so no folder is removed while the launcher needs it.
 - A request that was refused or has failed is not tried again. A problem of the network or the nodes is neither.
 """
@@ -53,7 +53,7 @@ from pico.wire.check_in import (
     UpdateReport,
     UpdateRequest,
 )
-from pico.wire.releases import MANIFEST, SIGNATURE, BadRelease, ReleaseKey, archive_name, verify, version_key
+from pico.wire.releases import MANIFEST, SIGNATURE, BadRelease, ReleaseKey, archive_name, signers, verify, version_key
 
 _log = Logger(namespace="update")
 
@@ -68,6 +68,15 @@ PROBE_INTERVAL: Final = 10.0
 
 #: An update needs this many times the size of its archive on the disk.
 _ROOM: Final = 5
+
+#: An attempt fails when this many of its trials have ended together with the serving process.
+_MAX_INTERRUPTIONS: Final = 3
+
+
+class _Interruptions(msgspec.Struct):
+    """What :data:`ATTEMPT_FILE` holds besides the report."""
+
+    interruptions: int = 0
 
 
 class _TrialFailed(Exception):
@@ -126,9 +135,13 @@ class Updater:
         self._step: Deferred[Any] | None = None
         self._is_stopped = False
         self._delay = _FIRST_DELAY
-        self._attempt = UpdateReport()
+        #: The briefing that has ended a trial, until :meth:`_try` takes it.
+        self._verdicts: list[Briefing] = []
+        self._attempt, self._interruptions = UpdateReport(), 0
         with suppress(OSError, ValueError):
-            self._attempt = msgspec.json.decode((self._directory / ATTEMPT_FILE).read_bytes(), type=UpdateReport)
+            stored = (self._directory / ATTEMPT_FILE).read_bytes()
+            self._attempt = msgspec.json.decode(stored, type=UpdateReport)
+            self._interruptions = msgspec.json.decode(stored, type=_Interruptions).interruptions
         if briefing.role == SERVING:
             self._begin_serving()
 
@@ -144,6 +157,8 @@ class Updater:
             self.follow(self._check_in.instructions)
         elif briefing.role != SERVING:
             self.stop()
+        elif briefing.ended:
+            self._verdicts = [briefing]
         self._briefed.notify(None)
 
     def _begin_serving(self) -> None:
@@ -153,10 +168,14 @@ class Updater:
             self._report(attempt, APPLIED)
         elif attempt.version and attempt.version == briefing.ended:
             self._report(attempt, FAILED, f"version {attempt.version} {briefing.problem}")
+        elif attempt.state == APPLIED and version_key(attempt.version) < version_key(briefing.installed):
+            self._report(attempt, REFUSED, f"version {briefing.installed} has been installed since")
         elif attempt.state == APPLIED:
             self._report(attempt, FAILED, f"the agent has started version {self._version} instead")
         elif attempt.state == ON_TRIAL:
-            self._report(attempt, WAITING, "the agent was restarted during the trial")
+            self._interruptions += 1
+            state = WAITING if self._interruptions < _MAX_INTERRUPTIONS else FAILED
+            self._report(attempt, state, f"the agent was restarted during {self._interruptions} of the trials")
 
     # Part
 
@@ -173,8 +192,7 @@ class Updater:
 
     def add_to(self, report: Report) -> Report:
         keys, briefing = tuple(key.fingerprint for key in self._limits.keys), self._briefing
-        is_back = briefing.previous and version_key(briefing.previous) < version_key(self._version)
-        previous = briefing.previous if is_back else ""
+        previous = briefing.previous if briefing.previous == briefing.floor else ""
         return replace(
             report, update=replace(self._attempt, keys=keys, installed=briefing.installed, previous=previous)
         )
@@ -188,13 +206,16 @@ class Updater:
         attempt = UpdateReport(version=request.version, attempt=request.attempt, state=state, problem=problem[:255])
         if attempt == self._attempt:
             return
+        if attempt.attempt != self._attempt.attempt:
+            self._interruptions = 0
         self._attempt = attempt
         log = _log.warn if state in (REFUSED, FAILED) else _log.info
         log("update to {version!r}: {state}", version=request.version, state=f"{state}: {problem}".removesuffix(": "))
         self._check_in.changed()
         if state not in (WAITING, DOWNLOADING):
+            stored = {**msgspec.to_builtins(attempt), "interruptions": self._interruptions}
             with suppress(OSError):  # After a restart, the agent then tries once more.
-                write_private(self._directory / ATTEMPT_FILE, msgspec.json.encode(attempt))
+                write_private(self._directory / ATTEMPT_FILE, msgspec.json.encode(stored))
 
     # The steps
 
@@ -207,8 +228,9 @@ class Updater:
                 elif self._attempt.state in (WAITING, DOWNLOADING):
                     self._attempt = UpdateReport()
                     self._check_in.changed()
+                briefed = self._briefed.wait()  # A version that has drained no longer needs its folder.
                 await self._tidy()
-                await self._interruptible(request, Deferred[None]())
+                await self._interruptible(request, briefed)
 
     async def _interruptible(self, request: UpdateRequest | None, step: Deferred[_T] | Coroutine[Any, Any, _T]) -> _T:
         """Wait for a step, and raise ``CancelledError`` if the request is replaced."""
@@ -252,7 +274,9 @@ class Updater:
             raise BadRelease(f"the agent does not go below its installed version, {briefing.installed}")
         if version_key(version) < version_key(self._version) and version != briefing.previous:
             raise BadRelease(f"the agent did not run {version} just before {self._version}, so it does not go back")
-        is_unpacked = version == briefing.previous
+        if version_key(version) < version_key(briefing.floor or version):
+            raise BadRelease(f"the agent has been updated from {briefing.floor}, so it does not go below that version")
+        is_unpacked, nodes_left = version == briefing.previous, self._tools.downloader.node_count
         while True:
             try:
                 if not is_unpacked:
@@ -261,6 +285,10 @@ class Updater:
                     is_unpacked = True
                 await self._wait_for_window(request)
                 await self._try(request)
+            except BadRelease:  # Another node may have a good copy.
+                self._tools.downloader.use_next_node()
+                if (nodes_left := nodes_left - 1) <= 0:
+                    raise
             except PicoError as error:
                 self._report(request, WAITING, str(error))
                 asked = error.retry_after if isinstance(error, DialError) else 0.0
@@ -278,7 +306,7 @@ class Updater:
     def _tidy(self, *others: str) -> Deferred[None]:
         if self._is_stopped:
             raise CancelledError
-        keep = (self._version, self._briefing.previous, *others)
+        keep = (self._version, self._briefing.previous, *self._briefing.running, *others)
         return self._tools.in_thread(partial(folders.tidy, self._directory, keep))
 
     async def _fetch(self, request: UpdateRequest) -> None:
@@ -311,7 +339,8 @@ class Updater:
             archive.unlink()
             # A power cut may have damaged the first part.
             raise (PicoError if start else BadRelease)(f"{name} does not have the signed checksum")
-        await in_thread(partial(folders.unpack, archive, self._directory / version, is_zip=name.endswith(".zip")))
+        keys = [key.fingerprint for key in signers(files[0], files[1]) if key in self._limits.keys]
+        await in_thread(partial(folders.unpack, archive, self._directory / version, keys, is_zip=name.endswith(".zip")))
         await self._tidy(version)
 
     async def _try(self, request: UpdateRequest) -> None:
@@ -322,16 +351,17 @@ class Updater:
         if not self.is_online:
             raise PicoError("the agent is not connected")
         self._report(request, ON_TRIAL)
-        before, was_online = self._briefing, True
+        self._verdicts, was_online = [], True
         self._tools.ask_for_trial(request.version)
-        while self._briefing is before:
+        while not self._verdicts:
             with suppress(DeferredTimeout):
                 await self._briefed.wait().addTimeout(PROBE_INTERVAL, self._tools.clock)
-            if self._briefing is before or self._briefing.unconnected:
+            if all(each.unconnected for each in self._verdicts):
                 was_online = was_online and await self._can_check_in()
-        if self._briefing.unconnected and not was_online:
+        verdict = self._verdicts.pop()
+        if verdict.unconnected and not was_online:
             raise PicoError("the nodes could not be reached during the trial")
-        raise _TrialFailed(f"version {request.version} {self._briefing.problem}")
+        raise _TrialFailed(f"version {request.version} {verdict.problem}")
 
     async def _can_check_in(self) -> bool:
         try:

@@ -24,10 +24,11 @@ class UnpackTests(SynchronousTestCase):
     def test_files_and_links_replace_an_earlier_folder_and_only_the_owner_can_change_them(self):
         (self.folder / "earlier").mkdir(parents=True)
         self.archive.write_bytes(tar({"pico/python": "bin/python3", "pico/bin/python3": b"program"}))
-        unpack(self.archive, self.folder, is_zip=False)
+        unpack(self.archive, self.folder, ["a", "b"], is_zip=False)
         program = self.folder / "pico/python"
         self.assertEqual((program.read_bytes(), program.stat().st_mode & 0o7777), (b"program", 0o755))
-        self.assertEqual(list(self.folder.iterdir()), [program.parent])
+        self.assertEqual(sorted(self.folder.iterdir()), [program.parent, self.folder / "signers.txt"])
+        self.assertEqual((self.folder / "signers.txt").read_text(), "a\nb")
 
     def test_entries_that_could_leave_the_folder_are_refused(self):
         for entries in (

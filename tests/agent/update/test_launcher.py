@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import socket
 import sys
 import tempfile
@@ -12,7 +13,7 @@ from queue import Queue
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.update.launcher import MAX_OFFLINE, MAX_SILENCE, MAX_TRIAL, PROBATION, Installation, Launcher
+from pico.agent.update.launcher import MAX_OFFLINE, MAX_SILENCE, MAX_START, MAX_TRIAL, PROBATION, Installation, Launcher
 
 #: Connects to the test's socket, and relays between that and the launcher's pipes. The line "exit" ends it.
 _PROGRAM = """#!{python} -IS
@@ -61,8 +62,9 @@ class LauncherTests(SynchronousTestCase):
             (program := self.directory / version / "pico/python").parent.mkdir(parents=True)
             program.write_text(_PROGRAM.format(python=sys.executable, version=version))
             program.chmod(0o755)
+            (self.directory / version / "signers.txt").write_text(f"key\nkey-{version}")
 
-    def start(self, installed="1.0.0"):
+    def start(self, installed="1.0.0", keys=("key",)):
         self.clock, self.calls = Clock(), Queue()
         installation = Installation(
             version=installed,
@@ -70,6 +72,7 @@ class LauncherTests(SynchronousTestCase):
             arguments=[str(self.server.getsockname()[1])],
             environment={},
             directory=self.directory,
+            keys=keys,
             grace_period=60,
         )
         self.launcher = Launcher(installation, self.clock, lambda *call, calls=self.calls: calls.put(call))
@@ -93,6 +96,8 @@ class LauncherTests(SynchronousTestCase):
         (new := Process(self)).pulse(online=True)
         self.assertEqual((old.read()["role"], old.read(), new.read()["role"]), ("retired", None, "serving"))
         self.deliver()
+        new.briefing = new.read()
+        self.assertEqual(new.briefing["running"], [version])
         return new
 
     def test_version_takes_over_only_with_all_endpoints_and_is_started_from_then_on(self):
@@ -138,6 +143,8 @@ class LauncherTests(SynchronousTestCase):
         self.pass_time(MAX_TRIAL + 20, old, new := Process(self))
         briefing = old.read()
         self.assertEqual((briefing["role"], briefing["unconnected"], new.read()), ("serving", True, None))
+        self.deliver()
+        self.assertEqual((briefing["running"], old.read()["running"]), (["1.0.0", "2.0.0"], ["1.0.0"]))
 
     def test_version_that_fails_soon_after_its_trial_is_given_up_at_once(self):
         self.update(self.update(self.start(), "2.0.0"), "3.0.0").exit()
@@ -171,6 +178,7 @@ class LauncherTests(SynchronousTestCase):
         self.pass_time(80, process, other)
         self.assertIsNone(other.read())
         self.deliver()
+        self.assertEqual(process.read()["running"], ["2.0.0"])
         self.pass_time(MAX_OFFLINE - 80, process)
         other = Process(self)
         for _ in range(5):
@@ -178,6 +186,46 @@ class LauncherTests(SynchronousTestCase):
             self.pass_time(20, process)
         self.assertEqual((process.read(), other.read()), (None, None))
         self.assertEqual(Process(self).briefing["problem"], "could not connect, but version 1.0.0 could")
+
+    def test_two_versions_that_hang_at_their_start_are_given_up_within_the_start_timeout(self):
+        self.update(self.update(self.start(), "2.0.0"), "3.0.0")
+        self.start()
+        ready = self.launcher.when_started()
+        for version in ("2.0.0", "1.0.0"):
+            self.assertNoResult(ready)
+            self.clock.pump([1] * (MAX_SILENCE + 1))
+            self.deliver()
+            self.assertEqual((process := Process(self)).version, version)
+        self.successResultOf(ready)
+        process.pulse()
+        self.assertEqual(self.start().version, "1.0.0")
+
+    def test_version_that_pulses_but_never_starts_is_compared_early(self):
+        self.update(self.start(), "2.0.0")
+        self.pass_time(MAX_START + 20, self.start(), started=False)
+        self.assertEqual(Process(self).version, "1.0.0")
+
+    def test_version_whose_key_or_folder_is_gone_is_neither_started_nor_offered_as_previous(self):
+        self.update(self.update(self.start(), "2.0.0"), "3.0.0")
+        for key, expected in (("key-3.0.0", "3.0.0"), ("key-2.0.0", "2.0.0"), ("other", "1.0.0")):
+            process = self.start(keys=[key])
+            self.assertEqual((process.version, process.briefing["previous"]), (expected, ""))
+        shutil.rmtree(self.directory / "3.0.0")
+        self.assertEqual(self.start().version, "2.0.0")
+
+    def test_withdrawn_version_is_no_fallback_and_the_floor_never_sinks(self):
+        self.update(self.update(self.update(self.start(), "2.0.0"), "3.0.0"), "2.0.0").exit()
+        Process(self).pulse()
+        process = self.start()
+        self.assertEqual((process.version, process.briefing["floor"]), ("1.0.0", "2.0.0"))
+        self.assertEqual(self.update(process, "3.0.0").briefing["floor"], "2.0.0")
+
+    def test_failure_during_a_trial_does_not_count_against_the_serving_version(self):
+        process = self.update(self.start(), "2.0.0")
+        process.pulse(trial="3.0.0")
+        Process(self)
+        process.exit()
+        self.assertEqual(Process(self).version, "2.0.0")
 
     def test_suspended_machine_blames_no_version(self):
         process = self.update(self.start(), "2.0.0")

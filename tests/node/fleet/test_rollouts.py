@@ -157,6 +157,16 @@ class RolloutTests(FleetTestCase):
         self.wait(60)
         self.assert_progress("running", updated=1, unable=2)
 
+    def test_agents_that_have_left_the_version_on_purpose_are_not_updated_and_stop_nothing(self):
+        self.start(2)
+        self.update()
+        self.wait(40)
+        self.plants[0].say("refused")
+        self.plants[1].version, self.plants[1].report["update"] = OLD, {"unable": "has no update key"}
+        self.plants[1].check_in()
+        self.wait()
+        self.assert_progress("running", refused=1, unable=1)
+
     def test_pause_withdraws_the_requests_of_waiting_agents(self):
         self.start(4, outcome="waiting")
         rollout = self.update(group=1)

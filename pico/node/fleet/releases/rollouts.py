@@ -190,7 +190,8 @@ def note_report(
     said = report.update or UpdateReport(unable=why_unable(report))
     for update in select_updates(transaction, "agent = ?", agent.id):
         is_answer = bool(update.attempt) and (said.attempt, said.version) == (update.attempt, update.version)
-        has_moved = update.state == UPDATED and not update.attempt and agent.version != update.version
+        is_silent = not update.attempt or said.unable  # No report will say that the agent has left the version.
+        has_moved = update.state in (APPLIED, UPDATED) and is_silent and agent.version != update.version
         if is_answer and said.state in _next_states(update.state):
             state, problem = said.state, said.problem
         elif has_moved or update.state == OFFLINE or (update.state == UNABLE and not said.unable):
@@ -208,7 +209,7 @@ def _next_states(state: str) -> Sequence[str]:
     if state in (FAILED, REFUSED):
         return ()
     if state in (APPLIED, UPDATED):
-        return (FAILED,)
+        return (FAILED, REFUSED)
     early = (WAITING, DOWNLOADING, ON_TRIAL) if state in UNPROVEN else ()
     return [each for each in (*early, APPLIED, REFUSED, FAILED) if each != state]
 
