@@ -13,6 +13,7 @@ import zipfile
 import zlib
 from collections.abc import Collection, Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import IO, Final
 
@@ -77,26 +78,25 @@ def unpack(archive: Path, folder: Path, signers: Collection[str] = (), *, is_zip
 
 
 def _write(entries: Iterator[_Entry], folder: Path) -> None:
-    links, total = {}, 0
+    links, made, total = {}, {folder}, 0
     for name, mode, size, content in entries:
         if not _PATH.fullmatch(name) or (isinstance(content, str) and not _PATH.fullmatch(content)):
             raise BadRelease(f"the archive's entry {name[:80]!r} leads out of its folder")
         if (total := total + max(size, _BLOCK)) > MAX_UNPACKED_BYTES:
             raise BadRelease(f"the archive holds more than {MAX_UNPACKED_BYTES} bytes")
         path = folder / name
-        for parent in reversed(Path(name).parents):
-            (folder / parent).mkdir(0o755, exist_ok=True)
-        if stat.S_ISDIR(mode):
-            path.mkdir(0o755, exist_ok=True)
-        elif isinstance(content, str):
+        for above in reversed(Path(name, "entry" if stat.S_ISDIR(mode) else "").parents):
+            if folder / above not in made:
+                (folder / above).mkdir(0o755, exist_ok=True)
+                made.add(folder / above)
+        if isinstance(content, str):
             links[path] = content
         elif content is not None:
-            with path.open("xb") as file:
-                shutil.copyfileobj(content, file)
+            with open(path, "xb", opener=partial(os.open, mode=0o755 if mode & 0o100 else 0o644)) as file:
+                shutil.copyfileobj(content, file, 2**20)
                 file.flush()
-                path.chmod(0o755 if mode & 0o100 else 0o644)
                 os.fsync(file.fileno())
-        else:
+        elif not stat.S_ISDIR(mode):
             raise BadRelease(f"the archive's entry {name[:80]!r} is not a file, a folder or a symbolic link")
     # Links come last, so that nothing is written through them.
     for path, target in links.items():
@@ -114,4 +114,5 @@ def _zip_entries(path: Path) -> Iterator[_Entry]:
     with zipfile.ZipFile(path) as archive:
         for each in archive.infolist():
             with archive.open(each) as content:
-                yield each.filename, stat.S_IFDIR if each.is_dir() else 0o755, each.file_size, content
+                mode = stat.S_IFDIR if each.is_dir() else 0o755
+                yield each.filename, mode, each.file_size, None if each.is_dir() else content

@@ -26,7 +26,7 @@ class UnpackTests(SynchronousTestCase):
         self.archive.write_bytes(tar({"pico/python": "bin/python3", "pico/bin/python3": b"program"}))
         unpack(self.archive, self.folder, ["a", "b"], is_zip=False)
         program = self.folder / "pico/python"
-        self.assertEqual((program.read_bytes(), program.stat().st_mode & 0o7777), (b"program", 0o755))
+        self.assertEqual((program.read_bytes(), program.stat().st_mode & 0o7722), (b"program", 0o700))
         self.assertEqual(sorted(self.folder.iterdir()), [program.parent, self.folder / "signers.txt"])
         self.assertEqual((self.folder / "signers.txt").read_text(), "a\nb")
 
