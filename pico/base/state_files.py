@@ -326,7 +326,7 @@ def try_lock(path: Path) -> int | None:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError as error:
         os.close(descriptor)
-        if isinstance(error, BlockingIOError | PermissionError):
+        if isinstance(error, BlockingIOError | PermissionError) or not error.errno:  # Wine sets no error number.
             return None
         raise
     return descriptor
