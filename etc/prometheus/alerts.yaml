@@ -168,6 +168,18 @@ groups:
             {{ $labels.instance }} has reached a connection limit and refuses {{ $value | humanize }} connections per
             second.
           runbook_url: https://pico.example/howto/alerts.html#picoconnectionsrefused
+      - alert: PicoNodeOverloaded
+        expr: >-
+          rate(pico_connections_shed_total[2m]) > 1
+          or sum without (status, reason) (rate(pico_upstreams_refused_total{reason="full", status="503"}[2m])) > 0
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is overloaded"
+          description: >-
+            {{ $labels.instance }} is too busy or too full for {{ $value | humanize }} new connections per second.
+          runbook_url: https://pico.example/howto/alerts.html#piconodeoverloaded
 
   - name: pico-endpoints
     rules:

@@ -181,6 +181,23 @@ tests:
           - labels: 'ALERTS{alertname="PicoConnectionsRefused", alertstate="firing", severity="warning", job="pico", instance="a"}'
             value: 1
 
+  - name: PicoNodeOverloaded
+    interval: 30s
+    input_series:
+      - {series: 'pico_connections_shed_total{job="pico", instance="a"}', values: "0+900x30"}
+      - {series: 'pico_upstreams_refused_total{job="pico", instance="b", status="503", reason="full"}', values: "0+1x30"}
+      # A short burst, and the limit of a tenant.
+      - {series: 'pico_connections_shed_total{job="pico", instance="c"}', values: "0x4 5000x26"}
+      - {series: 'pico_upstreams_refused_total{job="pico", instance="c", status="429", reason="full"}', values: "0+1x30"}
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 6m
+        exp_samples:
+          - labels: 'ALERTS{alertname="PicoNodeOverloaded", alertstate="firing", severity="warning", job="pico", instance="a"}'
+            value: 1
+          - labels: 'ALERTS{alertname="PicoNodeOverloaded", alertstate="firing", severity="warning", job="pico", instance="b"}'
+            value: 1
+
   - name: PicoEndpointWithoutTunnel
     interval: 30s
     input_series:

@@ -266,7 +266,7 @@ class DirectPort(tcp.Port):
             _log.failure("accepting a client failed")  # The reactor would close the port.
 
     def _accept(self, handshakes: HandshakeQueue) -> None:
-        for _ in range(min(_MAX_ACCEPTS, handshakes.room)):
+        for _ in range(_MAX_ACCEPTS):
             try:
                 accepted, peer = self.socket.accept()
             except BlockingIOError:
@@ -280,9 +280,12 @@ class DirectPort(tcp.Port):
             else:
                 accepted.setblocking(False)
                 name, self._waiting[accepted] = server_name_of(accepted), peer
-                handshakes.add(
-                    (self, name), partial(self._connect_waiting, accepted, handshakes, name), has_begun=False
-                )
+                begin = partial(self._connect_waiting, accepted, handshakes, name)
+                handshakes.add_socket((self, name), accepted.fileno(), begin, partial(self._shed, accepted))
+
+    def _shed(self, accepted: socket.socket) -> None:
+        if self._waiting.pop(accepted, None) is not None:
+            accepted.close()
 
     def _connect_waiting(self, accepted: socket.socket, handshakes: HandshakeQueue, name: str = "") -> None:
         peer = self._waiting.pop(accepted, None)
@@ -290,6 +293,7 @@ class DirectPort(tcp.Port):
             return
         if has_given_up(accepted):
             accepted.close()
+            handshakes.count_shed()
         else:
             self._connect(accepted, peer, handshakes, name)
 

@@ -21,7 +21,7 @@ from twisted.internet import epollreactor
 from twisted.internet.main import installReactor
 from twisted.logger import Logger
 
-from pico.net.handshakes import MAX_WAITING, HandshakeQueue
+from pico.net.handshakes import HandshakeQueue
 from pico.net.kept_ports import KeptPorts
 
 assert sys.platform == "linux"
@@ -48,8 +48,7 @@ class ShortEPollReactor(epollreactor.EPollReactor):
     def __init__(self) -> None:
         self._turn_ends: list[Callable[[], None]] = []
         epollreactor.EPollReactor.__init__(self)
-        # Waiting sockets do not count against any port's limit, so they must leave file descriptors for the rest.
-        self.handshakes = HandshakeQueue(self, min(MAX_WAITING, resource.getrlimit(resource.RLIMIT_NOFILE)[1] // 2))
+        self.handshakes = HandshakeQueue(self, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
 
     def call_at_turn_end(self, call: Callable[[], None]) -> None:
         """Run ``call`` once, at the end of this reactor iteration."""

@@ -371,7 +371,7 @@ class DirectServer(DirectConnection, tcp.Server):
             return False
         self.stopReading()
         self._is_queued = True
-        self._handshakes.add(self._group, self._read_queued, has_begun=True)
+        self._handshakes.add(self._group, self._read_queued)
         return True
 
     def _read_queued(self) -> None:

@@ -14,6 +14,7 @@ from pico.net.handshakes import HANDSHAKE_READS, LONG_TURN, LONG_WAIT, MAX_SHARE
 from pico.net.ports import listen_tcp
 from pico.net.reactor import ShortEPollReactor
 from pico.net.transport import end_handshake
+from tests.log_events import keep_log_events
 
 #: The seconds that each read takes, so that three of them use up the share of a turn.
 COST = SHARE * 0.4
@@ -82,15 +83,19 @@ class HandshakeTests(SynchronousTestCase):
         self.assertEqual(sorted(map(int, self.reads)), list(range(100)))
         self.assertLess(self.reads.index(b"10"), self.reads.index(b"90"))
 
-    def test_newest_client_goes_first_after_a_long_wait_but_not_forever(self):
-        for number in range(200):
-            self.connect(b"%d" % number)
+    def test_newest_client_goes_first_after_a_long_wait_and_the_oldest_is_shed(self):
+        log = keep_log_events(self)
+        clients = [self.connect(b"%d" % number) for number in range(200)]
         self.turn()
-        for seconds, served, waiting in ((LONG_WAIT + 1, b"199", b"20"), (MAX_WAIT, b"20", b"100")):
-            self.now += seconds
-            self.turn(15)
-            self.assertIn(served, self.reads)
-            self.assertNotIn(waiting, self.reads)
+        self.now += LONG_WAIT + 1
+        self.turn(15)
+        self.assertEqual((b"199" in self.reads, b"20" in self.reads), (True, False))
+        self.now += MAX_WAIT
+        self.turn(15)
+        queue = self.reactor.handshakes
+        self.assertEqual((queue.waiting, queue.shed + len(self.reads)), (0, 200))
+        self.assertRaises(ConnectionResetError, clients[20].recv, 1)
+        self.assertEqual(len([each for each in log.events if "overloaded" in each["log_format"]]), 1)
 
     def test_few_clients_in_each_turn_never_wait(self):
         for turn in range(1, 20):
@@ -159,19 +164,24 @@ class HandshakeTests(SynchronousTestCase):
         self.turn(20)
         self.assertEqual((len(self.connections), len(self.reads)), (20, 20))
 
-    def test_clients_beyond_the_limit_wait_in_the_backlog(self):
-        self.reactor.handshakes = handshakes = HandshakeQueue(self.reactor, 15)
-        for _ in range(50):
-            self.connect(b"x")
-        self.turn(3)
-        self.assertEqual(handshakes.room, 0)
-        self.turn(60)
-        self.assertEqual((len(self.reads), handshakes.room), (50, 15))
+    def test_largest_crowd_is_shed_when_there_is_no_room_and_other_ports_still_accept(self):
+        for limits in ({"max_waiting": 50}, {"max_files": 1}):
+            self.reactor.handshakes = queue = HandshakeQueue(self.reactor, **limits)
+            self.reads.clear()
+            for _ in range(150):
+                self.connect(b"x")
+            self.turn()
+            self.connect(b"probe", self.listen())
+            self.turn(6)
+            self.assertLessEqual(queue.waiting, 50)
+            self.assertIn(b"probe", self.reads)
+            self.turn(60)
+            self.assertEqual((len(self.reads) + queue.shed, queue.waiting, queue.shed > 50), (151, 0, True))
 
     def test_share_grows_with_the_rest_of_the_turn_up_to_a_limit(self):
         for _ in range(100):
             self.connect(b"x")
         self.turn()
-        for rest, share in ((0.04, 0.02), (10, MAX_SHARE)):
+        for rest, share in ((0.04, 0.02), (1, MAX_SHARE)):
             self.now += rest
             self.assertApproximates(self.turn(), share, 1.1 * COST)

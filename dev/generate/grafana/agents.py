@@ -195,6 +195,12 @@ _AT_NODES = (
         unit="ops",
     ),
     lines(
+        "New connections that wait, and that are shed",
+        "By node. A node sheds the connections that it cannot serve within ten seconds, and their clients try again.",
+        ("sum by (instance) (pico_connections_waiting)", "{{instance}} waiting"),
+        ("sum by (instance) (rate(pico_connections_shed_total[$__rate_interval]))", "{{instance}} shed per second"),
+    ),
+    lines(
         "Requests to join the fleet and to renew tokens",
         "By status. 429 is a limit, 503 a problem of the database, and 410 a removed agent that still runs.",
         ("sum by (route, status) (rate(pico_fleet_requests_total[$__rate_interval]))", "{{route}} {{status}}"),
