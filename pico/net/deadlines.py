@@ -76,7 +76,7 @@ class Deadlines:
         self.clock = clock
         self.turn = Turn(clock)
         self._seconds = clock.seconds
-        self._resolution = resolution
+        self.resolution = resolution
         #: Bucket n holds deadlines that are due after (n - 1) resolutions and by n.
         self._buckets: dict[int, dict[Deadline, None]] = {}
         #: A heap of all bucket numbers.
@@ -123,14 +123,14 @@ class Deadlines:
         if deadline._bucket is not None:
             del deadline._bucket[deadline]
         # A callback may set its own deadline to this moment, after rounding. Without this limit, it would run forever.
-        number = max(ceil(due / self._resolution), self._last + 1)
+        number = max(ceil(due / self.resolution), self._last + 1)
         bucket = self._buckets.get(number)
         if bucket is None:
             bucket = self._buckets[number] = {}
             heappush(self._order, number)
         bucket[deadline] = None
         deadline._bucket = bucket
-        deadline._floor = (number - 1) * self._resolution
+        deadline._floor = (number - 1) * self.resolution
         if number < self._next:
             self._schedule()
 
@@ -151,7 +151,7 @@ class Deadlines:
             del self._buckets[heappop(self._order)]
         if self._order:
             self._next = float(self._order[0])
-            delay = self._next * self._resolution - self._seconds()
+            delay = self._next * self.resolution - self._seconds()
             self._timer = self.clock.callLater(max(0.0, delay), self._run)
 
     def _run(self) -> None:
@@ -167,7 +167,7 @@ class Deadlines:
             if due == inf:
                 continue
             # Compare bucket numbers, because rounding may put times on the wrong side.
-            if ceil(due / self._resolution) > number:
+            if ceil(due / self.resolution) > number:
                 self._put(deadline, due)
                 continue
             try:

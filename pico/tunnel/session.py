@@ -28,6 +28,7 @@ from zope.interface import classImplements
 from pico.errors import TunnelBusy, TunnelError
 from pico.net.addresses import format_address
 from pico.net.congestion import round_trip_of
+from pico.net.deadlines import Deadlines
 from pico.net.http.transport import JOINED
 from pico.net.transport import StreamTransport, socket_of
 from pico.net.turn import Turn
@@ -53,6 +54,9 @@ STALL: Final = 1.0
 
 #: Seconds between two calls of :meth:`TunnelSession.is_stalled`.
 STALL_CHECK_INTERVAL: Final = 0.5
+
+#: The resolution of the timer of a session that shares no timer wheel, in seconds. A power of two avoids rounding.
+_EXACT: Final = 2**-20
 
 #: Seconds between two checks of streams that the peer keeps waiting.
 _CHECK_INTERVAL: Final = 1.0
@@ -145,20 +149,26 @@ class TunnelSession(StreamHost):
         on_going_away: Callable[[], None],
         on_closed: Callable[[Failure], None],
         on_room: Callable[[], None] | None = None,
+        timers: Deadlines | None = None,
     ) -> None:
         """:param on_stream: attaches a protocol to each stream of the peer, or aborts it; ``None`` refuses all.
         :param on_going_away: called once, when the peer accepts no new streams.
         :param on_closed: called once, when the carrier is lost, before the streams are told, so that their requests
             are not sent over this session again.
         :param on_room: called when streams can be opened again after ``TunnelBusy``.
+        :param timers: a timer wheel that many sessions share. Their pings are then sent in batches, which costs much
+            less. By default, the session's timer is exact.
         """
+        timers = timers or Deadlines(clock, _EXACT)
+        # The wheel may be late for both the ping and its timeout.
+        interval = max(settings.keepalive_interval - 2 * timers.resolution, settings.keepalive_interval / 2)
         self._carrier: StreamTransport | None = None
         self._clock = clock
         self._close_code = 0
         #: When to abort the carrier if it has not closed.
         self._close_deadline = inf
         self._core = YamuxSession(role, settings.limits, pacing=settings.pacing)
-        self._keepalive = KeepAlive(settings.keepalive_interval, settings.keepalive_timeout)
+        self._keepalive = KeepAlive(interval, settings.keepalive_timeout)
         self._on_closed = on_closed
         self._on_going_away = on_going_away
         self._on_room = on_room
@@ -168,7 +178,7 @@ class TunnelSession(StreamHost):
         self._phase = Phase.NEW
         self._reason: Failure | None = None
         self._settings = settings
-        self._timer: IDelayedCall | None = None
+        self._timer = timers.watch(self._timed)
         self._timer_at = inf
         self._turn = turn
         #: Whether ``TunnelBusy`` was raised and ``on_room`` has not been called since.
@@ -346,10 +356,10 @@ class TunnelSession(StreamHost):
         if self._phase is Phase.CLOSED:
             return
         self._phase = Phase.CLOSED
-        for timer in (self._timer, self._pace_timer):
-            if timer is not None:
-                timer.cancel()
-        self._timer = self._pace_timer = None
+        self._timer.cancel()
+        if self._pace_timer is not None:
+            self._pace_timer.cancel()
+            self._pace_timer = None
         self._notify(lambda: self._on_closed(self._reason or reason))
         self._lose_streams()
         self._core.receive_eof()
@@ -560,11 +570,7 @@ class TunnelSession(StreamHost):
         if deadline >= self._timer_at or self._phase is Phase.CLOSED:
             return
         self._timer_at = deadline
-        delay = max(0.0, deadline - self._clock.seconds())
-        if self._timer is None:
-            self._timer = self._clock.callLater(delay, self._timed)
-        else:
-            self._timer.reset(delay)
+        self._timer.set(max(_EXACT, deadline - self._clock.seconds()))
 
     def _recent_round_trip(self) -> float:
         """Return how long a round trip has recently taken. The kernel measures more often than pings do, but it does
@@ -574,7 +580,6 @@ class TunnelSession(StreamHost):
         return max(self._core.latest_rtt, round_trip_of(socket_of(below)))
 
     def _timed(self) -> None:
-        self._timer = None
         self._timer_at = inf
         self.now = now = self._clock.seconds()
         if now >= self._close_deadline:

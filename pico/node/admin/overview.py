@@ -6,6 +6,8 @@ Every node knows by gossip which nodes and tunnels exist. All other information 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import cached_property
+from itertools import islice
 
 import attrs
 import msgspec
@@ -16,6 +18,9 @@ from pico.node.interfaces import NodeStatus
 
 #: The maximum number of problems that are listed of each kind: certificates, services and failing endpoints.
 _MAX_PROBLEMS = 10
+
+#: The number of endpoints from which idle endpoints get no row of their own.
+MAX_ROWS = 5000
 
 #: An endpoint is listed as a problem if, in the last ``_RECENT`` minutes, at least the fraction ``_FAILING`` of its
 #: requests and at least ``_MIN_ERRORS`` requests failed.
@@ -190,6 +195,8 @@ class Overview:
 
     :ivar node: the ID of the node that serves the dashboard.
     :ivar now: when the overview was created, in seconds since the epoch.
+    :ivar unlisted: the idle endpoints beyond :data:`MAX_ROWS`, which only a search shows. It has each node's ID and the
+        number of the node's tunnels for each endpoint.
     :ivar fleet_problems: the problems of the agents that have joined the fleet.
     """
 
@@ -203,6 +210,22 @@ class Overview:
     requests: Sequence[int]
     errors: Sequence[int]
     fleet_problems: Sequence[Problem] = ()
+    unlisted: Mapping[str, Mapping[str, int]] = attrs.field(factory=dict)
+
+    @cached_property
+    def unlisted_totals(self) -> tuple[int, int]:
+        """The numbers of the endpoints and of the tunnels in ``unlisted``."""
+        parts = self.unlisted.values()
+        return len(set().union(*parts)), sum(sum(each.values()) for each in parts)
+
+    def search(self, text: str) -> list[EndpointRow]:
+        """Return the endpoints whose name contains a lowercase text."""
+        found: dict[str, dict[str, int]] = {}
+        for node, endpoints in self.unlisted.items() if text else ():
+            for name in islice((name for name in endpoints if text in name.lower()), MAX_ROWS - len(found)):
+                found.setdefault(name, {})[node] = endpoints[name]
+        listed = [row for row in self.endpoints if text in row.name.lower()]
+        return [*listed, *(EndpointRow(name, nodes, ()) for name, nodes in found.items())]
 
 
 def attention(overview: Overview) -> Sequence[Problem]:
@@ -292,6 +315,7 @@ def combine(
     last_errors = sorted(
         (each for report in found.values() for each in report.last_errors), key=lambda each: -each.time
     )
+    endpoints, unlisted = _endpoints(nodes, found, silent, now, f"{tenant}/" if tenant else "")
     return Overview(
         node=own,
         now=now,
@@ -309,7 +333,8 @@ def combine(
             _node(node, reports.get(node.id, ""), silent.get(node.id), now)
             for node in sorted(nodes, key=lambda node: node.id)
         ],
-        endpoints=_endpoints(nodes, found, silent, now, f"{tenant}/" if tenant else ""),
+        endpoints=endpoints,
+        unlisted=unlisted,
         certificates=_certificates(found.values()),
         last_errors=last_errors[:MAX_SHOWN],
         requests=requests[-MAX_INTERVALS:],
@@ -343,20 +368,27 @@ def _minutes(intervals: Sequence[int]) -> Sequence[int]:
 
 def _endpoints(
     nodes: Sequence[NodeStatus], reports: Mapping[str, Report], silent: Mapping[str, float], now: float, prefix: str
-) -> Sequence[EndpointRow]:
-    served: dict[str, dict[str, int]] = {}
-    #: For each endpoint of an unresponsive node, the seconds since that node last responded.
-    lost: dict[str, float] = {}
-    for node in nodes:
-        for name, tunnels in node.endpoints.items():
-            if tunnels and name.startswith(prefix):
-                if node.status in ("active", "leaving"):
-                    served.setdefault(name, {})[node.id] = tunnels
-                elif node.id in silent:
-                    lost[name] = silent[node.id]
+) -> tuple[Sequence[EndpointRow], Mapping[str, Mapping[str, int]]]:
+    """Return :attr:`Overview.endpoints` and :attr:`Overview.unlisted`."""
     down: dict[str, list[DownService]] = {}
     for service in (each for report in reports.values() for each in report.down):
         down.setdefault(service.endpoint, []).append(service)
+    tunnels = {node.id: _of_tenant(node.endpoints, prefix) for node in nodes}
+    listed = set(down).union(*(report.endpoints for report in reports.values()))
+    for endpoints in tunnels.values():
+        listed.update(islice(endpoints, max(0, MAX_ROWS - len(listed))))
+    served: dict[str, dict[str, int]] = {}
+    unlisted: dict[str, Mapping[str, int]] = {}
+    #: For each endpoint of an unresponsive node, the seconds since that node last responded.
+    lost: dict[str, float] = {}
+    for node in nodes:
+        own = {name: tunnels[node.id].pop(name) for name in sorted(listed & tunnels[node.id].keys())}
+        if node.status in ("active", "leaving"):
+            unlisted[node.id] = tunnels[node.id]
+            for name in filter(own.get, own):
+                served.setdefault(name, {})[node.id] = own[name]
+        elif node.id in silent:
+            lost |= dict.fromkeys(filter(own.get, own), silent[node.id])
     traffic: dict[str, list[EndpointTraffic]] = {name: [] for name in (*served, *down, *lost)}
     for report in reports.values():
         for name, each in report.endpoints.items():
@@ -377,7 +409,13 @@ def _endpoints(
                     speeds=[each for report in reports.values() for each in report.speeds.get(name, ())],
                 )
             )
-    return rows
+    return rows, {node: endpoints for node, endpoints in unlisted.items() if endpoints}
+
+
+def _of_tenant(endpoints: Mapping[str, int], prefix: str) -> dict[str, int]:
+    if not prefix:
+        return dict(endpoints.items())
+    return {name: count for name, count in endpoints.items() if name.startswith(prefix)}
 
 
 def _agents(name: str, tunnels: Mapping[str, int], reports: Mapping[str, Report]) -> frozenset[str] | None:

@@ -198,8 +198,8 @@ def _state(overview: Overview, found: Sequence[Problem]) -> str:
         counted = sum(requests), sum(errors)
     totals = {
         "Nodes": (f"{active} of {len(present)}" if active < len(present) else f"{active}") if present else "",
-        "Endpoints": f"{len(served):,}",
-        **_agent_total(served),
+        "Endpoints": f"{len(served) + overview.unlisted_totals[0]:,}",
+        **_agent_total(served, overview.unlisted_totals[1]),
         "Requests": _rate(overview.requests[-1] / INTERVAL if overview.requests else sum(row.rate for row in served)),
         "Errors": _percent(share(*counted)),
     }
@@ -224,10 +224,10 @@ def _advice(problem: Problem) -> str:
     return f'<a href="{escape(path)}">{escape(text)}</a>'
 
 
-def _agent_total(served: Sequence[EndpointRow]) -> Mapping[str, str]:
+def _agent_total(served: Sequence[EndpointRow], unlisted: int) -> Mapping[str, str]:
     """Count the agents, each once however many endpoints it serves, or the tunnels if some agents are unknown."""
-    if any(row.agents is None for row in served):
-        return {"Tunnels": f"{sum(row.tunnels for row in served):,}"}
+    if unlisted or any(row.agents is None for row in served):
+        return {"Tunnels": f"{sum(row.tunnels for row in served) + unlisted:,}"}
     return {"Agents": f"{len({agent for row in served for agent in row.agents or ()}):,}"}
 
 
@@ -400,7 +400,7 @@ def _certificate(certificate: Certificate) -> str:
 def _list(overview: Overview, frame: Frame, selection: Selection) -> str:
     text = selection.text.lower()
     found = sorted(
-        (row for row in overview.endpoints if text in row.name.lower()),
+        overview.search(text),
         key=_SORTS[selection.sort][1],  # type: ignore[arg-type]  # each returns values of one type
     )
     start = selection.start if selection.start < len(found) else 0
@@ -423,6 +423,8 @@ def _list(overview: Overview, frame: Frame, selection: Selection) -> str:
     if not shown:
         none = f"No endpoint has “{escape(selection.text)}” in its name." if text else _NO_ENDPOINTS
         table = f'<p class="none dim">{none}</p>'
+    if overview.unlisted and not text:
+        table += f'<p class="none dim">Search to find the other {overview.unlisted_totals[0]:,} idle endpoints.</p>'
     return (
         f'<section id="list" aria-labelledby="endpoints"><header><h2 id="endpoints">Endpoints</h2>'
         f'<form class="search" role="search"><label class="vh" for="q">Search endpoints</label>{sort}'

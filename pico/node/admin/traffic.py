@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from array import array
 from collections import deque
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
+from itertools import islice
 
 import msgspec
 
@@ -72,7 +73,7 @@ class _History:
     length.
     """
 
-    __slots__ = ("errors", "minute", "offline_since", "rate", "requests", "served")
+    __slots__ = ("errors", "minute", "offline_since", "rate", "requests")
 
     def __init__(self, minute: int) -> None:
         self.errors = array("I")
@@ -80,8 +81,6 @@ class _History:
         self.offline_since = 0.0
         self.rate = 0.0
         self.requests = array("I", [0]) * MINUTES
-        #: Whether the endpoint had a tunnel at the last sample.
-        self.served = False
 
     def move_to(self, minute: int) -> None:
         for past in range(self.minute + 1, min(minute, self.minute + MINUTES) + 1):
@@ -95,7 +94,8 @@ class _History:
             self.errors = array("I", [0]) * MINUTES
         self.errors[self.minute % MINUTES] += 1
 
-    def report(self) -> EndpointTraffic:
+    def report(self, minute: int) -> EndpointTraffic:
+        self.move_to(minute)
         first = (self.minute + 1) % MINUTES
         requests, errors = ([*each[first:], *each[:first]] for each in (self.requests, self.errors))
         return EndpointTraffic(
@@ -115,13 +115,17 @@ class Traffic:
         self._endpoints: FairTable[EndpointKey, _History] = FairTable()
         self._errors: FairTable[int, tuple[EndpointKey, FailedRequest]] = FairTable()
         self._recorded = 0
+        #: The minute of the last sample, the endpoints that had a tunnel then, and those that had requests.
+        self._minute = 0
+        self._served: Set[EndpointKey] = frozenset()
+        self._active: Iterable[EndpointKey] = ()
         self._totals = (0, 0)
 
     def sample(
         self,
         now: float,
         upstreams: Iterable[tuple[object, EndpointKey, int]],
-        served: Collection[EndpointKey],
+        served: Set[EndpointKey],
         totals: tuple[int, int],
     ) -> None:
         """Record a sample of the request counters. Call this every :data:`INTERVAL` seconds.
@@ -133,29 +137,28 @@ class Traffic:
         """
         self.intervals.append((totals[0] - self._totals[0], totals[1] - self._totals[1]))
         self._totals = totals
-        minute, counted, sent = int(now // 60), {}, dict.fromkeys(served, 0)
+        self._minute, counted, sent = int(now // 60), {}, dict.fromkeys(self._active, 0)
         for upstream, key, requests in upstreams:
             counted[upstream] = requests
-            sent[key] = sent.get(key, 0) + requests - self._before.get(upstream, 0)
-        self._before = counted
-        for key in sent:
-            if key not in self._endpoints:
-                self._add(key, minute)
-        for key, history in self._endpoints.items():
-            requests = sent.get(key, 0)
-            history.move_to(minute)
-            history.requests[minute % MINUTES] += requests
+            if new := requests - self._before.get(upstream, 0):
+                sent[key] = sent.get(key, 0) + new
+        self._before, self._active = counted, [key for key, requests in sent.items() if requests]
+        # Only endpoints for which something has happened are touched, because most of a large fleet is idle.
+        for key, requests in sent.items():
+            history = self._history(key)
+            history.requests[self._minute % MINUTES] += requests
             history.rate = requests / INTERVAL
-            if key in served:
-                history.offline_since, history.served = 0.0, True
-            elif history.served:
-                history.offline_since, history.served = now, False
+        for key in islice(self._served - served, MAX_ENDPOINTS):
+            self._history(key).offline_since = now
+        for key in served - self._served:
+            if key in self._endpoints:
+                self._endpoints[key].offline_since = 0.0
+        self._served = served
 
     def failed(self, key: EndpointKey, request: FailedRequest) -> None:
         """Record a failed request. Do not call this for unknown endpoints, whose names a client may have invented."""
-        history = self._endpoints.get(key) or self._add(key, int(request.time // 60))
-        history.move_to(int(request.time // 60))
-        history.failed()
+        self._minute = max(self._minute, int(request.time // 60))
+        self._history(key).failed()
         if len(self._errors) >= MAX_ERRORS:
             self._errors.pop(self._errors.oldest(self._errors.displaced_by(key.tenant)))
         self._recorded += 1
@@ -163,15 +166,17 @@ class Traffic:
 
     def __contains__(self, key: EndpointKey) -> bool:
         """Whether the node remembers an endpoint."""
-        return key in self._endpoints
+        return key in self._endpoints or key in self._served
 
     def endpoints(self, tenant: str = "") -> Mapping[str, EndpointTraffic]:
-        """Return the recent traffic of each endpoint, by its name.
+        """Return the recent traffic of each endpoint that has had a request or lost its tunnels, by its name.
 
         :param tenant: the tenant whose endpoints to return; empty for all tenants.
         """
         return {
-            key.name: history.report() for key, history in self._endpoints.items() if not tenant or key.tenant == tenant
+            key.name: history.report(self._minute)
+            for key, history in self._endpoints.items()
+            if not tenant or key.tenant == tenant
         }
 
     def errors(self, tenant: str = "") -> Sequence[FailedRequest]:
@@ -179,9 +184,12 @@ class Traffic:
         found = [request for key, request in self._errors.values() if not tenant or key.tenant == tenant]
         return found[: -MAX_SHOWN - 1 : -1]
 
-    def _add(self, key: EndpointKey, minute: int) -> _History:
-        if len(self._endpoints) >= MAX_ENDPOINTS:
-            self._endpoints.pop(self._endpoints.oldest(self._endpoints.displaced_by(key.tenant)))
-        history = _History(minute)
-        self._endpoints.put(key.tenant, key, history)
+    def _history(self, key: EndpointKey) -> _History:
+        history = self._endpoints.get(key)
+        if history is None:
+            if len(self._endpoints) >= MAX_ENDPOINTS:
+                self._endpoints.pop(self._endpoints.oldest(self._endpoints.displaced_by(key.tenant)))
+            history = _History(self._minute)
+            self._endpoints.put(key.tenant, key, history)
+        history.move_to(self._minute)
         return history

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Mapping
 
 import attrs
 
@@ -62,6 +62,8 @@ class LocalState:
         self._served: dict[EndpointKey, Served] = {}
         #: Endpoints that are still to be sampled in this round.
         self._to_sample: list[EndpointKey] = []
+        #: The endpoints whose published load is not 0.
+        self._loaded: dict[EndpointKey, None] = {}
         self._changes: dict[bytes, bytes | None] = {}
 
     @property
@@ -97,12 +99,15 @@ class LocalState:
         """
         self._changes.update(write_fact(key, period, stored))
 
-    def sample_loads(self, load_of: Callable[[EndpointKey], int]) -> None:
+    def sample_loads(self, loads: Mapping[EndpointKey, int]) -> None:
         """Publish changed loads for the next batch of endpoints, and retry the batch's unpublished endpoints. Call this
         method every :data:`LOAD_SAMPLE_INTERVAL` seconds.
+
+        :param loads: the load of each endpoint that has any. Idle endpoints cost nothing here.
         """
         if not self._to_sample:
-            self._to_sample = list(self._served)
+            unpublished = [key for key in self._served if key not in self._published] if self.left_out else []
+            self._to_sample = list(dict.fromkeys([*unpublished, *self._loaded, *loads]))
         told = 0
         for _ in range(min(MAX_SAMPLED, len(self._to_sample))):
             if told >= MAX_LOAD_UPDATES:
@@ -112,7 +117,7 @@ class LocalState:
             if served is None:
                 told += key in self._served and self._publish(key, self._served[key])
                 continue
-            load = round_load(load_of(key), served.load)
+            load = round_load(loads.get(key, 0), served.load)
             if load != served.load:
                 told += 1
                 self._set(key, attrs.evolve(served, load=load))
@@ -140,8 +145,13 @@ class LocalState:
 
     def _withdraw(self, key: EndpointKey) -> None:
         if self._published.pop(key) is not None:
+            self._loaded.pop(key, None)
             self._changes[write_key(key)] = None
 
     def _set(self, key: EndpointKey, served: Served) -> None:
         self._published.put(key.tenant, key, served)
+        if served.load:
+            self._loaded[key] = None
+        else:
+            self._loaded.pop(key, None)
         self._changes[write_key(key)] = write_served(served)

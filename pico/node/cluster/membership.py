@@ -9,7 +9,7 @@ first node if all seeds are the node itself or machines on which no node runs.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import Protocol
 
@@ -119,14 +119,14 @@ class Membership:
         dialer: NodeDialer,
         *,
         table: MemberTable,
-        load_of: Callable[[EndpointKey], int],
+        loads: Callable[[], Mapping[EndpointKey, int]],
         reactor: object,
         random: Random,
         remotes: Remotes,
         on_changes: Callable[[EndpointChanges], object] = lambda _: None,
     ) -> None:
         """:param dialer: connects to other nodes, and holds this node's credentials.
-        :param load_of: returns the load of an endpoint's tunnels on this node.
+        :param loads: returns the load of each endpoint whose tunnels on this node have any.
         :param reactor: provides UDP, the clock and name resolution.
         :param random: the source of randomness, which must be unpredictable.
         :raises ConfigError: the node's ID is too long, or a setting cannot be used.
@@ -150,7 +150,7 @@ class Membership:
         self._credentials = dialer.credentials
         self.table = table
         self.local_state = LocalState()
-        self._load_of = load_of
+        self._loads = loads
         self._reactor = reactor
         self._clock = clock = IReactorTime(reactor)
         self._turn = Turn(clock)
@@ -437,7 +437,7 @@ class Membership:
     # Publishing
 
     def _tick(self) -> None:
-        self.local_state.sample_loads(self._load_of)
+        self.local_state.sample_loads(self._loads())
         self._flush()
         if not self.gossip.member.peers.up:
             self.push_pulls.try_seed()

@@ -34,6 +34,9 @@ MAX_FRAME = 65_536
 #: Maximum bytes of the frames that are sent.
 _FRAME = 32_768
 
+#: The fewest bytes in one read or write that count as progress.
+_PROGRESS = 16_384
+
 
 class _Phase(enum.IntEnum):
     DIGESTS = 0
@@ -161,12 +164,13 @@ class PushPullProtocol(Protocol):
     def __init__(
         self, member: Member, clock: IReactorTime, on_events: Callable[[list[Event]], None], timeout: float
     ) -> None:
-        """:param timeout: seconds after which the connection is aborted."""
+        """:param timeout: seconds without real progress after which the connection is aborted."""
         self._push_pull = PushPull(member)
         self._clock = clock
         self._on_events = on_events
         self._timeout = timeout
         self._timer: IDelayedCall | None = None
+        self._more: IDelayedCall | None = None
         self._paused = False
         self.done: Deferred[None] = Deferred(lambda _: self._abort())
 
@@ -177,11 +181,14 @@ class PushPullProtocol(Protocol):
 
     def dataReceived(self, data: bytes) -> None:
         self._on_events(self._push_pull.receive_data(data, self._clock.seconds()))
+        if len(data) >= _PROGRESS:
+            self._made_progress()
         self._send()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        if self._timer is not None and self._timer.active():
-            self._timer.cancel()
+        for timer in (self._timer, self._more):
+            if timer is not None and timer.active():
+                timer.cancel()
         self._push_pull.receive_eof()
         if self.done.called:
             return
@@ -202,14 +209,25 @@ class PushPullProtocol(Protocol):
 
     def _send(self) -> None:
         transport = cast(ITransport, self.transport)
-        while not self._paused and (data := self._push_pull.data_to_send()):
+        if self._more is not None and self._more.active():
+            return
+        if not self._paused and (data := self._push_pull.data_to_send()):
             transport.write(data)
+            if len(data) >= _PROGRESS:
+                self._made_progress()
+            # The rest waits for the next turn, because the state of a large cluster takes seconds to encode.
+            self._more = self._clock.callLater(0, self._send)
+            return
         if self._push_pull.error is not None:
             self._abort()
         elif self._push_pull.done:
             # A paused producer would keep the connection open.
             cast(IConsumer, self.transport).unregisterProducer()
             transport.loseConnection()
+
+    def _made_progress(self) -> None:
+        if self._timer is not None and self._timer.active():
+            self._timer.reset(self._timeout)
 
     def _abort(self) -> None:
         self._paused = True

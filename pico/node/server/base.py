@@ -5,7 +5,8 @@ from __future__ import annotations
 import random
 import socket
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, ItemsView, Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import Generic, ParamSpec
 
 from twisted.internet.interfaces import IReactorTCP, IReactorTime
@@ -18,11 +19,12 @@ from pico.base.state_files import Saver
 from pico.config.cluster import make_node_id
 from pico.config.server import ServerConfig
 from pico.net.deadlines import Deadlines
+from pico.net.handshakes import HandshakeQueue
 from pico.net.http.headers import REQUEST_ID_LINE
 from pico.net.process import watch_process
 from pico.net.proxied import LoadBalancers
 from pico.node.cluster.member_table import EndpointChanges, Entry, Members, MemberTable, Status
-from pico.node.cluster.published import NodeProperty
+from pico.node.cluster.published import NodeProperty, Served
 from pico.node.facts import Facts
 from pico.node.interfaces import INodeView, NodeStatus
 from pico.node.proxy.domains import Domains
@@ -83,8 +85,8 @@ class NodeView:
         return any(entry.status is Status.ACTIVE for entry in self._others.entries)
 
     def upstream_endpoints(self) -> Mapping[str, int]:
-        counts = self.tunnels_of_other_processes()
-        counts.update(self._tunnels.endpoints())
+        counts = Counter(self._tunnels.endpoints())
+        counts.update(self.tunnels_of_other_processes())
         return {key.name: count for key, count in counts.items()}
 
     def tunnels_of_other_processes(self) -> Counter[EndpointKey]:
@@ -106,13 +108,36 @@ class NodeView:
         return "leaving" if self.leaving else "active"
 
 
+class _TunnelCounts(Mapping[str, int]):
+    """The number of another node's tunnels for each endpoint. Names are copied only for a reader that needs them."""
+
+    def __init__(self, served: Mapping[EndpointKey, Served]) -> None:
+        self._served = served
+
+    def __len__(self) -> int:
+        return len(self._served)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._by_name)
+
+    def __getitem__(self, name: str) -> int:
+        return self._by_name[name]
+
+    def items(self) -> ItemsView[str, int]:
+        return self._by_name.items()
+
+    @cached_property
+    def _by_name(self) -> dict[str, int]:
+        return {key.name: served.tunnels for key, served in self._served.items()}
+
+
 def _status_of(entry: Entry) -> NodeStatus:
     return NodeStatus(
         entry.peer.id,
         entry.status.value,
         entry.properties.get(NodeProperty.PROXY_ADDR, ""),
         entry.properties.get(NodeProperty.ADMIN_ADDR, ""),
-        {key.name: served.tunnels for key, served in entry.served.items()},
+        _TunnelCounts(entry.served),
     )
 
 
@@ -127,6 +152,14 @@ def watch_node(metrics: Metrics, view: INodeView) -> None:
     metrics.gauges("pico_cluster_nodes", "Known nodes, including this one.", ["status"], nodes)
     metrics.gauge("pico_node_leaving", "1 while the node drains, else 0.", lambda: float(bool(view.leaving)))
     metrics.gauge("pico_node_ready", "1 while the node accepts traffic, else 0.", lambda: float(bool(view.ready)))
+
+
+def watch_handshakes(metrics: Metrics, queue: HandshakeQueue) -> None:
+    """Export whether the node keeps up with new connections."""
+    metrics.gauge("pico_connections_waiting", "New connections that wait for their handshake.", lambda: queue.waiting)
+    metrics.counter(
+        "pico_connections_shed", "New connections that the node was too busy to serve in time.", lambda: queue.shed
+    )
 
 
 Arguments = ParamSpec("Arguments")
@@ -201,6 +234,7 @@ class Node:
         self.view = NodeView(self.id, self.registry, self.table)
         watch_node(metrics, self.view)
         watch_process(metrics)
+        watch_handshakes(metrics, getattr(reactor, "handshakes", None) or HandshakeQueue(clock))
 
 
 class Part:

@@ -140,7 +140,7 @@ class Cluster(Part):
             self._config,
             self._dialer,
             table=node.table,
-            load_of=node.registry.load,
+            loads=node.registry.loads,
             reactor=node.reactor,
             random=node.rng,
             remotes=self.remotes,

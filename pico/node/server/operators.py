@@ -47,8 +47,8 @@ from pico.wire.link_handshake import Purpose
 #: The label used to derive dashboard cookie keys from the cluster's secrets, so that every node accepts the cookies.
 _COOKIES = b"pico dashboard 1"
 
-#: The maximum number of tunnels that a report scans for agent IDs and for services that are down.
-_MAX_TUNNELS = 10_000
+#: The maximum number of tunnels whose agent, speed and problem a report has.
+_MAX_TUNNELS = 2000
 
 
 class Operators(Part):
@@ -208,7 +208,7 @@ class Reports:
         """
         node, now, traffic = self._node, self._node.time_of_day(), self._traffic
         endpoints, last_errors = traffic.endpoints(tenant), traffic.errors(tenant)
-        tunnels, _ = self._agents.tunnels(None, 0, _MAX_TUNNELS, TenantId(tenant) if tenant else None)
+        tunnels = self._agents.notable(tenant, _MAX_TUNNELS)
         down = [DownService(each.key.name, each.name or each.address, each.problem) for each in tunnels if each.problem]
         agents, speeds = _agent_ids(tunnels), _speeds(tunnels)
         if tenant:
@@ -266,12 +266,11 @@ class Reports:
         self._deadline.set(INTERVAL)
         # Requests that other nodes send to a tunnel are counted there.
         registry = self._node.registry
-        served = registry.endpoints()
-        upstreams = chain(*map(registry.tunnels, served), self._cluster.remotes.upstreams)
+        upstreams = chain(registry, self._cluster.remotes.upstreams)
         self._traffic.sample(
             self._node.time_of_day(),
-            ((upstream, upstream.key, upstream.requests) for upstream in upstreams),
-            served,
+            ((upstream, upstream.key, upstream.requests) for upstream in upstreams if upstream.requests),
+            registry.keys(),
             self._clients.metrics.families.sums(),
         )
 

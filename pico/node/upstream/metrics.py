@@ -56,7 +56,7 @@ class Account:
 
     :ivar labels: the values of the labels ``tenant`` and ``endpoint``.
     :ivar owner: whose share of the series the endpoint uses.
-    :ivar tunnels: the number of connected tunnels.
+    :ivar tunnels: the connected tunnels.
     :ivar had_tunnels: whether the endpoint has had a tunnel to this node. If not, only its requests are reported.
     :ivar remotes: the upstreams through which requests are forwarded to other nodes.
     :ivar ended: the totals of the tunnels and remote upstreams that have closed.
@@ -65,7 +65,7 @@ class Account:
 
     labels: tuple[str, str]
     owner: str = ""
-    tunnels: int = 0
+    tunnels: set[TunnelUpstream] = attrs.field(factory=set)
     had_tunnels: bool = False
     remotes: set[RemoteUpstream] = attrs.field(factory=set)
     ended: Sums = attrs.field(factory=Sums)
@@ -147,7 +147,7 @@ class Traffic:
     def opened(self, upstream: TunnelUpstream) -> None:
         self._accepted.value += 1
         account = self._of[upstream] = self._account(upstream.key, upstream.owner)
-        account.tunnels += 1
+        account.tunnels.add(upstream)
         account.had_tunnels = True
         self._unused.pop(upstream.key)
 
@@ -157,7 +157,7 @@ class Traffic:
         self._ended.add(upstream)
         account = self._of.pop(upstream)
         account.ended.add(upstream)
-        account.tunnels -= 1
+        account.tunnels.remove(upstream)
         if not account.tunnels and account is not self._other:
             self._unused.put(account.owner, upstream.key, None)
         account.unused_since = self._clock.seconds()
@@ -220,9 +220,9 @@ class Traffic:
         if not account.tunnels:
             return
         self._other.had_tunnels = True
-        for upstream in [upstream for upstream, each in self._of.items() if each is account]:
+        for upstream in account.tunnels:
             self._of[upstream] = self._other
-            self._other.tunnels += 1
+            self._other.tunnels.add(upstream)
             self._other.ended.add(upstream, -1)
 
     def _forget(self) -> None:
@@ -236,7 +236,7 @@ class Traffic:
         """Return a mapping from tenant and endpoint to the number of tunnels in all processes of this node. Endpoints
         beyond the limit on metric series are counted under a catch-all label.
         """
-        counts = {account.labels: account.tunnels for account in accounts}
+        counts = {account.labels: len(account.tunnels) for account in accounts}
         for key, tunnels in self.of_other_processes().items():
             labels: tuple[str, str] = (key.tenant, key.endpoint)
             if labels not in counts and len(counts) >= self.settings.max_endpoints:

@@ -17,6 +17,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from ipaddress import IPv6Address
+from math import inf
 
 import attrs
 from twisted.internet.defer import Deferred
@@ -101,6 +102,9 @@ MAX_NOTICE = 300
 
 #: Stands for the endpoint of a control tunnel in logs.
 _CONTROL = "(control)"
+
+#: The minimum seconds between two warnings that the node is full.
+_WARNING_INTERVAL = 60.0
 
 _ELSEWHERE = "connect to another node"
 
@@ -234,6 +238,7 @@ class UpstreamPort(Application):
         self.on_grant: Callable[[TunnelUpstream], None] = lambda tunnel: None
         self.observers: list[Callable[[TunnelUpstream], None]] = []
         self._next_number = 1
+        self._next_warning = -inf
         self._refusals = metrics.counters(
             "pico_upstreams_refused",
             "Refused tunnels by HTTP status and reason: malformed, path, authorization, endpoint (not permitted), "
@@ -256,7 +261,7 @@ class UpstreamPort(Application):
         metrics.gauge(
             "pico_upstreams_registered_endpoints",
             "Endpoints with a tunnel to this node.",
-            lambda: len(registry.endpoints()),
+            lambda: len(registry.keys()),
         )
         metrics.gauge(
             "pico_upstreams_down_services",
@@ -408,6 +413,13 @@ class UpstreamPort(Application):
         if key.tenant and key.endpoint:
             self._tenants.check(key, settings.tenants.get(key.tenant, settings.tenant_defaults))
         if len(self._upstreams) + len(self._controls) >= settings.max_tunnels:
+            if self._clock.seconds() >= self._next_warning:
+                self._next_warning = self._clock.seconds() + _WARNING_INTERVAL
+                _log.warn(
+                    "this node is full with {count} tunnels, and tells further agents to connect to another node; add "
+                    "a node, or raise upstream.max_tunnels and the limit on open files",
+                    count=settings.max_tunnels,
+                )
             raise RemoteProtocolError(503, "too many tunnels", _ELSEWHERE)
 
     def use_verifier(self, verifier: IVerifier) -> None:
@@ -493,6 +505,15 @@ class UpstreamPort(Application):
                 found.append(_status_of(upstream, self._authorized.identity_of(upstream), now))
         return found, total
 
+    def notable(self, tenant: str, limit: int) -> Sequence[TunnelStatus]:
+        """Describe some tunnels of a tenant, or of all: those whose service is down first, and unused tunnels last."""
+        own = [each for each in self._upstreams if not tenant or each.key.tenant == tenant]
+        chosen = (
+            sorted(own, key=lambda each: (not each.problem, not each.requests))[:limit] if len(own) > limit else own
+        )
+        now = self._clock.seconds()
+        return [_status_of(each, self._authorized.identity_of(each), now) for each in chosen]
+
     def _accept(
         self,
         server: HTTPServerProtocol,
@@ -519,6 +540,7 @@ class UpstreamPort(Application):
             Role.SERVER,
             clock=self._clock,
             turn=self._turn,
+            timers=self._deadlines,
             settings=settings,
             on_stream=None,
             on_going_away=lambda: self._agent_leaves(upstream),

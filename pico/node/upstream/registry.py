@@ -132,7 +132,7 @@ class Registry:
         self._clock = clock
         self._groups: dict[EndpointKey, _Group] = {}
         self._on_change = on_change
-        self._count = 0
+        self._all: dict[TunnelUpstream, None] = {}
         self.protected: set[EndpointKey] = set()
         self.with_replicas: dict[EndpointKey, int] = {}
         self.guards: Counter[EndpointKey] = Counter()
@@ -141,12 +141,10 @@ class Registry:
         self.on_down: Callable[[EndpointKey, bool], object] = lambda key, down: None
 
     def __len__(self) -> int:
-        return self._count
+        return len(self._all)
 
     def __iter__(self) -> Iterator[TunnelUpstream]:
-        for group in self._groups.values():
-            yield from group.upstreams
-            yield from group.without_rules
+        return iter(self._all)
 
     def add(self, upstream: TunnelUpstream) -> None:
         group = self._groups.get(upstream.key)
@@ -161,7 +159,7 @@ class Registry:
             group.protect()
         if upstream.replica:
             self.with_replicas[upstream.key] = self.with_replicas.get(upstream.key, 0) + 1
-        self._count += 1
+        self._all[upstream] = None
         self._on_change(upstream.key)
 
     def remove(self, upstream: TunnelUpstream) -> None:
@@ -175,7 +173,7 @@ class Registry:
             self.with_replicas[upstream.key] -= 1
             if not self.with_replicas[upstream.key]:
                 del self.with_replicas[upstream.key]
-        self._count -= 1
+        del self._all[upstream]
         self._on_change(upstream.key)
 
     def closed(self, upstream: TunnelUpstream) -> None:
@@ -313,6 +311,14 @@ class Registry:
     def load(self, key: EndpointKey) -> int:
         """Requests and other streams in flight in all tunnels of an endpoint."""
         return sum(upstream.in_flight for upstream in self.tunnels(key))
+
+    def loads(self) -> Mapping[EndpointKey, int]:
+        """Return the :meth:`load` of each endpoint that has any."""
+        return {key: self.load(key) for key in {each.key for each in self._all if each.in_flight}}
+
+    def keys(self) -> set[EndpointKey]:
+        """Return the endpoints that are served, without touching each of them."""
+        return set(self._groups) - {key for key in self.protected if not self.tunnels(key)}
 
     def endpoints(self) -> Mapping[EndpointKey, int]:
         return {key: len(group.upstreams) for key, group in self._groups.items() if group.upstreams}

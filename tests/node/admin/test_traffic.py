@@ -33,7 +33,7 @@ class TrafficTests(SynchronousTestCase):
         self.traffic.sample(
             now,
             ((each, each.key, each.requests) for each in self.upstreams),
-            {E} if self.upstreams else (),
+            {E} if self.upstreams else set(),
             (self.total, 0),
         )
 

@@ -46,7 +46,7 @@ class MembershipTestCase(SynchronousTestCase):
             Cluster(join=tuple(seeds), gossip=Gossip(advertise_addr=advertise)),
             NodeDialer(credentials, reactor=host, clock=host, timeout=3),
             table=MemberTable(),
-            load_of=lambda key: self.loads.get(key, 0),
+            loads=lambda: self.loads,
             reactor=host,
             random=Random(f"{name} {generation}"),
             remotes=self,

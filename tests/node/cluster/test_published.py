@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.base.names import EndpointKey
-from pico.node.cluster.local_state import LEAST_LOAD, MAX_LOAD_UPDATES, MAX_SAMPLED, LocalState, round_load
+from pico.node.cluster.local_state import MAX_LOAD_UPDATES, LocalState, round_load
 from pico.node.cluster.published import (
     MAX_ENDPOINTS,
     NodeProperty,
@@ -119,14 +119,9 @@ class LocalStateTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.local_state = LocalState(max_endpoints=3)
         self.loads: dict[EndpointKey, int] = {}
-        self.looked: list[EndpointKey] = []
 
     def look(self) -> None:
-        self.local_state.sample_loads(self.load_of)
-
-    def load_of(self, key: EndpointKey) -> int:
-        self.looked.append(key)
-        return self.loads.get(key, 0)
+        self.local_state.sample_loads(self.loads)
 
     def taken(self) -> dict[bytes, bytes | None]:
         return dict(self.local_state.take_changes())
@@ -157,16 +152,16 @@ class LocalStateTests(SynchronousTestCase):
         self.assertEqual(self.taken(), {})
         self.local_state.set_served(E, Served(2, 0))
         self.assertEqual(self.taken(), {b"/\0e": b"2 8"})
-        self.loads[E] = LEAST_LOAD - 2
+        del self.loads[E]
         self.look()
         self.assertEqual(self.taken(), {b"/\0e": b"2 0"})
 
-    def test_load_of_a_lost_endpoint_is_not_sampled(self) -> None:
-        for name in ("e", "f"):
-            self.local_state.set_served(key_of(name), Served(1, 0))
+    def test_load_of_a_lost_endpoint_is_not_published(self) -> None:
+        self.local_state.set_served(E, Served(1, 0))
         self.local_state.set_served(E, None)
+        self.loads[E] = 9
         self.look()
-        self.assertEqual(self.looked, [key_of("f")])
+        self.assertEqual(self.taken(), {b"/\0e": None})
 
     def test_endpoints_beyond_the_limit_are_published_when_there_is_room(self) -> None:
         for name in "abcd":
@@ -197,16 +192,6 @@ class LocalStateTests(SynchronousTestCase):
         self.local_state.set_served(key_of("e", "t" * 256), Served(1, 0))
         self.look()
         self.assertEqual((self.taken(), self.local_state.left_out), ({}, 1))
-
-    def test_very_many_endpoints_are_sampled_in_turn(self) -> None:
-        local_state = self.local_state = LocalState()
-        keys = [key_of(str(number)) for number in range(MAX_SAMPLED + 10)]
-        for key in keys:
-            local_state.set_served(key, Served(1, 0))
-        self.look()
-        self.assertEqual(len(self.looked), MAX_SAMPLED)
-        self.look()
-        self.assertEqual(sorted(self.looked, key=str), sorted(keys, key=str))
 
     def test_number_of_published_loads_per_sample_is_limited(self) -> None:
         local_state = self.local_state = LocalState()

@@ -357,9 +357,9 @@ class TimeoutTests(PortTestCase):
             keepalive = TunnelSettings(keepalive_interval=usual, keepalive_timeout=8)
             self.replace_port(attrs.evolve(DEFAULTS, tunnel=keepalive, max_keepalive_interval=bound))
             dead = self.tunnel(b"x-pico-keepalive: " + asked)
-            self.network.advance(closed_after - 0.2)
+            self.network.advance(closed_after - 0.3)
             self.assertIsNone(dead.lost)
-            self.network.advance(1.0)
+            self.network.advance(0.35)
             self.assertIsNotNone(dead.lost)
 
     def test_tunnel_of_a_dead_agent_is_closed(self) -> None:
