@@ -26,6 +26,7 @@ from dev.benchmark.history import measure_history, measure_instructions
 from dev.benchmark.lines import make_lines_table, measure_lines
 from dev.benchmark.managed import measure_managed
 from dev.benchmark.programs import Bench, start_inspected, start_tls
+from dev.benchmark.scale import measure_cluster, measure_idle, measure_overload
 from dev.benchmark.streams import measure_passthrough, measure_tcp, start_streams
 from pico.errors import PicoError
 from pico.tools.bench.comparison import (
@@ -136,10 +137,13 @@ MEASUREMENTS = {
     "instructions": measure_instructions,
     "lines": measure_lines,
     "fleet": measure_fleet,
+    "fleet-overload": measure_overload,
+    "fleet-idle": measure_idle,
+    "fleet-cluster": measure_cluster,
 }
 
 #: The measurements that start their programs for each sample. Alone, they run for three rounds instead of five.
-_SLOW = {"lines", "fleet"}
+_SLOW = {"lines", *(name for name in MEASUREMENTS if name.startswith("fleet"))}
 
 
 # Main program
@@ -196,7 +200,7 @@ def main() -> None:
         bench = Bench(testbed, builds, *(QUICK if options.quick else FULL))
         bench.frp = options.frp and options.frp.absolute()
         rounds = options.rounds or (1 if options.quick else 3 if options.only and _SLOW.issuperset(options.only) else 5)
-        run(bench, rounds, options.only or list(MEASUREMENTS))
+        run(bench, rounds, [n for n in MEASUREMENTS if not options.only or {n, n.partition("-")[0]} & {*options.only}])
     except (SkipTest, PicoError) as missing:
         sys.exit(f"make bench: {missing}")
     except Exception:

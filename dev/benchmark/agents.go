@@ -3,8 +3,11 @@
 //	agents PREFIX COUNT ADDRESS [ADDRESS...]
 //
 // Each agent opens a TLS tunnel for an endpoint of its own within one second, and answers pings. It begins with the
-// first address, and chooses among the others once it has lost a tunnel. Whenever all agents have connected, the
-// program prints one line of JSON. It exits if that takes more than five minutes.
+// first address, and chooses among the others once it has lost a tunnel; @FILE stands for the address in a file.
+// Whenever all agents have connected, the program prints one line of JSON. It exits if that takes over five minutes.
+//
+// If PING is set to a duration, the agents also send pings after that much silence, as Pico's own agents do. If TOKENS
+// names a file, each of its lines has the endpoint and the token of one agent.
 //
 // If DATABASE and SECRET are set to the parts of an invitation, the agents first join the fleet, print a line, and wait
 // for a line of input. Each of them then gets a new token before it opens its tunnel.
@@ -26,6 +29,7 @@ import (
 	"net/http"
 	"os"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,8 +42,15 @@ const request = "GET /piko/v1/upstream/%s HTTP/1.1\r\nHost: localhost\r\nUpgrade
 
 var connected, failed atomic.Int64
 
+var settings = &tls.Config{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519}}
+
+var pingAfter, _ = time.ParseDuration(os.Getenv("PING"))
+
+// dial connects from one of many addresses. Once half of an address's ports are in use for one destination, which is
+// about 14,000, Linux searches all of those ports for each further connection.
 func dial(address string) (*tls.Conn, error) {
-	return tls.DialWithDialer(&net.Dialer{Timeout: timeout}, "tcp", address, &tls.Config{InsecureSkipVerify: true})
+	source := &net.TCPAddr{IP: net.IPv4(127, 1, byte(rand.Intn(256)), byte(1+rand.Intn(254)))}
+	return tls.DialWithDialer(&net.Dialer{Timeout: timeout, LocalAddr: source, KeepAlive: -1}, "tcp", address, settings)
 }
 
 // grant holds the fields of the responses from the fleet's routes.
@@ -114,10 +125,18 @@ func tunnel(address, endpoint, lines string) bool {
 }
 
 // answerPings answers the pings of WebSocket and of yamux, which is all that a node sends to an idle agent.
-func answerPings(in io.Reader, out io.Writer) {
+func answerPings(in io.Reader, out net.Conn) {
+	var silence *time.Timer
+	if pingAfter > 0 {
+		silence = time.AfterFunc(pingAfter, func() { out.Write([]byte{0x82, 0x80 | 12, 0, 0, 0, 0, 0, 2, 0, 1, 17: 1}) })
+		defer silence.Stop()
+	}
 	for head := make([]byte, 2); ; {
 		if _, err := io.ReadFull(in, head); err != nil || head[1] > 125 {
 			return
+		}
+		if silence != nil {
+			silence.Reset(pingAfter)
 		}
 		data := make([]byte, head[1])
 		if _, err := io.ReadFull(in, data); err != nil {
@@ -136,8 +155,8 @@ func answerPings(in io.Reader, out io.Writer) {
 	}
 }
 
-func agent(endpoint string, key ed25519.PrivateKey, addresses []string) {
-	address, lines := addresses[0], ""
+func agent(endpoint, lines string, key ed25519.PrivateKey, addresses []string) {
+	address, hasLost := addresses[0], false
 	for wait := time.Second; ; {
 		time.Sleep(time.Duration(rand.Int63n(int64(wait))))
 		if key != nil {
@@ -147,14 +166,16 @@ func agent(endpoint string, key ed25519.PrivateKey, addresses []string) {
 		}
 		if key != nil || !tunnel(address, endpoint, lines) {
 			failed.Add(1)
-			if wait < 8*time.Second {
-				wait *= 2
-			}
-			continue
+			wait = min(2*wait, 15*time.Second)
+		} else {
+			wait, hasLost = time.Second, true
 		}
-		wait = time.Second
-		if len(addresses) > 1 {
+		if hasLost && len(addresses) > 1 {
 			address = addresses[1+rand.Intn(len(addresses)-1)]
+			if path, isFile := strings.CutPrefix(address, "@"); isFile {
+				content, _ := os.ReadFile(path)
+				address = string(content)
+			}
 		}
 	}
 }
@@ -167,8 +188,14 @@ func main() {
 		fmt.Println("{}")
 		fmt.Scanln()
 	}
+	tokens, _ := os.ReadFile(os.Getenv("TOKENS"))
+	words := strings.Fields(string(tokens))
 	for number, key := range keys {
-		go agent(fmt.Sprintf("%s-%d", os.Args[1], number), key, os.Args[3:])
+		endpoint, lines := fmt.Sprintf("%s-%d", os.Args[1], number), ""
+		if len(words) > 0 {
+			endpoint, lines = words[2*number], "Authorization: Bearer "+words[2*number+1]+"\r\n"
+		}
+		go agent(endpoint, lines, key, os.Args[3:])
 	}
 	for {
 		start := time.Now()

@@ -34,21 +34,32 @@ _INTERVAL = 0.02
 
 _SECRET = "the secret for the tokens of the benchmark"
 
-_Add = Callable[[str, float], None]
+Add = Callable[[str, float], None]
 
 
-def measure_fleet(bench: Bench) -> None:
+def prepare(bench: Bench) -> None:
+    """Build the load generator, and start the service."""
     directory = bench.testbed.directory
     if not (directory / "agents").exists():
         subprocess.run([tool("go", "golang"), "build", "-o", directory / "agents", HERE / "agents.go"], check=True)
         Authority().write_files(directory, "fleet")
         bench.origin = bench.origin or start_nginx(bench, "service", "location / { return 200; }").port
+
+
+def adder(bench: Bench, column: str) -> Callable[[str, str, float], None]:
+    """Return a function that adds the value of a scenario's figure to the table."""
+
+    def add(scenario: str, figure: str, value: float) -> None:
+        bench.fleet_samples.setdefault(f"{scenario}: {figure}", {}).setdefault(column, []).append(value)
+
+    return add
+
+
+def measure_fleet(bench: Bench) -> None:
+    prepare(bench)
     agents = 300 if bench.seconds == QUICK[0] else 10_000
     for name, program in bench.in_turn(bench.builds.items()):
-
-        def add(scenario: str, figure: str, value: float, column: str = name) -> None:
-            bench.fleet_samples.setdefault(f"{scenario}: {figure}", {}).setdefault(column, []).append(value)
-
+        add = adder(bench, name)
         _measure_one_node(bench, program, agents, partial(add, "one node"))
         if name.startswith("Pico"):
             _measure_renewal(bench, program, agents, partial(add, "new tokens first"))
@@ -64,12 +75,12 @@ def make_fleet_table(samples: Samples) -> str:
     return format_table([["", *columns], *rows])
 
 
-def _measure_one_node(bench: Bench, program: str, agents: int, add: _Add) -> None:
+def _measure_one_node(bench: Bench, program: str, agents: int, add: Add) -> None:
     with ExitStack() as stack:
-        node = _start_node(bench, stack, program, "old")
+        node = start_fleet_node(bench, stack, [program], "old")
         cpu, memory = cpu_seconds(node.program), resident_bytes(node.program)
-        with _visit(node, "old") as visitor:
-            report = _next_report(_start_agents(bench, stack, "device", agents, [node]))
+        with visit(node, "old") as visitor:
+            report = next_report(start_agents(bench, stack, "device", agents, [node]))
         add("longest wait of a request, ms", max(visitor.waits) * 1000)
         add("failed requests", visitor.failed)
         add("failed attempts to connect", report["failed"])
@@ -78,48 +89,46 @@ def _measure_one_node(bench: Bench, program: str, agents: int, add: _Add) -> Non
         add("memory per tunnel, KiB", (resident_bytes(node.program) - memory) / 1024 / agents)
 
 
-def _measure_renewal(bench: Bench, program: str, agents: int, add: _Add) -> None:
+def _measure_renewal(bench: Bench, program: str, agents: int, add: Add) -> None:
     """Let joined agents connect whose tokens have all expired."""
     with ExitStack() as stack:
         state = stack.enter_context(TemporaryDirectory())
         flags = [f"--state-dir={state}", f"--upstream.auth.hmac-secret-key={_SECRET}"]
-        node = _start_node(
-            bench, stack, program, "old", *flags, token=jwt.encode({"piko": {"endpoints": ["old"]}}, _SECRET)
+        node = start_fleet_node(
+            bench, stack, [program], "old", *flags, token=jwt.encode({"piko": {"endpoints": ["old"]}}, _SECRET)
         )
         invite = [program, "fleet", "invite", "device", f"--uses={agents}", "--endpoint={name}", "-o", "json"]
         printed = subprocess.check_output([*invite, f"--server.url=127.0.0.1:{node.admin}"], cwd=state)
         invitation = Invitation.parse(json.loads(printed)["invitation"])
-        process = _start_agents(
-            bench, stack, "", agents, [node], DATABASE=invitation.database, SECRET=invitation.secret
-        )
-        _next_report(process)
+        process = start_agents(bench, stack, "", agents, [node], DATABASE=invitation.database, SECRET=invitation.secret)
+        next_report(process)
         assert process.stdin is not None
-        with _visit(node, "old") as visitor:
+        with visit(node, "old") as visitor:
             process.stdin.close()
-            report = _next_report(process)
+            report = next_report(process)
         add("longest wait of a request, ms", max(visitor.waits) * 1000)
         add("failed requests", visitor.failed)
         add("failed attempts to connect", report["failed"])
         add("time until all agents are connected, s", report["seconds"])
 
 
-def _measure_failure(bench: Bench, program: str, agents: int, add: _Add) -> None:
+def _measure_failure(bench: Bench, program: str, agents: int, add: Add) -> None:
     """Kill one of three nodes, each of which has ``agents`` agents. Its agents move to the other two."""
     with ExitStack() as stack:
-        first = _start_node(bench, stack, program, "first", "--cluster.node-id=first")
+        first = start_fleet_node(bench, stack, [program], "first", "--cluster.node-id=first")
         join = f"--cluster.join=127.0.0.1:{first.gossip}"
         second, killed = (
-            _start_node(bench, stack, program, n, f"--cluster.node-id={n}", join) for n in ("second", "x")
+            start_fleet_node(bench, stack, [program], n, f"--cluster.node-id={n}", join) for n in ("second", "x")
         )
         for prefix, node in (("a", first), ("b", second)):
-            _next_report(_start_agents(bench, stack, prefix, agents, [node]))
-        moving = _start_agents(bench, stack, "c", agents, [killed, first, second])
-        _next_report(moving)
+            next_report(start_agents(bench, stack, prefix, agents, [node]))
+        moving = start_agents(bench, stack, "c", agents, [killed, first, second])
+        next_report(moving)
         wait_for(first.proxy, endpoint="second")
         wait_for(second.proxy, endpoint="first")
-        with _visit(first, "second") as one, _visit(second, "first") as other:
+        with visit(first, "second") as one, visit(second, "first") as other:
             killed.program.kill()
-            report = _next_report(moving)
+            report = next_report(moving)
             time.sleep(3)  # A node is declared unreachable about two seconds after it has fallen silent.
         log = "".join(cast(Program, node.program).log for node in (first, second))
         add("longest wait of a request, ms", max(*one.waits, *other.waits) * 1000)
@@ -128,27 +137,33 @@ def _measure_failure(bench: Bench, program: str, agents: int, add: _Add) -> None
         add("time until its agents are connected again, s", report["seconds"])
 
 
-def _start_node(bench: Bench, stack: ExitStack, program: str, endpoint: str, *flags: str, token: str = "") -> Node:
-    """Start a node with TLS for agents, and a real agent for one endpoint."""
-    directory = bench.testbed.directory
+def start_fleet_node(
+    bench: Bench, stack: ExitStack, command: Sequence[str], endpoint: str, *flags: str, token: str = ""
+) -> Node:
+    """Start a node with TLS for agents, and a real agent for one endpoint.
+
+    :param command: ends with the program.
+    """
+    directory, program = bench.testbed.directory, command[-1]
     tls = [f"--upstream.tls.{kind}={directory}/fleet{suffix}" for kind, suffix in (("cert", ".pem"), ("key", ".key"))]
     # Pico reserves file descriptors for its clients.
     clients = [] if "piko" in program.rpartition("/")[2] else ["--proxy.http.max-connections=1000"]
-    node = start_node(bench, [program], *tls, *clients, "--log.level=warn", *flags)
+    node = start_node(bench, command, *tls, *clients, "--log.level=warn", *flags)
     stack.callback(node.program.kill)
     connect = [f"--connect.url=https://127.0.0.1:{node.upstream}", "--connect.tls.insecure-skip-verify"]
     connect += [f"--connect.token={token}"] if token else []
-    command = [program, "agent", "http", endpoint, str(bench.origin), *connect, "--log.level=warn"]
-    stack.callback(bench.testbed.start("agent", command, cwd=directory).kill)
+    agent = [program, "agent", "http", endpoint, str(bench.origin), *connect, "--log.level=warn"]
+    stack.callback(bench.testbed.start("agent", agent, cwd=directory).kill)
     wait_for(node.proxy, endpoint=endpoint)
     return node
 
 
-def _start_agents(
-    bench: Bench, stack: ExitStack, prefix: str, count: int, nodes: Sequence[Node], **variables: str
+def start_agents(
+    bench: Bench, stack: ExitStack, prefix: str, count: int, nodes: Sequence[Node], *more: str, **variables: str
 ) -> subprocess.Popen[bytes]:
     """Start agents that connect to the first node, and to one of the others once they have lost a tunnel."""
     command = [f"{bench.testbed.directory}/agents", prefix, str(count), *(f"127.0.0.1:{n.upstream}" for n in nodes)]
+    command += more
     process = stack.enter_context(
         subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=variables)
     )
@@ -156,28 +171,34 @@ def _start_agents(
     return process
 
 
-def _next_report(agents: subprocess.Popen[bytes]) -> dict[str, float]:
+def next_report(agents: subprocess.Popen[bytes]) -> dict[str, float]:
     """Wait until all agents have connected (again), and return their report."""
     assert agents.stdout is not None
     return dict(json.loads(agents.stdout.readline()))
 
 
-class _Visitor(threading.Thread):
-    """Sends one request after another on one connection."""
+class Visitor(threading.Thread):
+    """Sends one request after another.
 
-    def __init__(self, port: int, endpoint: str) -> None:
+    :ivar running: for each wait, by how much the result of ``running`` has grown.
+    """
+
+    def __init__(self, port: int, endpoint: str, running: Callable[[], float]) -> None:
+        """:param endpoint: empty to request ``/ready``, with a new connection each time."""
         super().__init__()
+        self._path, self._running = "/" if endpoint else "/ready", running
+        self.running: list[float] = []
         self._connection = HTTPConnection("127.0.0.1", port, timeout=30)
-        self._headers = {"x-piko-endpoint": endpoint}
+        self._headers = {"x-piko-endpoint": endpoint} if endpoint else {"Connection": "close"}
         self.done = threading.Event()
         self.failed = 0
         self.waits: list[float] = []
 
     def run(self) -> None:
         while not self.done.wait(_INTERVAL):
-            began = time.perf_counter()
+            began, ran = time.perf_counter(), self._running()
             try:
-                self._connection.request("GET", "/", headers=self._headers)
+                self._connection.request("GET", self._path, headers=self._headers)
                 response = self._connection.getresponse()
                 response.read()
                 self.failed += response.status != 200
@@ -185,12 +206,13 @@ class _Visitor(threading.Thread):
                 self.failed += 1
                 self._connection.close()
             self.waits.append(time.perf_counter() - began)
+            self.running.append(self._running() - ran)
         self._connection.close()
 
 
 @contextmanager
-def _visit(node: Node, endpoint: str) -> Iterator[_Visitor]:
-    visitor = _Visitor(node.proxy, endpoint)
+def visit(node: Node, endpoint: str, running: Callable[[], float] = float) -> Iterator[Visitor]:
+    visitor = Visitor(node.proxy if endpoint else node.admin, endpoint, running)
     visitor.start()
     try:
         yield visitor

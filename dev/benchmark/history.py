@@ -128,7 +128,7 @@ def _fill(url: str, count: int, tenants: int = 1000) -> None:
     assert address is not None
     connection = make_connection(address, time.time)
     with connection.transaction(Mode.CHANGE, create=True) as transaction:
-        rows = [list(map(to_column, astuple(_record(number, tenants, transaction.now)))) for number in range(count)]
+        rows = [list(map(to_column, astuple(make_record(number, tenants, transaction.now)))) for number in range(count)]
         transaction.insert("agents", ", ".join(TABLES["agents"]), rows)
         transaction.execute(
             """INSERT INTO presence (agent, joined, tenant, name, online, since, address, serves,
@@ -142,7 +142,7 @@ def _fill(url: str, count: int, tenants: int = 1000) -> None:
     connection.close()
 
 
-def _record(number: int, tenants: int, now: float) -> AgentRecord:
+def make_record(number: int, tenants: int, now: float) -> AgentRecord:
     name, labels = f"device-{number}", {"plan": "gold", "site": f"site-{number % 97}"}
     identity = (token_hex(10), f"customer-{number % tenants}", name, token_urlsafe(32), "")
     return AgentRecord(*identity, [name], labels, False, False, name, "linux-arm64", "0.2.0", now, now)
