@@ -338,8 +338,7 @@ class EndpointFactory:
 
             config = with_index_rules(config)
         nodes: Sequence[TunnelDialer] = [
-            each if terms is None else each.restricted(private=terms.is_private, expires=terms.expires)
-            for each in self._dialers_for(config)
+            each if terms is None else each.for_service(terms.service) for each in self._dialers_for(config)
         ]
         gate, nodes = self._access.protect(config, nodes) if config.rules else (None, nodes)
         # Listeners start with different nodes.

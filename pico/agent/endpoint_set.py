@@ -34,6 +34,7 @@ from pico.errors import PicoError
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.ports import Permit
 from pico.tunnel.stream import TunnelStream
+from pico.wire.check_in import ManagedService
 
 if TYPE_CHECKING:
     from pico.access.gate import Gate
@@ -91,13 +92,11 @@ class ManagedTerms:
     """What the endpoint of a managed service has besides a listener's settings.
 
     :ivar permit: decides about every address that is dialled.
-    :ivar expires: see :attr:`pico.wire.check_in.ManagedService.expires`.
     :ivar on_event: gets the events of the endpoint's tunnels, instead of the agent's observers.
     """
 
     permit: Permit
-    is_private: bool
-    expires: int
+    service: ManagedService
     on_event: Callable[[AgentEvent], None]
 
 

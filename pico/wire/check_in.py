@@ -26,6 +26,10 @@ PRIVATE: Final = "private"
 #: with status 410.
 EXPIRES_HEADER: Final = b"x-pico-expires"
 
+#: The request header with :attr:`ManagedService.since`. A node that remembers a later closing of the service refuses
+#: the tunnel with status 410, so an agent that has missed the closing cannot keep the service open.
+SINCE_HEADER: Final = b"x-pico-since"
+
 #: Ends the path of a tunnel that is private or expires. A node that would ignore either responds with 404.
 RESTRICTED_SUFFIX: Final = "/restricted"
 
@@ -37,7 +41,7 @@ SERVICE_FAILS: Final = "service fails: "
 
 #: The maximum number of one agent's managed services, and their maximum size together, as JSON.
 MAX_SERVICES: Final = 32
-MAX_SERVICES_BYTES: Final = 6000
+MAX_SERVICES_BYTES: Final = 6800
 
 #: The maximum size of a report as JSON. With it, the request stays within what nodes of 0.2.0 accept.
 MAX_REPORT_BYTES: Final = 14_000
@@ -79,6 +83,7 @@ class ManagedService(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     :ivar legacy_tls: whether an HTTPS service may use obsolete protocol versions and ciphers.
     :ivar max_conns: the maximum number of connections to an HTTP service; 0 for any number.
     :ivar by: the subject of the operator's token.
+    :ivar since: the database's count of changes when the service was requested. A later closing has a higher count.
     """
 
     endpoint: Text
@@ -90,6 +95,7 @@ class ManagedService(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     legacy_tls: bool = False
     max_conns: _Number = 0
     by: Text = ""
+    since: _Number = 0
 
 
 class CheckRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

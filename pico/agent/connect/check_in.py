@@ -12,6 +12,7 @@ Invariants:
 
 from __future__ import annotations
 
+import errno
 import os
 from collections import deque
 from collections.abc import Callable
@@ -88,7 +89,8 @@ class CheckIn(Service):
 
     :ivar is_following: whether this process holds the lock.
     :ivar has_checked_in: whether a check-in has succeeded since it got the lock.
-    :ivar is_guest: whether it follows without the lock, and then stores nothing, as a version on trial does.
+    :ivar is_guest: whether it follows without the lock, and then stores nothing, as a version on trial does, or an
+        agent on a read-only disk.
     """
 
     def __init__(
@@ -172,7 +174,7 @@ class CheckIn(Service):
             return
         identity = self.token.member.connect.identity
         try:
-            self._lock = try_lock(Path(f"{identity}.lock"))
+            self._lock = self._try_lock(identity)
             if self._lock is None and not self.is_guest:
                 self.pause()
                 self._warn(
@@ -191,6 +193,21 @@ class CheckIn(Service):
                 f"{reason_of(error)}; set connect.identity to a file on a writable disk"
             )
         self._lock_timer = self._clock.callLater(_LOCK_INTERVAL, self.resume)
+
+    def _try_lock(self, identity: str) -> int | None:
+        try:
+            return try_lock(Path(f"{identity}.lock"))
+        except OSError as error:
+            if error.errno not in (errno.EROFS, errno.ENOSPC):
+                raise
+            if not self.is_guest:
+                _log.warn(
+                    "cannot write beside {identity}: {reason}; new instructions are lost when the agent restarts",
+                    identity=identity,
+                    reason=reason_of(error),
+                )
+            self.is_guest = True
+            return None
 
     def pause(self) -> Deferred[None]:
         """Let another process follow the instructions, until :meth:`resume`. The parts continue with what they have.

@@ -51,7 +51,15 @@ from pico.tunnel.handshake import (
 )
 from pico.tunnel.session import TunnelSession, TunnelSettings
 from pico.tunnel.stream import TunnelStream
-from pico.wire.check_in import CHECK_IN, EXPIRES_HEADER, PRIVATE, RESTRICTED_SUFFIX, REVISION
+from pico.wire.check_in import (
+    CHECK_IN,
+    EXPIRES_HEADER,
+    PRIVATE,
+    RESTRICTED_SUFFIX,
+    REVISION,
+    SINCE_HEADER,
+    ManagedService,
+)
 from pico.wire.fleet import RENEW_NOW, WAIT
 from pico.wire.websocket.connection import ByteStream
 from pico.wire.yamux.session import Role
@@ -248,14 +256,14 @@ class Dialer:
             dialer._lines = [*self._lines, REPLICA_HEADER + b": " + replica.encode()]
         return dialer
 
-    def restricted(self, *, private: bool, expires: int) -> Dialer:
+    def for_service(self, service: ManagedService) -> Dialer:
         """Return a copy of this dialer for a managed service, which may be private and may expire."""
         dialer = copy.copy(self)
-        if private:
+        headers = {SINCE_HEADER: service.since, EXPIRES_HEADER: service.expires}
+        dialer._lines = [*self._lines, *(b"%b: %d" % each for each in headers.items() if each[1])]
+        if not service.public:
             dialer._offered |= {PRIVATE}
-        if expires:
-            dialer._lines = [*self._lines, b"%b: %d" % (EXPIRES_HEADER, expires)]
-        if private or expires:
+        if service.expires or not service.public:
             dialer._suffix = RESTRICTED_SUFFIX
         return dialer
 

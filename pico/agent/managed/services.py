@@ -195,7 +195,7 @@ class ManagedServices:
 
     def _open(self, entry: _Entry, config: ListenerConfig, guard: Guard) -> None:
         service = entry.service
-        terms = ManagedTerms(guard.permit, not service.public, service.expires, partial(self._event, entry))
+        terms = ManagedTerms(guard.permit, service, partial(self._event, entry))
         try:
             entry.endpoint = self._make(config, terms)
         except Exception as error:
@@ -260,6 +260,8 @@ class ManagedServices:
 
     def _log_request(self, entry: _Entry) -> None:
         service = entry.service
+        if 0 < service.expires <= self._check_in.node_time():
+            return
         left = format_duration(max(0, round(service.expires - self._check_in.node_time())))
         _log.info(
             "{by} has asked for {service}, for {clients}{until}",

@@ -92,7 +92,7 @@ def _row(agent: ListedAgent) -> list[str]:
 
 def _state(agent: ListedAgent) -> str:
     copies = f", on {agent.machines} machines" if agent.is_copied else ""
-    failing = f", {', '.join(agent.failing)} failing" if agent.failing else ""
+    failing = f"; failing: {', '.join(agent.failing)}" if agent.failing else ""
     return describe_state(agent.state, agent.since, time.time()) + copies + failing
 
 

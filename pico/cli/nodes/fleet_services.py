@@ -200,6 +200,8 @@ def _sentence(outcome: ServiceOutcome, endpoint: str) -> str:
     terms = describe_terms(service.public, f"{service.expires:%Y-%m-%dT%H:%M:%SZ}" if service.expires else "")
     *others, last = outcome.targets or ["nothing"]
     allows = f" It allows {', '.join(others)}{' and ' * bool(others)}{last}." * ("does not allow" in service.problem)
+    if service.public and not service.address.startswith("http"):
+        terms += "; 'pico status proxy ports' shows its port, if the agent was invited with --ports"
     return printable(
         {
             "connected": f"{service.endpoint} \N{RIGHTWARDS ARROW} {service.address} is connected, {terms}",

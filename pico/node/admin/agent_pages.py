@@ -235,7 +235,7 @@ def _state(agent: ListedAgent, now: float) -> str:
         return f'<span class="warn">{icon("warn")} {text}, on {agent.machines} machines</span>'
     if agent.failing:
         failing = escape(_some(agent.failing[:_MAX_NAMED], len(agent.failing)))
-        return f'<span class="warn">{icon("warn")} {text}, {failing} failing</span>'
+        return f'<span class="warn">{icon("warn")} {text}; failing: {failing}</span>'
     return f"{icon('ok')} {text}"
 
 

@@ -20,6 +20,7 @@ from pico.net.pages.site import Site
 from pico.net.waiters import wait_until
 from pico.node.cluster.member_table import EndpointChanges
 from pico.node.cluster.published import NodeProperty
+from pico.node.facts import FactKey, FactKind
 from pico.node.fleet.api.callers import Callers
 from pico.node.fleet.api.inviting import Inviting, Reach, Terms
 from pico.node.fleet.api.management import Management
@@ -112,6 +113,8 @@ class Fleet(Part):
         ledger.chores += [close_expired, advance_all]
         ledger.observers.append(forget_removed)
         agents.port.observers.append(self._tunnel_changed)
+        agents.port.closing_of = removals.closing_of
+        node.facts.observers.append(self._facts_changed)
         node.others_changed.observers.append(self._others_changed)
         self._joining = Joining(ledger, tokens, removals, node.clock, node.metrics)
         self._joining.destination = load_destination(config.fleet)
@@ -148,6 +151,10 @@ class Fleet(Part):
     ) -> Instructions | None:
         instructions = check_in(self.removals, transaction, agent, report, is_new)
         return instructions and note_report(transaction, agent, report, instructions)
+
+    def _facts_changed(self, keys: Sequence[FactKey]) -> None:
+        if any(key.kind is FactKind.RESTRICTED_AGENT for key in keys):
+            self._agents.port.check_services()
 
     def _tunnel_changed(self, tunnel: TunnelUpstream) -> None:
         if CHECK_IN in tunnel.capabilities and tunnel.agent.member_id:

@@ -152,7 +152,7 @@ class AuthorizedConnections(Generic[_Connection]):
             return None
         if found.member is None or found.subject != former.subject:
             return None
-        if not found.may_use(key.endpoint) or (former.ports and not found.ports):
+        if (key.endpoint and not found.may_use(key.endpoint)) or (former.ports and not found.ports):
             self._on_revoked(connection, "endpoint not permitted")
             return None
         self._renewing.pop(connection, None)

@@ -28,7 +28,7 @@ from pico.net.http.headers import header_value
 from pico.node.cluster.replicas import replica_name
 from pico.node.interfaces import Identity
 from pico.tunnel.handshake import KEEPALIVE_HEADER, USUAL_KEEPALIVE
-from pico.wire.check_in import CHECK_IN, EXPIRES_HEADER, PRIVATE, RESTRICTED_SUFFIX
+from pico.wire.check_in import CHECK_IN, EXPIRES_HEADER, PRIVATE, RESTRICTED_SUFFIX, SINCE_HEADER
 from pico.wire.http1.events import RequestHead
 
 #: An agent's version is truncated to this many characters.
@@ -167,6 +167,12 @@ def time_left(head: RequestHead, now: float) -> float | None:
     if int(expires) <= now:
         raise RemoteProtocolError(410, "service expired", "an operator can expose it again")
     return int(expires) - now
+
+
+def requested_at(head: RequestHead) -> int | None:
+    """Return the count of changes at which a managed service was requested; ``None`` for other tunnels."""
+    since = header_value(head.headers, SINCE_HEADER)
+    return (int(since) if since.isdigit() and len(since) < 20 else 0) if since else None
 
 
 def keepalive_for(head: RequestHead, usual: float, longest: float) -> float:

@@ -68,6 +68,7 @@ from pico.node.upstream.admission import (
     may_get_port,
     offered_by,
     read_agent,
+    requested_at,
     time_left,
 )
 from pico.node.upstream.metrics import Traffic
@@ -105,6 +106,9 @@ _CONTROL = "(control)"
 
 #: The minimum seconds between two warnings that the node is full.
 _WARNING_INTERVAL = 60.0
+
+#: Seconds that an agent gets to close a managed service itself.
+_CLOSING_DELAY = 1.0
 
 _ELSEWHERE = "connect to another node"
 
@@ -172,6 +176,7 @@ class UpstreamPort(Application):
     :ivar access_lines: returns the header lines that tell an agent how clients reach its endpoint. It raises
         RemoteProtocolError if clients cannot reach the endpoint.
     :ivar observers: are called with a tunnel that has opened or closed, or whose agent has reported on its service.
+    :ivar closing_of: takes a tenant, an agent's ID and an endpoint, and returns when that managed service was closed.
     :ivar bandwidth_of: returns the limit on a tenant's bandwidth.
     :ivar check_without_rules: raises RemoteProtocolError if an agent without access rules cannot be accepted for now.
     :ivar on_grant: called with a tunnel before it is registered, when its token was renewed, and when it has closed.
@@ -220,8 +225,8 @@ class UpstreamPort(Application):
         #: The control tunnels, and how many of them each agent has.
         self._controls: set[TunnelUpstream] = set()
         self._control_counts: Counter[str] = Counter()
-        #: The timers that close the tunnels of expiring services.
-        self._expiries: dict[TunnelUpstream, Deadline] = {}
+        #: For each tunnel of a managed service, the timer that closes it, and when the service was requested.
+        self._managed: dict[TunnelUpstream, tuple[Deadline, int]] = {}
         self._time_of_day = time_of_day
         #: The beginning of the new token that each agent is sending.
         self._new_tokens: dict[TunnelUpstream, bytes] = {}
@@ -236,6 +241,7 @@ class UpstreamPort(Application):
         self.check_without_rules: Callable[[EndpointKey, Agent], None] = lambda key, agent: None
         self.client_of: Callable[[str, Sequence[Header]], str] = lambda peer, headers: peer
         self.on_grant: Callable[[TunnelUpstream], None] = lambda tunnel: None
+        self.closing_of: Callable[[str, str, str], int] = lambda tenant, agent, endpoint: 0
         self.observers: list[Callable[[TunnelUpstream], None]] = []
         self._next_number = 1
         self._next_warning = -inf
@@ -355,6 +361,9 @@ class UpstreamPort(Application):
             step = "path"
             access = self.access_lines(key) if key.endpoint else ()
             seconds = time_left(head, self._time_of_day()) if key.endpoint else None
+            since = requested_at(head) if key.endpoint else None
+            if since is not None and since < self.closing_of(key.tenant, identity.subject, key.endpoint):
+                raise RemoteProtocolError(410, "service closed", "an operator has closed or changed it")
             step = "upgrade"
             lines = [b"Upgrade: websocket", b"Connection: Upgrade", *response_lines(check_request(head))]
             step = self._stage.value
@@ -375,9 +384,9 @@ class UpstreamPort(Application):
         if upstream.session is not None:
             limits = self._settings.tenants.get(key.tenant) or self._settings
             self._authorized.add(upstream, key, identity, expires=limits.end_with_token)
-            if seconds is not None:
-                self._expiries[upstream] = self._deadlines.watch(partial(self._service_expired, upstream))
-                self._expiries[upstream].set(seconds)
+            if seconds is not None or since is not None:
+                self._managed[upstream] = self._deadlines.watch(partial(self._service_ended, upstream)), since or 0
+                self._managed[upstream][0].set(seconds or 0)
         return None
 
     def _permitted(self, endpoint: str, head: RequestHead, host: str, identity: Identity) -> str:
@@ -429,6 +438,14 @@ class UpstreamPort(Application):
         """
         self._verifier = verifier
         self._authorized.use_verifier(verifier)
+
+    def check_services(self) -> None:
+        """End the tunnels of managed services that were closed, unless their agents do that within a moment."""
+        for upstream, (timer, since) in list(self._managed.items()):
+            key = upstream.key
+            if since and since < self.closing_of(key.tenant, upstream.agent.member_id, key.endpoint):
+                self._managed[upstream] = timer, 0
+                timer.set(_CLOSING_DELAY)
 
     def identities(self) -> list[Identity]:
         """Return the identity of the agent of each tunnel."""
@@ -645,9 +662,9 @@ class UpstreamPort(Application):
         self._withdraw(upstream)
         upstream.close(GoAwayCode.TOKEN_REVOKED, reason)
 
-    def _service_expired(self, upstream: TunnelUpstream) -> None:
+    def _service_ended(self, upstream: TunnelUpstream) -> None:
         self._withdraw(upstream)
-        upstream.close(detail="its service has expired")
+        upstream.close(detail="its service has expired or was closed")
 
     def _check_stalled(self) -> None:
         """Look for agents that do not respond to requests."""
@@ -728,8 +745,8 @@ class UpstreamPort(Application):
             if upstream.problem:
                 self._registry.count_down(upstream.key, -1)
             self._tenants.remove(upstream.key)
-        if upstream in self._expiries:
-            self._expiries.pop(upstream).cancel()
+        if upstream in self._managed:
+            self._managed.pop(upstream)[0].cancel()
         self._authorized.remove(upstream)
         self._new_tokens.pop(upstream, None)
         upstream.stop()

@@ -78,6 +78,40 @@ class ChangeTests(ServiceTestCase):
         self.assertEqual((closed.status, kept.status, self.states()), (502, 204, {"other": "applied"}))
         self.assertEqual(self.events(), [*[("service.exposed", "backend")] * 2, ("service.unexposed", "backend")])
 
+    def test_control_tunnel_outlasts_renewals_of_a_narrow_token(self):
+        self.start("shop", self.fleet.invite("shop", endpoints=["till"]))
+        self.fleet.api("POST", "/fleet/agents/shop/checks", {})
+        self.assertEqual([each for each in self.log.events if "no longer accepted" in str(each.get("reason"))], [])
+
+    def test_nodes_refuse_a_service_whose_closing_the_agent_has_missed(self):
+        self.expose(public=True)
+        self.stop()
+        self.unexpose()
+        self.fleet.set_database(works=False)
+        self.start()
+        self.assertEqual(self.status(), 502)
+        self.fleet.set_database(works=True)
+        self.expose(public=True)
+        self.fleet.advance(60)
+        self.assertEqual(self.status(), 200)
+
+    def test_closing_ends_the_connections_of_a_process_that_is_stopping(self):
+        self.fleet.host("device-hq").listenTCP(4001, Service(b""))
+        self.expose("web", "http://localhost:4001", public=True)
+        self.fleet.advance(2)
+        held = self.fleet.get("/", endpoint="web", node="b")
+        self.agent.stopService()
+        self.start()
+        self.assertEqual(held.status, 0)
+        self.unexpose()
+        self.fleet.advance(3)
+        self.assertEqual(held.status, 502)
+
+    def test_address_outside_the_targets_does_not_replace_a_service(self):
+        self.expose(public=True)
+        self.assert_refused(self.expose("web", "http://10.0.9.9:4000"), 409, "not allowed")
+        self.assertEqual(self.status(), 200)
+
     def test_address_outside_the_targets_is_refused_by_the_agent(self):
         outcome = json_of(self.expose("files", "tcp://10.0.9.9:445"))
         service = outcome["service"]

@@ -12,7 +12,7 @@ from pico.node.fleet.api.callers import Caller
 from pico.node.fleet.api.routes import Arguments, matching
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.presence import open_tunnels
-from pico.node.fleet.membership.records import Time, time_of
+from pico.node.fleet.membership.records import Time, select_agents, time_of
 from pico.node.fleet.remote.instructions import read_instructions, read_report
 from pico.wire.check_in import ManagedService
 
@@ -140,13 +140,15 @@ def list_services(transaction: Transaction, agent: str) -> ServiceList:
     # The report stays when the owner starts the agent without targets, or goes back to an earlier version.
     follows = not tunnels or any(each.follows for each in tunnels)
     managed = follows and (bool(report.targets) or (is_new and report.revision is None))
+    is_private = any(each.private for each in select_agents(transaction, "id = ?", agent))
     reported = {each.service: each for each in report.services}
     states: dict[str, _State] = {"applied": "applied", "refused": "refused", "failed": "failed"}
     services = []
     for service in read_instructions(transaction, agent).services:
         found = reported.get(service)
         state = states.get(found.state if found else "", "requested") if managed else "cannot be managed"
-        services.append(_status(service, state, found.problem if found and managed else ""))
+        shown = msgspec.structs.replace(service, public=service.public and not is_private)
+        services.append(_status(shown, state, found.problem if found and managed else ""))
     requested = {each.endpoint for each in services}
     for service in reported if managed else ():
         if service.endpoint not in requested and not 0 < service.expires <= transaction.now:

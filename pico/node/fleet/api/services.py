@@ -1,12 +1,13 @@
 """The routes that open, close and check the services of managed agents.
 
-A route changes an agent's instructions, and then waits for the agent's report. Only the agent knows its limits for
-sure, so the node does not compare an address with them.
+A route changes an agent's instructions, and then waits for the agent's report. The agent decides whether its limits
+allow an address.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Annotated, Final, NamedTuple, TypeVar
 
@@ -15,6 +16,8 @@ from msgspec.structs import replace
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
+from pico.config.addresses import is_ip, parse_service
+from pico.config.targets import Targets
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import Caller
 from pico.node.fleet.api.listing import NamedAgent, get_agent
@@ -257,11 +260,13 @@ def _apply(transaction: Transaction, caller: Caller, agent: AgentRecord, change:
         if endpoint not in Endpoints(agent.endpoints):
             detail = f"{agent.full_name} may serve only {', '.join(agent.endpoints)}; add {endpoint} with"
             raise RemoteProtocolError(409, "endpoint not permitted", f"{detail} 'pico fleet change --endpoint'")
+        if former is not None:
+            _check_targets(agent, listed, change.expose.address)
     elif all(each.endpoint != endpoint for each in listed.services):
         detail = f"{agent.full_name} has no managed service {endpoint}; 'pico fleet show' lists them"
         raise RemoteProtocolError(404, "no such service", detail)
     # After a restore, an agent may have a service that the database lacks, so closing always makes a revision.
-    if former is not None and wanted == [replace(former, by=caller.subject)]:
+    if former is not None and wanted == [replace(former, by=caller.subject, since=0)]:
         return _Changed(agent, endpoint, 0, listed.online)
     services = (*(each for each in services if each is not former), *wanted)
     check_size(services)
@@ -276,6 +281,17 @@ def _check_managed(agent: AgentRecord, listed: ServiceList) -> None:
             "can allow that with 'pico agent managed --target'"
         )
         raise RemoteProtocolError(409, "not managed", detail)
+
+
+def _check_targets(agent: AgentRecord, listed: ServiceList, address: str) -> None:
+    """Keep a typing error from replacing a service that works, if the agent's report shows that it would refuse."""
+    service = parse_service(address.removeprefix("tcp://").removeprefix("udp://"))
+    with suppress(ValueError):  # A later version may have other kinds of targets.
+        targets = Targets(listed.targets)
+        permits = partial(targets.permits, service.host) if is_ip(service.host) else targets.may_permit
+        if listed.targets and not permits(service.host, service.port):
+            detail = f"{agent.full_name} does not allow {address}, so nothing was changed. It allows "
+            raise RemoteProtocolError(409, "not allowed", f"{detail}{', '.join(listed.targets)}.")
 
 
 def _outcome(transaction: Transaction, changed: _Changed) -> ServiceOutcome:

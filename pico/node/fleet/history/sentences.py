@@ -22,7 +22,7 @@ _SENTENCES: Final = {
     "service.down": "The service {endpoint} of agent {agent} is down: {problem}",
     "service.up": "The service {endpoint} of agent {agent} is up again.",
     "service.exposed": "Agent {agent} was asked{by} to expose {address} as {endpoint}, {terms}.",
-    "service.unexposed": "Agent {agent} was asked{by} to close {endpoint} ({address}).",
+    "service.unexposed": "The service {endpoint} of agent {agent} ({address}) was closed{by}.",
     "service.refused": "Agent {agent} {problem}, and so does not expose {endpoint}.",
     "certificate.failed": "The certificate for {certificate} cannot be renewed, and expires on {expires}: {problem}",
     TEST: "This is a test of Pico's notifications.",

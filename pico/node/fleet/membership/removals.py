@@ -9,7 +9,7 @@ Invariants:
   restore, such a fact covers all agents, so that agents which the database no longer has cannot keep their tokens.
 - Beside the revision, the nodes remember the permissions themselves, in the names of further facts. A restored record
   keeps only what both allow. Without those facts, it keeps nothing.
-- The closing of a managed service is a fact too, which matters only if a restore loses it before the agent hears of it.
+- The closing of a managed service is a fact too, for the case that the agent does not hear of it.
 - Facts and database complete each other. Whichever of them has a change passes it to the other, so a node that is
   killed between the two steps loses nothing.
 - A fact outlasts every token that it covers, and does not expire while the database lacks the change.
@@ -82,15 +82,17 @@ class Removals:
         """The lowest revision that is accepted for any agent."""
         return self._recorded(_ALL_AGENTS)
 
-    def closing_of(self, agent: AgentRecord, endpoint: str) -> int:
+    def closing_of(self, tenant: str, agent_id: str, endpoint: str) -> int:
         """Return the count of changes at which a managed service was last closed or changed; 0 if that is not known."""
-        return self._recorded(_closing_key(agent, endpoint))
+        return self._recorded(_closing_key(tenant, agent_id, endpoint))
 
     def remember_closings(self, closings: Sequence[tuple[AgentRecord, str, int]]) -> None:
         """Add facts for :meth:`closing_of`, as far as that leaves the room for long-lived removals."""
         room = max(0, _FEW // 2 - sum(1 for _ in self._facts.items(_KINDS))) if closings else 0
         expires = int(self._time_of_day()) + LONG_LIFETIME
-        found = {_closing_key(agent, name): Period(count, expires) for agent, name, count in closings[:room]}
+        found = {
+            _closing_key(agent.tenant, agent.id, name): Period(count, expires) for agent, name, count in closings[:room]
+        }
         self._facts.on_added(self._facts.learn(found))
 
     def _recorded(self, key: FactKey) -> int:
@@ -171,9 +173,9 @@ def fact_of(agent: AgentRecord) -> tuple[FactKey, Period]:
     return FactKey(FactKind.RESTRICTED_AGENT, agent.tenant, agent.id), Period(agent.revision, expires)
 
 
-def _closing_key(agent: AgentRecord, endpoint: str) -> FactKey:
+def _closing_key(tenant: str, agent_id: str, endpoint: str) -> FactKey:
     """No agent has such an ID, so the fact restricts no token."""
-    return FactKey(FactKind.RESTRICTED_AGENT, agent.tenant, f"closed:{agent.id}:{endpoint}")
+    return FactKey(FactKind.RESTRICTED_AGENT, tenant, f"closed:{agent_id}:{endpoint}")
 
 
 def _write_permissions(agent: AgentRecord) -> list[str]:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.database.transaction import Transaction
+from pico.node.fleet.history.absences import DAMPING_INTERVAL
 from pico.node.fleet.history.events import record_events
 from pico.node.fleet.membership.invitations import NAME
 from pico.node.fleet.membership.records import AgentRecord
@@ -66,16 +67,19 @@ def _store_report(transaction: Transaction, agent: AgentRecord, report: Report) 
         return
     write_report(transaction, agent, report)
     refused = [each for each in report.services if each.state == REFUSED and each not in former.services]
-    if refused and report.revision != former.revision:
-        # An agent cannot cause more events than the operators have caused changes.
-        instructions = read_instructions(transaction, agent.id)
-        if (former.revision or 0) < instructions.revision == report.revision:
-            events = [
-                service_event("service.refused", agent, each.service, "", transaction.now, each.problem)
-                for each in refused
-                if each.service in instructions.services
-            ]
-            record_events(transaction, events)
+    if not refused:
+        return
+    # The owner's changes of targets cause events too, but an agent must not be able to flood the receivers.
+    instructions = read_instructions(transaction, agent.id)
+    recent = "SELECT 1 FROM events WHERE agent = ? AND type = 'service.refused' AND recorded > ? LIMIT 1"
+    is_answer = (former.revision or 0) < instructions.revision == report.revision
+    if is_answer or not transaction.execute(recent, agent.id, transaction.now - DAMPING_INTERVAL):
+        events = [
+            service_event("service.refused", agent, each.service, "", transaction.now, each.problem)
+            for each in refused
+            if each.service in instructions.services
+        ]
+        record_events(transaction, events)
 
 
 def _give_first_services(transaction: Transaction, agent: AgentRecord) -> None:
@@ -95,13 +99,15 @@ def _give_first_services(transaction: Transaction, agent: AgentRecord) -> None:
         # After a restore, only the former machine could have confirmed its services.
         restore = last_restore(transaction)
         inherited = [each for each in stored.instructions.services if _is_trusted(stored, each, restore)]
-        services = services or [each for each in inherited if each.endpoint in Endpoints(agent.endpoints)]
+        services = services or [
+            replace(each, since=0) for each in inherited if each.endpoint in Endpoints(agent.endpoints)
+        ]
     if services := unexpired(services, transaction.now):
         instruct(transaction, agent, services=services, by=services[0].by)
 
 
 def _is_trusted(stored: Stored, service: ManagedService, restore: int) -> bool:
-    return max(stored.trusted, stored.opened.get(service.endpoint, 0)) >= restore
+    return max(stored.trusted, service.since) >= restore
 
 
 def _undo_restore(
@@ -121,7 +127,7 @@ def _undo_restore(
     services = {
         each.endpoint: each
         for each in unexpired(own, transaction.now)
-        if removals.closing_of(agent, each.endpoint) <= max(revision, stored.opened.get(each.endpoint, 0))
+        if removals.closing_of(agent.tenant, agent.id, each.endpoint) <= each.since
     }
     kept = tuple(services.values())
     try:

@@ -17,6 +17,9 @@ from pico.node.fleet.history.events import EventData, NewEvent, make_id, record_
 from pico.node.fleet.membership.records import AgentRecord, select_agents, time_of
 from pico.wire.check_in import MAX_REVISION, MAX_SERVICES, MAX_SERVICES_BYTES, Instructions, ManagedService, Report
 
+#: Bytes that are left for the field ``since`` of new services.
+_LATER: Final = 25 * MAX_SERVICES
+
 #: The maximum number of agents whose expired services one transaction closes.
 _MAX_EXPIRED: Final = 200
 
@@ -26,12 +29,10 @@ class Stored(msgspec.Struct, frozen=True, omit_defaults=True):
 
     :ivar instructions: their field ``now`` is the time of the last change.
     :ivar trusted: the count of changes up to which restores have been dealt with.
-    :ivar opened: the count of changes at which each service was requested.
     """
 
     instructions: Instructions = Instructions(revision=0)
     trusted: int = 0
-    opened: dict[str, int] = {}
 
 
 def read_stored(transaction: Transaction, agent: str) -> Stored | None:
@@ -69,7 +70,7 @@ def unexpired(services: Sequence[ManagedService], now: float) -> tuple[ManagedSe
 
 def check_size(services: Sequence[ManagedService]) -> None:
     """Refuse a list of services that would not fit into the agent's report."""
-    if len(services) > MAX_SERVICES or len(msgspec.json.encode(services)) > MAX_SERVICES_BYTES:
+    if len(services) > MAX_SERVICES or len(msgspec.json.encode(services)) > MAX_SERVICES_BYTES - _LATER:
         detail = f"an agent can have {MAX_SERVICES} managed services, or fewer with long names; close another one first"
         raise RemoteProtocolError(409, "too many services", detail)
 
@@ -85,11 +86,10 @@ def instruct(transaction: Transaction, agent: AgentRecord, **changes: Any) -> In
     revision = min(max(count, former.revision + 1, changes.pop("revision", 0) + 1), MAX_REVISION)
     # A check is meant for an operator who waits for it, so it does not outlive the next change.
     new = replace(former, **{"check": None, **changes}, revision=revision, now=transaction.now)
-    opened = {each.endpoint: stored.opened.get(each.endpoint, 0) for each in new.services}
+    new = replace(new, services=tuple(each if each.since else replace(each, since=count) for each in new.services))
     added = [each for each in new.services if each not in former.services]
-    closed = [each for each in former.services if each.endpoint not in opened]
-    opened |= {each.endpoint: count for each in added}
-    write_stored(transaction, agent, replace(stored, instructions=new, opened=opened))
+    closed = [each for each in former.services if each.endpoint not in {each.endpoint for each in new.services}]
+    write_stored(transaction, agent, replace(stored, instructions=new))
     current = unexpired(closed, transaction.now)
     events = [service_event("service.unexposed", agent, each, new.by * (each in current), new.now) for each in closed]
     events += [service_event("service.exposed", agent, each, each.by, new.now) for each in added]
