@@ -58,5 +58,12 @@ class BenchmarkTests(SystemTestCase):
         ended = run([sys.executable, "-m", "dev.benchmark", build, *options], timeout=600)
         self.assertEqual(ended.returncode, 0, ended.stderr)
         samples = json.loads(results.read_text())["samples"]
-        for figure in ("one node: failed attempts to connect", "a node is killed: failed requests"):
+        overload = "3,000 agents, 2,000 descriptors"
+        self.assertGreater(samples[f"{overload}: tunnels"]["Pico, this"][0], 800)
+        for figure in (
+            "one node: failed attempts to connect",
+            "a node is killed: failed requests",
+            f"{overload}: failed requests",
+            "300 joined agents: a node is killed, and its agents move: failed requests",
+        ):
             self.assertEqual(samples[figure], {"Pico, this": [0]})

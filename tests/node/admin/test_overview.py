@@ -3,7 +3,17 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.base.names import NodeId
-from pico.node.admin.overview import Certificate, DownService, Overview, Report, TunnelSpeed, attention, combine, sums
+from pico.node.admin.overview import (
+    MAX_ROWS,
+    Certificate,
+    DownService,
+    Overview,
+    Report,
+    TunnelSpeed,
+    attention,
+    combine,
+    sums,
+)
 from pico.node.admin.page import Frame, Selection, parts, span
 from pico.node.admin.traffic import EndpointTraffic, FailedRequest
 from pico.node.interfaces import NodeStatus
@@ -43,6 +53,21 @@ class OverviewTests(SynchronousTestCase):
         )
         shown = parts(overview, Frame("c", lambda name: ""), Selection())["list"]
         self.assertRegex(shown, r"&lt;b&gt;: 9.6 Mbit/s from the agent.*>41 ms, 9.6 Mbit/s<.*>3.2 ms, 100 kbit/s<")
+
+    def test_idle_endpoints_of_a_large_fleet_are_counted_and_found_without_a_row(self):
+        many = {f"device-{number}": 1 for number in range(MAX_ROWS + 1000)}
+        nodes = [
+            NodeStatus(NodeId("a"), "active", "", "", many),
+            NodeStatus(NodeId("b"), "active", "", "", {"last": 2}),
+        ]
+        busy = Report("b", 1000.0, 0.0, endpoints={f"device-{MAX_ROWS + 9}": EndpointTraffic(1.0, [60])})
+        overview, frame = self.combine(busy, nodes=nodes), Frame("", lambda name: "")
+        self.assertEqual(len(overview.endpoints), MAX_ROWS)
+        shown = parts(overview, frame, Selection())
+        self.assertIn(f"Endpoints</dt><dd>{MAX_ROWS + 1001:,}<", shown["state"])
+        self.assertIn(f"Tunnels</dt><dd>{MAX_ROWS + 1002:,}<", shown["state"])
+        self.assertIn(f"device-{MAX_ROWS + 9}<", shown["list"])
+        self.assertIn("endpoint-last", parts(overview, frame, Selection("LAST"))["list"])
 
     def test_series_that_end_together_are_added(self) -> None:
         self.assertEqual(sums([[1, 2, 3], [10], []]), [1, 2, 13])
