@@ -28,7 +28,7 @@ from pico.net.http.headers import header_value
 from pico.node.cluster.replicas import replica_name
 from pico.node.interfaces import Identity
 from pico.tunnel.handshake import KEEPALIVE_HEADER, USUAL_KEEPALIVE
-from pico.wire.check_in import CHECK_IN, EXPIRES_HEADER, PRIVATE, RESTRICTED_SUFFIX, SINCE_HEADER
+from pico.wire.check_in import CHECK_IN, EXPIRES_HEADER, PRIVATE, RESTRICTED_SUFFIX
 from pico.wire.http1.events import RequestHead
 
 #: An agent's version is truncated to this many characters.
@@ -152,27 +152,6 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
 def may_get_port(identity: Identity, capabilities: Container[str]) -> bool:
     """Return whether an agent's token entitles it to public ports. No client of such a port could have a token."""
     return identity.ports and not (PRIVATE in capabilities or (identity.member is not None and identity.member.private))
-
-
-def time_left(head: RequestHead, now: float) -> float | None:
-    """Return the seconds until the service behind a tunnel expires; ``None`` if it never does.
-
-    :raises RemoteProtocolError: the service has expired.
-    """
-    expires = header_value(head.headers, EXPIRES_HEADER)
-    if not expires:
-        return None
-    if not (expires.isdigit() and len(expires) <= 12):
-        raise RemoteProtocolError(400, "invalid expiry", "x-pico-expires must be seconds since the epoch")
-    if int(expires) <= now:
-        raise RemoteProtocolError(410, "service expired", "an operator can expose it again")
-    return int(expires) - now
-
-
-def requested_at(head: RequestHead) -> int | None:
-    """Return the count of changes at which a managed service was requested; ``None`` for other tunnels."""
-    since = header_value(head.headers, SINCE_HEADER)
-    return (int(since) if since.isdigit() and len(since) < 20 else 0) if since else None
 
 
 def keepalive_for(head: RequestHead, usual: float, longest: float) -> float:

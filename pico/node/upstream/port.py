@@ -68,12 +68,12 @@ from pico.node.upstream.admission import (
     may_get_port,
     offered_by,
     read_agent,
-    requested_at,
-    time_left,
 )
+from pico.node.upstream.managed import ManagedTunnels
 from pico.node.upstream.metrics import Traffic
 from pico.node.upstream.rebalancer import Rebalancer, close_idle
 from pico.node.upstream.registry import Registry
+from pico.node.upstream.status import status_of
 from pico.node.upstream.tunnel import StallCheck, TunnelUpstream
 from pico.tunnel.bandwidth import Bandwidth
 from pico.tunnel.errors import describe_disconnect
@@ -106,9 +106,6 @@ _CONTROL = "(control)"
 
 #: The minimum seconds between two warnings that the node is full.
 _WARNING_INTERVAL = 60.0
-
-#: Seconds that an agent gets to close a managed service itself.
-_CLOSING_DELAY = 1.0
 
 _ELSEWHERE = "connect to another node"
 
@@ -176,7 +173,7 @@ class UpstreamPort(Application):
     :ivar access_lines: returns the header lines that tell an agent how clients reach its endpoint. It raises
         RemoteProtocolError if clients cannot reach the endpoint.
     :ivar observers: are called with a tunnel that has opened or closed, or whose agent has reported on its service.
-    :ivar closing_of: takes a tenant, an agent's ID and an endpoint, and returns when that managed service was closed.
+    :ivar managed: the tunnels of managed services.
     :ivar bandwidth_of: returns the limit on a tenant's bandwidth.
     :ivar check_without_rules: raises RemoteProtocolError if an agent without access rules cannot be accepted for now.
     :ivar on_grant: called with a tunnel before it is registered, when its token was renewed, and when it has closed.
@@ -225,9 +222,7 @@ class UpstreamPort(Application):
         #: The control tunnels, and how many of them each agent has.
         self._controls: set[TunnelUpstream] = set()
         self._control_counts: Counter[str] = Counter()
-        #: For each tunnel of a managed service, the timer that closes it, and when the service was requested.
-        self._managed: dict[TunnelUpstream, tuple[Deadline, int]] = {}
-        self._time_of_day = time_of_day
+        self.managed = ManagedTunnels(self._service_ended, deadlines, time_of_day)
         #: The beginning of the new token that each agent is sending.
         self._new_tokens: dict[TunnelUpstream, bytes] = {}
         self.fleet: Application | None = None
@@ -241,7 +236,6 @@ class UpstreamPort(Application):
         self.check_without_rules: Callable[[EndpointKey, Agent], None] = lambda key, agent: None
         self.client_of: Callable[[str, Sequence[Header]], str] = lambda peer, headers: peer
         self.on_grant: Callable[[TunnelUpstream], None] = lambda tunnel: None
-        self.closing_of: Callable[[str, str, str], int] = lambda tenant, agent, endpoint: 0
         self.observers: list[Callable[[TunnelUpstream], None]] = []
         self._next_number = 1
         self._next_warning = -inf
@@ -360,10 +354,7 @@ class UpstreamPort(Application):
             key = EndpointKey(identity.tenant, self._permitted(endpoint, head, host, identity))
             step = "path"
             access = self.access_lines(key) if key.endpoint else ()
-            seconds = time_left(head, self._time_of_day()) if key.endpoint else None
-            since = requested_at(head) if key.endpoint else None
-            if since is not None and since < self.closing_of(key.tenant, identity.subject, key.endpoint):
-                raise RemoteProtocolError(410, "service closed", "an operator has closed or changed it")
+            times = self.managed.admit(head, key, identity.subject)
             step = "upgrade"
             lines = [b"Upgrade: websocket", b"Connection: Upgrade", *response_lines(check_request(head))]
             step = self._stage.value
@@ -384,9 +375,7 @@ class UpstreamPort(Application):
         if upstream.session is not None:
             limits = self._settings.tenants.get(key.tenant) or self._settings
             self._authorized.add(upstream, key, identity, expires=limits.end_with_token)
-            if seconds is not None or since is not None:
-                self._managed[upstream] = self._deadlines.watch(partial(self._service_ended, upstream)), since or 0
-                self._managed[upstream][0].set(seconds or 0)
+            self.managed.add(upstream, times)
         return None
 
     def _permitted(self, endpoint: str, head: RequestHead, host: str, identity: Identity) -> str:
@@ -438,14 +427,6 @@ class UpstreamPort(Application):
         """
         self._verifier = verifier
         self._authorized.use_verifier(verifier)
-
-    def check_services(self) -> None:
-        """End the tunnels of managed services that were closed, unless their agents do that within a moment."""
-        for upstream, (timer, since) in list(self._managed.items()):
-            key = upstream.key
-            if since and since < self.closing_of(key.tenant, upstream.agent.member_id, key.endpoint):
-                self._managed[upstream] = timer, 0
-                timer.set(_CLOSING_DELAY)
 
     def identities(self) -> list[Identity]:
         """Return the identity of the agent of each tunnel."""
@@ -519,7 +500,7 @@ class UpstreamPort(Application):
                 continue
             total += 1
             if upstream.number > after and len(found) < limit:
-                found.append(_status_of(upstream, self._authorized.identity_of(upstream), now))
+                found.append(status_of(upstream, self._authorized.identity_of(upstream), now))
         return found, total
 
     def notable(self, tenant: str, limit: int) -> Sequence[TunnelStatus]:
@@ -529,7 +510,7 @@ class UpstreamPort(Application):
             sorted(own, key=lambda each: (not each.problem, not each.requests))[:limit] if len(own) > limit else own
         )
         now = self._clock.seconds()
-        return [_status_of(each, self._authorized.identity_of(each), now) for each in chosen]
+        return [status_of(each, self._authorized.identity_of(each), now) for each in chosen]
 
     def _accept(
         self,
@@ -745,8 +726,7 @@ class UpstreamPort(Application):
             if upstream.problem:
                 self._registry.count_down(upstream.key, -1)
             self._tenants.remove(upstream.key)
-        if upstream in self._managed:
-            self._managed.pop(upstream)[0].cancel()
+        self.managed.remove(upstream)
         self._authorized.remove(upstream)
         self._new_tokens.pop(upstream, None)
         upstream.stop()
@@ -783,37 +763,3 @@ class UpstreamPort(Application):
 
     def _count_refusal(self, status: int, reason: str) -> None:
         self._refusals[(str(status), reason)].value += 1
-
-
-def _name_of(upstream: TunnelUpstream, identity: Identity | None) -> str:
-    if identity is not None and identity.member is not None:
-        return identity.member.name
-    # The agent of an SSH client runs within this node, and would name the node's machine.
-    return upstream.agent.host if upstream.stall_check is None else ""
-
-
-def _status_of(upstream: TunnelUpstream, identity: Identity | None, now: float) -> TunnelStatus:
-    session = upstream.session
-    peak_received, peak_sent = session.peak_rates() if session is not None else (0.0, 0.0)
-    return TunnelStatus(
-        number=upstream.number,
-        key=upstream.key,
-        address=upstream.address,
-        version=upstream.agent.version,
-        capabilities=upstream.capabilities,
-        leaving=not upstream.available or (session is not None and session.going_away),
-        age=now - session.opened_at if session is not None else 0.0,
-        streams=upstream.streams,
-        idle_streams=upstream.idle,
-        in_flight=upstream.in_flight,
-        requests=upstream.requests,
-        bytes_received=upstream.bytes_received,
-        bytes_sent=upstream.bytes_sent,
-        rtt=session.rtt if session is not None else None,
-        problem=upstream.problem,
-        agent=upstream.agent.id,
-        subject=identity.subject if identity is not None else "",
-        name=_name_of(upstream, identity),
-        peak_received=peak_received,
-        peak_sent=peak_sent,
-    )
