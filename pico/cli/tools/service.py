@@ -6,6 +6,7 @@ import json
 import os
 import sys
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 
 import click
 
@@ -255,7 +256,10 @@ def _explain_removal(environment: Mapping[str, str], *others: str) -> None:
 
     if RUNTIME is None:
         return
-    state = [state_directory(environment, os.path.exists)[0], identity_path(os.environ), *others]
+    folder, name = os.path.split(identity_path(os.environ))
+    # The identity has its instructions and the downloaded versions beside it.
+    beside = [each for pattern in (f"{name}*", "updates-*") if name for each in sorted(Path(folder).glob(pattern))]
+    state = [state_directory(environment, os.path.exists)[0], *map(str, beside), *others]
     links = [RUNTIME.parents[2] / "bin/pico"] if RUNTIME.parent.match("*/lib/pico") else []
     paths = [*map(str, (RUNTIME.parent, *links)), *state, configuration_directory(environment, os.path.exists)]
     click.echo("to remove the program too, with the identity, state and configuration of all its commands, delete:")

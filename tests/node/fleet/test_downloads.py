@@ -77,6 +77,13 @@ class DownloadTests(FleetTestCase):
         for token in (ticket, other):
             self.assert_refused(self.get("install.sh", token=token), 403, "invitation not valid")
 
+    def test_withdrawing_a_used_invitation_ends_its_ticket(self):
+        made = json_of(self.invite(name="plant"))
+        self.fleet.join(Device(made["invitation"]))
+        self.assertEqual(json_of(self.fleet.api("DELETE", f"/fleet/invitations/{made['id']}"))["state"], "used")
+        ticket = re.search(r"Bearer ([^']+)", made["install"]["linux"])[1]
+        self.assert_refused(self.get("install.sh", token=ticket), 403, "invitation not valid")
+
     def test_line_that_cannot_be_written_is_an_error_only_if_it_was_requested(self):
         self.assertIsNone(json_of(self.invite())["install"]["windows"])
         self.assert_refused(self.invite(install={"targets": ["a; b"]}), 409, "invalid target or key")

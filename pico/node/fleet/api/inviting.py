@@ -30,7 +30,6 @@ from pico.node.fleet.membership.invitations import (
     hash_of,
     random_text,
     select_invitations,
-    withdraw_invitations,
 )
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import Time, find_agent, full_name, stored_as, time_of
@@ -302,7 +301,9 @@ class Inviting:
             if record is None:
                 raise missing
             check_invitation(caller, record)
-            if withdraw_invitations(transaction, "id = ?", record.id):
+            if record.withdrawn is None:
+                # An invitation that is used up or has expired may still have a line that downloads releases.
+                transaction.execute("UPDATE invitations SET withdrawn = ? WHERE id = ?", transaction.now, record.id)
                 record = msgspec.structs.replace(record, withdrawn=transaction.now)
             return _describe(record, transaction.now)
 

@@ -141,16 +141,17 @@ def list_services(transaction: Transaction, agent: str) -> ServiceList:
     follows = not tunnels or any(each.follows for each in tunnels)
     managed = follows and (bool(report.targets) or (is_new and report.revision is None))
     is_private = any(each.private for each in select_agents(transaction, "id = ?", agent))
-    reported = {each.service: each for each in report.services}
+    # An agent drops the fields of a service that it does not know, so only these two identify it.
+    reported = {(each.service.endpoint, each.service.since): each for each in report.services}
     states: dict[str, _State] = {"applied": "applied", "refused": "refused", "failed": "failed"}
     services = []
     for service in read_instructions(transaction, agent).services:
-        found = reported.get(service)
+        found = reported.get((service.endpoint, service.since))
         state = states.get(found.state if found else "", "requested") if managed else "cannot be managed"
         shown = msgspec.structs.replace(service, public=service.public and not is_private)
         services.append(_status(shown, state, found.problem if found and managed else ""))
     requested = {each.endpoint for each in services}
-    for service in reported if managed else ():
+    for service in (each.service for each in report.services if managed):
         if service.endpoint not in requested and not 0 < service.expires <= transaction.now:
             services.append(_status(service, "closing", ""))
     return ServiceList(

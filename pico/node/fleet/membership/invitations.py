@@ -83,7 +83,9 @@ class InvitationRecord(msgspec.Struct, frozen=True):
     def state(self, now: float) -> State:
         if self.used >= self.uses:
             return "used"
-        return "withdrawn" if self.withdrawn is not None else "expired" if self.expires <= now else "open"
+        if self.withdrawn is not None and self.withdrawn < self.expires:
+            return "withdrawn"
+        return "expired" if self.withdrawn is not None or self.expires <= now else "open"
 
 
 def hash_of(secret: str) -> str:
