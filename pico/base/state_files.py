@@ -43,6 +43,9 @@ _T = TypeVar("_T")
 #: The file in ``state_dir`` that records the format version of the other files. If it is missing, the version is 1.
 FORMAT_FILE = "format-version"
 
+#: The file in the state directory in which a managed agent lists its targets and services, on Windows.
+STATUS_FILE = "status.txt"
+
 #: The format version that this release writes. It is raised when earlier releases can no longer read the files.
 FORMAT = 1
 

@@ -26,9 +26,6 @@ import win32security  # noqa: E402
 #: The name of the agent's service.
 SERVICE: Final = "pico-agent"
 
-#: The file in the state directory in which a managed agent lists its targets and services.
-STATUS_FILE: Final = "status.txt"
-
 #: The service runs as a virtual account, whose SID Windows derives from the service's name in this way.
 _DIGEST: Final = sha1(SERVICE.upper().encode("utf-16-le"), usedforsecurity=False).digest()
 SERVICE_SID: Final = "S-1-5-80-{}-{}-{}-{}-{}".format(*struct.unpack("<5I", _DIGEST))

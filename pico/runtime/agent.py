@@ -123,8 +123,7 @@ def _keep_summary(service: AgentService) -> None:
     """
     if sys.platform == "win32":
         from pico.agent.connect.settings import state_directory
-        from pico.base.state_files import StateFile
-        from pico.base.windows_files import STATUS_FILE
+        from pico.base.state_files import STATUS_FILE, StateFile
 
         file, managed = StateFile(Path(state_directory(), STATUS_FILE), bytes.decode, str.encode), service.managed
         if managed is None:

@@ -19,8 +19,8 @@ from tests.executables import tool
 #: Command lines up to the cursor, and the values to offer; / stands for file names.
 LINES: Sequence[tuple[str, str]] = (
     ("pico ser", "server service"),
-    ("pico agent ", "docker http mcp start tcp tls udp"),
-    ("pico agent --connect.token http ", "docker http mcp start tcp tls udp"),
+    ("pico agent ", "docker http managed mcp start tcp tls udp"),
+    ("pico agent --connect.token http ", "docker http managed mcp start tcp tls udp"),
     ("pico agent --config.expand-env ht", "http"),
     ("pico agent --connect.url http://localhost:8001 st", "start"),
     ("pico agent --connect.url=http://localhost:8001 st", "start"),

@@ -115,7 +115,9 @@ _agent_argument = argument("agent", explanation="The agent, as NAME or TENANT/NA
     common=False,
     help="Forget each agent after it has been offline for a day, as for CI jobs.",
 )
-@option("--replace", is_flag=True, help="Let a new machine take the place of the agent that has this name.")
+@option(
+    "--replace", is_flag=True, common=False, help="Let a new machine take the place of the agent that has this name."
+)
 @option(
     "--target",
     "targets",
@@ -137,7 +139,14 @@ _agent_argument = argument("agent", explanation="The agent, as NAME or TENANT/NA
     common=False,
     help="Version that the line installs, from fleet.releases. [default: the node's version]",
 )
-@option("--url", "address", metavar="URL", default="", help="Address of the nodes for agents. [default: fleet.url]")
+@option(
+    "--url",
+    "address",
+    metavar="URL",
+    default="",
+    common=False,
+    help="Address of the nodes for agents. [default: fleet.url]",
+)
 @output_flag(["text", "json"], "Output format.")
 def invite(
     name: str | None,

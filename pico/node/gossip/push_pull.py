@@ -209,15 +209,15 @@ class PushPullProtocol(Protocol):
 
     def _send(self) -> None:
         transport = cast(ITransport, self.transport)
-        if self._more is not None and self._more.active():
+        if self._more is not None and self._more.active() and self._push_pull.error is None:
             return
-        if not self._paused and (data := self._push_pull.data_to_send()):
+        while not self._paused and (data := self._push_pull.data_to_send()):
             transport.write(data)
             if len(data) >= _PROGRESS:
                 self._made_progress()
-            # The rest waits for the next turn, because the state of a large cluster takes seconds to encode.
-            self._more = self._clock.callLater(0, self._send)
-            return
+                # The rest waits for the next turn, because the state of a large cluster takes seconds to encode.
+                self._more = self._clock.callLater(0, self._send)
+                return
         if self._push_pull.error is not None:
             self._abort()
         elif self._push_pull.done:

@@ -16,7 +16,7 @@ import msgspec
 from pico.agent.connect.identity import read_identity
 from pico.agent.connect.settings import identity_path
 from pico.base.standalone import lasting_command
-from pico.base.state_files import write_private
+from pico.base.state_files import STATUS_FILE, write_private
 from pico.config.directories import configuration_directory
 from pico.errors import PicoError
 from pico.tools.service.install import INHERITED
@@ -29,7 +29,6 @@ import win32service  # noqa: E402
 
 from pico.base.windows_files import (  # noqa: E402
     SERVICE,
-    STATUS_FILE,
     create_private_directory,
     has_trusted_owner,
     let_service_read,

@@ -29,7 +29,7 @@ class CommandsPageTests(SynchronousTestCase):
         tcp = agent.partition("pico agent tcp ENDPOINT ADDR\n")[2].partition("\n\n")[0]
         self.assertIn("Also              --timeout, --proxy-protocol", tcp)
         self.assertNotIn("--http2", tcp)
-        self.assertIn("[settings of an agent](configuration.md#the-agent-pico-agent);", agent)
+        self.assertIn("[settings of an agent](configuration.md#the-agent-pico-agent) `--connections`", agent)
         self.assertIn("[settings of a service](configuration.md#an-agents-listeners) where listed", agent)
 
     def test_examples_are_left_to_the_help_of_commands(self) -> None:

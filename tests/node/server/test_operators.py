@@ -98,7 +98,7 @@ class StatusTests(SynchronousTestCase):
             "endpoint": "e",
             "status": "active",
             "agent_version": __version__,
-            "capabilities": ["callers", "go-away"],
+            "capabilities": ["callers", "go-away", "service-state"],
             "streams": 1,
             "idle_streams": 1,
             "in_flight": 0,
