@@ -36,7 +36,7 @@ _RECENT_EVENTS = 10
 @option(
     "--state",
     type=click.Choice(["online", "offline", "failing"]),
-    help="List only the agents in this state; failing means online with a failing service. [default: all]",
+    help="List only online or offline agents; failing selects online agents with a failing service. [default: both]",
 )
 @option("--dials", metavar="ADDRESS", default="", help="List only the agents that dial this address. [default: all]")
 @option("--version", metavar="VERSION", default="", help="List only the agents of this version. [default: all]")
