@@ -38,7 +38,7 @@ class DialerTests(SynchronousTestCase):
 
     def tearDown(self) -> None:
         self.network.pump()
-        calls = [call for call in self.clock.getDelayedCalls() if "TunnelSession" not in str(call)]
+        calls = [call for call in self.clock.getDelayedCalls() if "Deadlines" not in str(call)]  # of open sessions
         self.assertEqual(calls, [])
 
     def dial(self, endpoint: str = "e", **settings: object) -> Deferred[Tunnel]:
