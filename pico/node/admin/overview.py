@@ -6,7 +6,6 @@ Every node knows by gossip which nodes and tunnels exist. All other information 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from functools import cached_property
 from itertools import islice
 
 import attrs
@@ -197,6 +196,7 @@ class Overview:
     :ivar now: when the overview was created, in seconds since the epoch.
     :ivar unlisted: the idle endpoints beyond :data:`MAX_ROWS`, which only a search shows. It has each node's ID and the
         number of the node's tunnels for each endpoint.
+    :ivar unlisted_totals: the numbers of the endpoints and of the tunnels in ``unlisted``.
     :ivar fleet_problems: the problems of the agents that have joined the fleet.
     """
 
@@ -211,12 +211,7 @@ class Overview:
     errors: Sequence[int]
     fleet_problems: Sequence[Problem] = ()
     unlisted: Mapping[str, Mapping[str, int]] = attrs.field(factory=dict)
-
-    @cached_property
-    def unlisted_totals(self) -> tuple[int, int]:
-        """The numbers of the endpoints and of the tunnels in ``unlisted``."""
-        parts = self.unlisted.values()
-        return len(set().union(*parts)), sum(sum(each.values()) for each in parts)
+    unlisted_totals: tuple[int, int] = (0, 0)
 
     def search(self, text: str) -> list[EndpointRow]:
         """Return the endpoints whose name contains a lowercase text."""
@@ -335,6 +330,7 @@ def combine(
         ],
         endpoints=endpoints,
         unlisted=unlisted,
+        unlisted_totals=(len(set().union(*unlisted.values())), sum(sum(each.values()) for each in unlisted.values())),
         certificates=_certificates(found.values()),
         last_errors=last_errors[:MAX_SHOWN],
         requests=requests[-MAX_INTERVALS:],
