@@ -66,10 +66,14 @@ class Soak:
             await sampling
         self._report_traffic(seconds)
         self._report_trends()
+        counts = self._traffic.counts
         try:
+            self._problems += self._cluster.managed.check_records(
+                counts["private request"], counts["private WebSocket"]
+            )
             self._problems += self._cluster.check_events()
         except AssertionError as error:
-            self._problems.append(f"an event is missing: {error}")
+            self._problems.append(f"an event or a record is missing: {error}")
         return self._problems
 
     async def _make_changes(self, traffic: asyncio.Task[None]) -> None:

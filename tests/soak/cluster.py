@@ -2,7 +2,7 @@
 
 Node ``a``, the steady agent and the SSH client run for the whole test, so that leaks have time to show. Node ``b``
 keeps its parent process while its serving process is replaced. Node ``c`` and the second agent are restarted. Both of
-these agents have joined the fleet, and a third agent has a token in a file.
+these agents have joined the fleet, a third agent has a token in a file, and a fourth is managed.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from pathlib import Path
 
 from tests.net.tls import Authority
 from tests.soak.fleet import Fleet
+from tests.soak.managed import ManagedAgent
 from tests.system.balancers import Backend, HAProxy
 from tests.system.case import Node, Testbed, run
 from tests.system.processes import Program, eventually, free_port
@@ -30,7 +31,7 @@ _JOINED = ("steady-agent", "second-agent")
 
 
 class Cluster:
-    """Three nodes behind HAProxy, three agents, an SSH client, an identity provider and the service.
+    """Three nodes behind HAProxy, four agents, an SSH client, an identity provider and the service.
 
     :ivar port: the load balancer's port for clients.
     :ivar tcp_ports: the ports of the TCP endpoint, on the nodes that are not restarted.
@@ -38,6 +39,7 @@ class Cluster:
     :ivar service_port: the main port of the service.
     :ivar ca_file: the certificate of the CA that has issued the nodes' certificate.
     :ivar token: the current token of clients and of the agent that has not joined.
+    :ivar managed: the managed agent.
     """
 
     def __init__(self, testbed: Testbed, pico: Sequence[str]) -> None:
@@ -58,14 +60,16 @@ class Cluster:
         # On a loaded machine, short health checks would take all nodes out of service at once.
         self._balancer = HAProxy(testbed, list(self._backends.values()), mode="tcp", retries=2, check_seconds=30)
         self.port = self._balancer.clients
-        admin = f"--server.url=http://127.0.0.1:{self._backends['a'].admin}"
-        self._fleet = Fleet(testbed, pico, lambda *arguments: self._command(*arguments, admin))
+        self._urls = [f"https://127.0.0.1:{backend.upstream}" for backend in self._backends.values()]
+        self._fleet = Fleet(testbed, pico, self._operate)
         self._nodes = {name: self._start_node(name) for name in "abc"}
         self._wait_for_database()
         eventually(lambda: ssl.get_server_certificate(("127.0.0.1", self.port)), "the load balancer to find a node")
         self._start_agent("agent-with-token")
         self._steady_agent = self._start_agent("steady-agent")
         self._second_agent = self._start_agent("second-agent")
+        flags = [f"--connect.url={','.join(self._urls)}", f"--connect.tls.root-cas={self.ca_file}"]
+        self.managed = ManagedAgent(testbed, self._fleet, self._operate, flags, self.service_port)
         ssh = self._ssh_files.openssh(self._ssh_port, f"by-ssh:80:127.0.0.1:{self.service_port}")
         testbed.start("ssh", ssh.words, environment=ssh.environment)
         self._nodes["a"].wait_for_tunnels("by-ssh")
@@ -79,6 +83,7 @@ class Cluster:
             "node a": self._nodes["a"].program.pid,
             "parent of b": self._nodes["b"].program.pid,
             "steady agent": self._steady_agent.pid,
+            "launcher": self.managed.launcher.pid,
         }
 
     @property
@@ -86,14 +91,19 @@ class Cluster:
         """The changes, none of which may lose a request. Each returns when it is complete."""
         return (
             self._fleet.join_and_lose_device,
+            self.update_agent_and_change_its_services,
             self.replace_process_of_node,
             self.reload_agent,
+            self.managed.expose_and_close_service,
             self.restart_node,
             self.renew_tokens_of_joined_agents,
+            self.managed.expose_and_close_service,
             self.restart_node_without_database,
             self._fleet.bring_back_and_remove_device,
             self.renew_certificate_and_reload_nodes,
+            self.update_agent_and_restart_database,
             self.replace_agent,
+            self.managed.expose_and_close_service,
             self.renew_token_and_use_inspector,
         )
 
@@ -124,6 +134,12 @@ class Cluster:
         self.replace_agent()
         self._fleet.start_database()
         self._wait_for_database()
+
+    def update_agent_and_change_its_services(self) -> None:
+        self.managed.update(meanwhile=self.managed.expose_and_close_service)
+
+    def update_agent_and_restart_database(self) -> None:
+        self.managed.update(meanwhile=self._restart_database)
 
     def renew_certificate_and_reload_nodes(self) -> None:
         self._issue_certificate()
@@ -192,7 +208,11 @@ class Cluster:
                 "secret_keys_file": f"{folder}/cluster.secret",
                 "tls": {**tls, "root_cas": str(self.ca_file)},
             },
-            "fleet": {"url": f"https://127.0.0.1:{self._balancer.agents}", "ca_file": str(self.ca_file)},
+            "fleet": {
+                "url": f"https://127.0.0.1:{self._balancer.agents}",
+                "ca_file": str(self.ca_file),
+                "releases": str(self._fleet.releases),
+            },
             **self._fleet.settings,
             "login": {
                 "issuer": f"http://127.0.0.1:{self._provider_port}",
@@ -224,7 +244,7 @@ class Cluster:
             "connections": 2 if is_steady else 1,
             "access_key_file": f"{self._folder}/cluster.secret",
             "connect": {
-                "url": [f"https://127.0.0.1:{backend.upstream}" for backend in self._backends.values()],
+                "url": self._urls,
                 "tls": {"root_cas": str(self.ca_file)},
                 **({"identity": self._fleet.identity_of(name)} if name in _JOINED else token),
             },
@@ -243,6 +263,11 @@ class Cluster:
             ],
         }
         return self._write(f"{name}.yaml", json.dumps(config))
+
+    def _restart_database(self) -> None:
+        self._fleet.stop_database()
+        self._fleet.start_database()
+        self._wait_for_database()
 
     def _wait_for_database(self) -> None:
         for node in self._nodes.values():
@@ -270,6 +295,9 @@ class Cluster:
         if done.returncode:
             raise AssertionError(f"pico {' '.join(arguments)} failed: {done.stdout}{done.stderr}")
         return done.stdout
+
+    def _operate(self, *arguments: str) -> str:
+        return self._command(*arguments, f"--server.url=http://127.0.0.1:{self._backends['a'].admin}")
 
     def _expect(self, text: str, *arguments: str) -> None:
         if text not in (output := self._command(*arguments)):

@@ -11,11 +11,14 @@ from tests.system.postgres import PostgreSQL
 from tests.system.processes import Program, eventually
 from tests.system.receiver import JOINED, OFFLINE, ONLINE, REMOVED, SECRET, Receiver
 
+UPDATED = "agent.updated"
+
 
 class Fleet:
     """Keeps a list of the events that must arrive, and of no others.
 
     :ivar settings: the sections ``database`` and ``notify`` for each node.
+    :ivar releases: the directory for ``fleet.releases``.
     """
 
     def __init__(self, testbed: Testbed, pico: Sequence[str], command: Callable[..., str]) -> None:
@@ -26,6 +29,8 @@ class Fleet:
         self._database, self._receiver = testbed.run(PostgreSQL()), testbed.run(Receiver())
         self._expected: dict[str, list[str]] = {}
         self._device = ""
+        self.releases = testbed.directory / "releases"
+        self.releases.mkdir()
         self.settings = {
             "database": {"url": self._database.url},
             "notify": [{"url": f"http://127.0.0.1:{self._receiver.server_port}/", "secret": SECRET}],
@@ -50,6 +55,9 @@ class Fleet:
         self._command("fleet", "change", name, *allowed)
         eventually(lambda: json.loads(path.read_text())["token"] != former, f"{name} to renew its token")
 
+    def expect(self, name: str, event: str) -> None:
+        self._expected[name].append(event)
+
     def stop_database(self) -> None:
         self._database.stop()
 
@@ -64,10 +72,10 @@ class Fleet:
         self._expected[self._device].append(OFFLINE)
 
     def bring_back_and_remove_device(self) -> None:
-        self._wait_for_events(self._device)
+        self.wait_for_events(self._device)
         device = self._start_device()
         self._expected[self._device].append(ONLINE)
-        self._wait_for_events(self._device)
+        self.wait_for_events(self._device)
         self._command("fleet", "remove", self._device)
         self._expected[self._device].append(REMOVED)
         device.wait_for_log("an operator has removed this agent")
@@ -76,17 +84,19 @@ class Fleet:
     def check_events(self) -> list[str]:
         """Wait for the remaining events, print how many there are, and return the problems."""
         for name in self._expected:
-            self._wait_for_events(name)
-        events = list(self._receiver.events.values())
+            self.wait_for_events(name)
+        # An update overlaps with other changes, so its event has no fixed place among theirs.
+        events = sorted(self._receiver.events.values(), key=lambda event: event["type"] == UPDATED)
+        expected = {name: sorted(types, key=lambda each: each == UPDATED) for name, types in self._expected.items()}
         print(f"{len(events)} events of {len(self._expected)} joined agents")
-        return wrong_events(events, self._expected)
+        return wrong_events(events, expected)
+
+    def wait_for_events(self, name: str) -> None:
+        count = len(self._expected[name])
+        eventually(lambda: len(self._receiver.types(name)) >= count, f"the events of {name}", timeout=180, interval=0.5)
 
     def _start_device(self) -> Program:
         command = [*self._pico, "agent", "tcp", "device", "1", f"--connect.identity={self.identity_of(self._device)}"]
         device = self._testbed.start("device", command, forked=False)
         device.wait_for_log("device: connected to")
         return device
-
-    def _wait_for_events(self, name: str) -> None:
-        count = len(self._expected[name])
-        eventually(lambda: len(self._receiver.types(name)) >= count, f"the events of {name}", timeout=180, interval=0.5)

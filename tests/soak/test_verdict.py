@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.soak.verdict import Ledger, Sample, Trend, wrong_events
+from tests.soak.verdict import Ledger, Sample, Trend, wrong_events, wrong_records
 
 
 def _ledger(operations):
@@ -61,3 +61,14 @@ class EventTests(SynchronousTestCase):
         for arrived, problems in (("a1 b1 a2", 0), ("a1 b1", 1), ("a1 a2 b1 b2", 1), ("a2 a1 b1", 1), ("a1 a2 c1", 2)):
             events = [{"type": kind, "data": {"name": name}} for name, kind in arrived.split()]
             self.assertEqual(len(wrong_events(events, {"a": ["1", "2"], "b": ["1"]})), problems, arrived)
+
+
+class RecordTests(SynchronousTestCase):
+    def test_lost_doubled_and_unfinished_records_are_problems(self):
+        rows = {
+            "h": {"protocol": "http", "requests": 5, "state": "closed"},
+            "w": {"protocol": "upgrade", "requests": 0, "state": "closed"},
+            "i": {"protocol": "upgrade", "requests": 0, "state": "interrupted"},
+        }
+        for recorded, problems in (("hhw", 0), ("hw", 1), ("hhhw", 1), ("hh", 1), ("hhww", 1), ("hhi", 1), ("", 2)):
+            self.assertEqual(len(wrong_records([rows[each] for each in recorded], 10, 1)), problems, recorded)

@@ -20,6 +20,7 @@ from tests.soak import bodies
 from tests.soak.cluster import USER, Cluster
 from tests.soak.connections import HTTP1Client, HTTP2Client, Reply, Request
 from tests.soak.login import log_in
+from tests.soak.managed import PRIVATE
 from tests.soak.verdict import Ledger
 
 #: The timeout of an operation. It is long, because a slow machine is not a failure.
@@ -53,7 +54,7 @@ class Traffic:
         http2_tls = ssl.create_default_context(cafile=cluster.ca_file)
         http2_tls.set_alpn_protocols(["h2"])
         self._http2 = [HTTP2Client(cluster.port, http2_tls) for _ in range(3)]
-        self._http1 = [HTTP1Client(cluster.port, self._tls) for _ in range(18)]
+        self._http1 = [HTTP1Client(cluster.port, self._tls) for _ in range(21)]
         self._cookie = ""
         self._stopping = asyncio.Event()
         self.ledger = Ledger()
@@ -82,15 +83,20 @@ class Traffic:
 
     def _clients(self) -> Iterator[tuple[float, list[tuple[str, _Operation]]]]:
         """Yield each client's operations per second at a total rate of 200, and the operations that it repeats."""
-        for version, clients in (("HTTP/1.1", self._http1[2:]), ("HTTP/2", self._http2 * 4)):
+        for version, clients in (("HTTP/1.1", self._http1[5:]), ("HTTP/2", self._http2 * 4)):
             for index, client in enumerate(clients):
                 mix = [(f"{version} {kind}", partial(operation, client)) for kind, operation in self._http_mix()]
                 start = index * len(mix) // len(clients)
-                yield 6.75, mix[start:] + mix[:start]
+                yield 6.0, mix[start:] + mix[:start]
         for client in (*self._http1[:2], *self._http2[:2]):
             yield 0.25, [("event stream", partial(self._events, client))]
         for _ in range(6):
             yield 0.3, [("WebSocket", self._websocket)]
+        for client in (*self._http1[2:4], *self._http2[:2]):
+            yield 4.5, [("private request", partial(self._upload, 10_000, client, endpoint=PRIVATE))]
+        for _ in range(3):
+            yield 0.3, [("private WebSocket", partial(self._websocket, endpoint=PRIVATE))]
+        yield 1.0, [("temporary services", partial(self._temporary_services, self._http1[4]))]
         for port in self._cluster.tcp_ports:
             yield 3.0, [("TCP", partial(self._tcp, port))]
         yield 2.0, [("UDP", self._udp)]
@@ -176,17 +182,29 @@ class Traffic:
         reply = await self._send(client, f"/events/{number}?size=1500", self._authorization())
         _expect("events", reply.body, bodies.text(number, 1500))
 
+    async def _temporary_services(self, client: _HTTPClient, number: int) -> None:
+        """Use the open service, and try the service that was closed last and an earlier one."""
+        managed = self._cluster.managed
+        endpoint = managed.temporary
+        reply = await client.send(Request("GET", self._host(endpoint), "/", self._authorization()))
+        if endpoint == managed.temporary:
+            _expect(f"status of {endpoint}", reply.status, 200)
+        for endpoint in {managed.closed[-1], managed.closed[number % len(managed.closed)]} if managed.closed else ():
+            reply = await client.send(Request("GET", self._host(endpoint), "/", self._authorization()))
+            _expect(f"status of the closed service {endpoint}", reply.status, 502)
+        await self._download(100, client, number)
+
     async def _log_in(self, number: int) -> None:
         with contextlib.closing(HTTP1Client(self._cluster.port, self._tls)) as client:
             self._cookie = await log_in(client, f"https://{self._host('wiki')}/")
             if number:
                 await self._with_session(client, number)
 
-    async def _websocket(self, number: int) -> None:
+    async def _websocket(self, number: int, endpoint: str = "shop") -> None:
         async with connect(
             f"wss://127.0.0.1:{self._cluster.port}/websocket/{number}",
             ssl=self._tls,
-            additional_headers={**self._authorization(), "x-pico-endpoint": "shop"},
+            additional_headers={**self._authorization(), "x-pico-endpoint": endpoint},
             proxy=None,
             open_timeout=None,
             close_timeout=None,

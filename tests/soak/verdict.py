@@ -1,4 +1,4 @@
-"""Decides whether a soak test has passed: each operation and each event arrived exactly once, and no process keeps
+"""Decides whether a soak test has passed: each operation, event and record arrived exactly once, and no process keeps
 growing.
 """
 
@@ -70,6 +70,16 @@ def wrong_events(events: Sequence[dict], expected: Mapping[str, list[str]]) -> l
         for name, types in found.items()
         if types != expected.get(name)
     ]
+
+
+def wrong_records(records: Sequence[dict], requests: int, websockets: int) -> list[str]:
+    """Compare the records of an endpoint's connections with what its clients have sent. All clients have finished."""
+    counts = (
+        ("requests", sum(each["requests"] for each in records), requests),
+        ("WebSockets", sum(each["protocol"] == "upgrade" for each in records), websockets),
+        ("connections without an end", sum(each["state"] != "closed" for each in records), 0),
+    )
+    return [f"the records show {found} {what} instead of {sent}" for what, found, sent in counts if found != sent]
 
 
 @attrs.frozen

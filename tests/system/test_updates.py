@@ -37,6 +37,19 @@ ARCHIVE = archive_name(system_name())
 INSTALLED = "5.0.0"
 
 
+def standalone_program(directory, version, before=""):
+    """Return a script that runs Pico as the standalone program of a version."""
+    package = directory / f"runtime-{version}" / PACKAGES / "pico"
+    if not package.exists():
+        package.mkdir(parents=True)
+        for each in (ROOT / "pico").iterdir():
+            if each.name == "__init__.py":
+                (package / each.name).write_text(each.read_text().replace(__version__, version))
+            elif each.name != "__pycache__":
+                (package / each.name).symlink_to(each)
+    return f'#!/bin/sh\n{before}\nPYTHONPATH={package.parent} exec {sys.executable} "$@"\n'.encode()
+
+
 class TakenOverNode(ThreadingHTTPServer):
     """Passes joins and tunnels to a real node, but gives its own instructions and files.
 
@@ -130,21 +143,9 @@ class UpdateTestCase(SystemTestCase):
         done = pico("join", json.loads(done.stdout)["invitation"], environment=self.environment)
         self.assertEqual(done.returncode, 0, done.stderr)
 
-    def program(self, version, before=""):
-        """Return a script that runs Pico as the standalone program of a version."""
-        package = self.directory / f"runtime-{version}" / PACKAGES / "pico"
-        if not package.exists():
-            package.mkdir(parents=True)
-            for each in (ROOT / "pico").iterdir():
-                if each.name == "__init__.py":
-                    (package / each.name).write_text(each.read_text().replace(__version__, version))
-                elif each.name != "__pycache__":
-                    (package / each.name).symlink_to(each)
-        return f'#!/bin/sh\n{before}\nPYTHONPATH={package.parent} exec {sys.executable} "$@"\n'.encode()
-
     def start(self, *words, before=""):
         words = words or ("http", "web", str(self.service.port))
-        (script := self.directory / "installed").write_bytes(self.program(INSTALLED, before))
+        (script := self.directory / "installed").write_bytes(standalone_program(self.directory, INSTALLED, before))
         # A limit on the size of files does not apply to a pipe.
         command = ["sh", "-c", 'sh "$@" 2>&1 | cat', "sh", str(script), "-P", "-m", "pico", "agent", *words]
         command.append(f"--update-key={self.signer.public}")
@@ -161,7 +162,9 @@ class UpdateTestCase(SystemTestCase):
         eventually(lambda: self.node.fetch(endpoint="web").status == 200, "a response")
 
     def release(self, version, before="", **more):
-        return self.signer.release(version, {ARCHIVE: tar({"pico/python": self.program(version, before), **more})})
+        return self.signer.release(
+            version, {ARCHIVE: tar({"pico/python": standalone_program(self.directory, version, before), **more})}
+        )
 
     def request(self, version, files=None):
         self.front.files[version] = files
