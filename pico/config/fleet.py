@@ -22,7 +22,7 @@ _FORMS = "write postgresql://USER:PASSWORD@HOST/DATABASE, sqlite:///ABSOLUTE/PAT
 
 
 class DatabaseSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """Settings for the database in which nodes keep the fleet's invitations and agents. Traffic never depends on it."""
+    """Settings for the database in which nodes keep the fleet's invitations and agents."""
 
     url: Annotated[
         str,

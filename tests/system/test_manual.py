@@ -51,6 +51,11 @@ def _node_with_tokens(reader: Reader) -> None:
     reader.start("node", f"pico server {flags}", "ready: proxy")
 
 
+def _node_with_secret(reader: Reader) -> None:
+    """Start a node with the cluster secret that the page has generated."""
+    reader.start("node", "pico server --cluster.secret-keys-file /etc/pico/secret", "ready: proxy")
+
+
 def _service(reader: Reader) -> None:
     """Start a service on port 4000."""
     shared = reader.directory / "shared"
@@ -137,6 +142,7 @@ def _ssh(reader: Reader) -> None:
 GIVENS: Mapping[str, Callable[[Reader], None]] = {
     "node": _node,
     "node-with-tokens": _node_with_tokens,
+    "node-with-secret": _node_with_secret,
     "service": _service,
     "inspector": _inspector,
     "page": _page,
