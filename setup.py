@@ -63,10 +63,10 @@ COMPILED = (
     "node/proxy/middleware.py",
     "node/proxy/tokens.py",
     "node/proxy/usage.py",
-    "agent/backend.py",
-    "agent/headers.py",
-    "agent/listener.py",
-    "agent/rewriter.py",
+    "agent/http/backend.py",
+    "agent/http/headers.py",
+    "agent/http/listener.py",
+    "agent/http/rewriter.py",
 )
 
 #: What compiled modules import, perhaps indirectly, without using its types. mypy would need twice the time to read it.

@@ -38,7 +38,16 @@ LEVELS: dict[str, list[set[str]]] = {
         {"server"},
     ],
     "pico.node.fleet": [{"database"}, {"membership"}, {"history"}, {"remote"}, {"releases"}, {"api"}],
-    "pico.agent": [{"apps", "connect", "inspector", "mcp"}, {"*"}, {"docker"}],
+    "pico.agent": [
+        {"apps", "connect", "events", "inspector", "mcp"},
+        {"http", "raw", "update"},
+        {"access", "local"},
+        {"files", "options"},
+        {"endpoints"},
+        {"docker", "managed", "port"},
+        {"service"},
+        {"assembly"},
+    ],
     "pico.base": [{"*"}, {"log", "metrics", "renamed"}],
 }
 
@@ -66,6 +75,7 @@ LATE_IMPORTS = {"cli", "runtime", "pytest_plugin"}
 #: Modules that import a package only if the configuration needs it, or where Ctrl-C is already handled.
 CONDITIONAL_IMPORTS = {
     "pico/agent/assembly.py",
+    "pico/agent/endpoints/factory.py",
     "pico/access/authenticators/forward_auth.py",
     "pico/aio/listener.py",
     "pico/tunnel/endpoint.py",

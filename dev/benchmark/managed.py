@@ -77,7 +77,8 @@ def _start_nodes(bench: Bench, program: str) -> tuple[Node, Node]:
 def _run_agents(directory: str, count: str, invitation: str) -> None:
     from twisted.internet import reactor as any_reactor
 
-    from pico.agent.assembly import Runtime, make_agent
+    from pico.agent.assembly import make_agent
+    from pico.agent.options import Runtime
     from pico.config.agent import AgentConfig, Connect
     from pico.wire.fleet import Invitation
 

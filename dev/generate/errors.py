@@ -14,7 +14,7 @@ from pathlib import Path
 import attrs
 from twisted.web import http
 
-from pico.agent import listener
+from pico.agent.http import listener
 from pico.node.proxy import responses
 
 ROOT = Path(__file__).parents[2]
@@ -25,7 +25,7 @@ _MODULES = {
     "Proxy port, invalid HTTP/1.1": ("wire/http1/*.py",),
     "Upstream port": ("node/upstream/*.py", "wire/websocket/handshake.py"),
     "Tokens, on the proxy and upstream ports": ("node/tokens/*.py", "access/**/*.py", "wire/jwt.py"),
-    "Agent": ("agent/files/responses.py", "agent/*.py", "agent/mcp/*.py"),
+    "Agent": ("agent/files/responses.py", "agent/http/*.py", "agent/raw/*.py", "agent/mcp/*.py"),
     "Admin port, and that of an agent": ("node/admin/*.py", "net/*.py"),
 }
 

@@ -7,7 +7,8 @@ from collections.abc import Iterable, Mapping
 
 from twisted.internet.task import Clock
 
-from pico.agent.assembly import Runtime, make_agent
+from pico.agent.assembly import make_agent
+from pico.agent.options import Runtime
 from pico.base.exposition import Description, Kind
 from pico.base.former_names import REASONS
 from pico.base.log.start import LogSettings, make_log

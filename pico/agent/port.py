@@ -13,8 +13,8 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IListeningPort, IReactorTCP, IReactorTime
 from twisted.logger import Logger
 
-from pico.agent.endpoints import EndpointStatus
-from pico.agent.udp import UDPListener
+from pico.agent.endpoints.status import EndpointStatus
+from pico.agent.raw.udp import UDPListener
 from pico.base.exposition import Description, Kind, Samples
 from pico.base.metrics import Metrics
 from pico.config.addresses import Address

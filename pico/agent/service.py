@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, gatherResults, maybeDeferred
 
-from pico.agent.endpoint_set import EndpointSet
+from pico.agent.endpoints.endpoint_set import EndpointSet
 
 if TYPE_CHECKING:
     from pico.agent.connect.check_in import CheckIn
@@ -22,7 +22,7 @@ class AgentService(Service):
     """Keeps the tunnels of every endpoint while it runs. It can be started only once."""
 
     def __init__(self, endpoints: EndpointSet) -> None:
-        #: Call :meth:`~pico.agent.endpoint_set.EndpointSet.use` on it to change the listeners while the agent runs.
+        #: Call its method ``use`` to change the listeners while the agent runs.
         self.endpoints = endpoints
         self._stopped = False
         #: Opened before the agent connects, and closed last.

@@ -17,8 +17,8 @@ from typing import Any, cast
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.posixbase import PosixReactorBase
 
-from pico.agent.application import ProgramPart
 from pico.agent.connect.token import RenewingToken
+from pico.agent.local.application import ProgramPart
 from pico.aio.dialer import DialSettings
 from pico.aio.endpoint import Listener
 from pico.aio.transport import StreamTransport

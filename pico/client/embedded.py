@@ -23,13 +23,14 @@ from twisted.internet.threads import blockingCallFromThread
 from twisted.logger import ILogObserver, LogEvent, Logger, LogLevel, formatEvent, globalLogPublisher
 from zope.interface import provider
 
-from pico.agent.application import Application, ProgramPart
-from pico.agent.assembly import DialOptions, Observers, Runtime, make_agent
+from pico.agent.assembly import make_agent
 from pico.agent.connect.settings import TOKEN_FILE, load_agent, state_directory
 from pico.agent.connect.token import RenewingToken
-from pico.agent.endpoint_set import LocalService
+from pico.agent.endpoints.endpoint_set import LocalService
 from pico.agent.events import AgentConnected, AgentEvent, AgentLost, AgentRefused
-from pico.agent.loop_check import leads_back
+from pico.agent.local.application import Application, ProgramPart
+from pico.agent.local.loop_check import leads_back
+from pico.agent.options import DialOptions, Observers, Runtime
 from pico.client.functions import HasAddress, ServedEndpoint, global_reactor
 from pico.client.functions import listen as listen_without_rules
 from pico.config.access import given_rules, simple_rules
@@ -63,7 +64,7 @@ _LEVELS = {
 def _make_inspector(config: AgentConfig, reactor: IReactorTCP, clock: IReactorTime) -> Inspector | None:
     if not config.is_inspected(sys.stdout.isatty()):
         return None
-    from pico.agent.inspection import make_inspector
+    from pico.agent.endpoints.inspection import make_inspector
 
     return make_inspector(config, reactor, clock)
 

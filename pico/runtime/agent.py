@@ -24,7 +24,7 @@ from pico.runtime.programs import Program
 if TYPE_CHECKING:
     from twisted.internet.interfaces import IReactorTCP, IReactorTime
 
-    from pico.agent.endpoint_set import ListenerChanges, ListenerSource
+    from pico.agent.endpoints.endpoint_set import ListenerChanges, ListenerSource
     from pico.agent.events import AgentEvent
     from pico.agent.service import AgentService
     from pico.runtime.agent_output import AgentLog, AgentProgress, JSONOutput, TextOutput
@@ -212,12 +212,13 @@ def run_agent(
     from pico.runtime.foreground import Supervisor, install, open_log, raise_file_limit, run_service
 
     reactor, tcp, clock = install()
-    from pico.agent.assembly import DialOptions, Observers, Runtime, make_agent, prepare_targets, warn_if_down
+    from pico.agent.assembly import make_agent, prepare_targets, warn_if_down
     from pico.agent.connect.dialer import make_agent_token
     from pico.agent.connect.settings import state_directory
     from pico.agent.connect.token import FleetToken
-    from pico.agent.loop_check import LoopCheck
-    from pico.agent.own_name import with_own_name
+    from pico.agent.endpoints.own_name import with_own_name
+    from pico.agent.local.loop_check import LoopCheck
+    from pico.agent.options import DialOptions, Observers, Runtime
     from pico.base.metrics import Metrics
     from pico.net.process import watch_log
     from pico.runtime.agent_output import AgentLog, AgentProgress, make_inspector

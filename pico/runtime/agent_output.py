@@ -18,7 +18,7 @@ from twisted.internet.interfaces import IReactorTCP, IReactorTime
 from twisted.logger import Logger
 
 from pico.agent.connect.core import PROTECTED
-from pico.agent.endpoint_set import ListenerChanges
+from pico.agent.endpoints.endpoint_set import ListenerChanges
 from pico.agent.events import (
     AccessRequested,
     AgentConnected,
@@ -228,7 +228,7 @@ def make_inspector(
     """Create the request inspector if the configuration enables it, and make the text output print its link."""
     if not config.is_inspected(sys.stdout.isatty()):
         return None
-    from pico.agent import inspection  # services run without it
+    from pico.agent.endpoints import inspection  # services run without it
 
     inspector = inspection.make_inspector(config, reactor, clock)
     if isinstance(output, TextOutput):

@@ -12,7 +12,7 @@ from twisted.logger import Logger
 
 from pico import __version__
 from pico.agent.connect.settings import find_file
-from pico.agent.endpoint_set import ListenerChanges, UseListeners
+from pico.agent.endpoints.endpoint_set import ListenerChanges, UseListeners
 from pico.config.agent import AgentConfig, ListenerConfig
 from pico.config.keys import keys_of
 from pico.config.kinds import Kind

@@ -15,7 +15,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from pico.access.store import AccessStore, store_in
-from pico.agent.approvals import ApprovalPrompts, describe_visitor, too_late
+from pico.agent.access.approvals import ApprovalPrompts, describe_visitor, too_late
 from pico.agent.connect.settings import state_directory
 from pico.agent.events import AccessRequested, AgentEvent
 from pico.config.agent import AgentConfig

@@ -13,8 +13,8 @@ from pico.errors import PicoError
 if TYPE_CHECKING:
     from twisted.internet.interfaces import IReactorFromThreads, IReactorSocket, IReactorTCP
 
-    from pico.agent.application import Application
     from pico.agent.apps.worker import Worker
+    from pico.agent.local.application import Application
     from pico.agent.mcp.bridge import Bridge
 
 
@@ -96,7 +96,7 @@ class ApplicationProcess:
 
     def connect(self, reactor: IReactorTCP, end: Callable[[PicoError], object]) -> Application:
         """Wait for the application. Exit if it fails to start; the application has already printed the reason."""
-        from pico.agent.application import Application
+        from pico.agent.local.application import Application
 
         worker = next(self._workers, None)
         if worker is None:

@@ -139,11 +139,11 @@ def _listener_warnings(config: AgentConfig) -> Iterator[str]:
                 "long outage of the other agents; give all agents the same rules, which may be --allow everyone"
             )
         if each.redirects:
-            from pico.agent.filters import redirect_warnings
+            from pico.agent.http.filters import redirect_warnings
 
             yield from redirect_warnings(each)
         if each.routes and each.protocol == "http":
-            from pico.agent.route_rules import route_warnings
+            from pico.agent.http.route_rules import route_warnings
 
             yield from route_warnings(each)
     for name, found in services.items():

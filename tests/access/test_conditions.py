@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.access.conditions import CONDITIONS
 from pico.access.links import CATCH_ALL, LinkTargets
 from pico.access.rules import Rules, Verdict, make_rule
-from pico.agent.route_rules import rules_for
+from pico.agent.http.route_rules import rules_for
 from pico.config.access import CONDITION_NAMES, AccessRule
 from pico.config.agent import ListenerConfig
 

@@ -8,9 +8,10 @@ from collections.abc import Callable
 from twisted.internet.interfaces import IAddress, IReactorTime
 from twisted.internet.protocol import Protocol, ServerFactory
 
-from pico.agent.assembly import Observers, Runtime, make_agent
+from pico.agent.assembly import make_agent
 from pico.agent.events import AgentConnected, AgentEvent, AgentLost, AgentRefused, RequestServed
 from pico.agent.inspector.service import Inspector
+from pico.agent.options import Observers, Runtime
 from pico.agent.service import AgentService
 from pico.config.agent import AgentConfig, Connect, Inspect, ListenerConfig
 from pico.testing import HalfCloseRecordingProtocol, MemoryHost, MemoryNetwork

@@ -8,9 +8,10 @@ from pathlib import Path
 import msgspec
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.assembly import Observers, Runtime, make_agent
+from pico.agent.assembly import make_agent
 from pico.agent.connect.identity import read_identity
 from pico.agent.events import AgentConnected, AgentRefused
+from pico.agent.options import Observers, Runtime
 from pico.config.agent import AgentConfig, HealthConfig, ListenerConfig
 from pico.errors import ConfigError
 from pico.node.tokens.keys import sign_token

@@ -6,11 +6,11 @@ import attrs
 from prometheus_client.parser import text_string_to_metric_families
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.backend import ServiceBackend
+from pico.agent.http.backend import ServiceBackend
 from pico.agent.port import add_metrics, make_agent_site
 from pico.base.metrics import Metrics
 from pico.testing import MemoryNetwork
-from tests.agent.test_endpoints import FakeListener, FakeSession
+from tests.agent.endpoints.test_status import FakeListener, FakeSession
 from tests.node.admin.support import fetch, serve
 
 

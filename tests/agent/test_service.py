@@ -6,9 +6,10 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico import __version__
-from pico.agent.assembly import Runtime, make_agent, warn_if_down
+from pico.agent.assembly import make_agent, warn_if_down
 from pico.agent.connect.core import OVERLAP
 from pico.agent.events import AgentConnected, AgentRefused
+from pico.agent.options import Runtime
 from pico.config.agent import AgentConfig, AgentServer, Connect, ListenerConfig, ServiceTLS
 from pico.errors import ConfigError
 from pico.net.http.headers import header_value

@@ -11,7 +11,8 @@ from pathlib import Path
 import msgspec
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.assembly import Runtime, make_agent
+from pico.agent.assembly import make_agent
+from pico.agent.options import Runtime
 from pico.config.agent import AgentConfig, Connect, ListenerConfig
 from pico.config.fleet import DatabaseSettings
 from pico.node.fleet.history.usage import INTERVAL

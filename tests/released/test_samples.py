@@ -14,7 +14,8 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.access.store import store_in
-from pico.agent.assembly import Runtime, make_agent
+from pico.agent.assembly import make_agent
+from pico.agent.options import Runtime
 from pico.base.names import DEFAULT_TENANT, EndpointKey
 from pico.base.state_files import Saver
 from pico.config.agent import AgentConfig

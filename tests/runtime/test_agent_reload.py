@@ -5,7 +5,7 @@ from pathlib import Path
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.endpoint_set import ListenerChanges
+from pico.agent.endpoints.endpoint_set import ListenerChanges
 from pico.config.agent import AgentConfig
 from pico.runtime.agent_reload import AgentReloader
 

@@ -9,7 +9,7 @@ from socketserver import BaseRequestHandler, ThreadingTCPServer
 
 from OpenSSL import SSL
 
-from tests.agent.test_devices import with_malformed_certificate
+from tests.agent.http.test_devices import with_malformed_certificate
 from tests.net.tls import Authority
 from tests.system.case import SystemTestCase
 from tests.system.processes import DEADLINE

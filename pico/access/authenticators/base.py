@@ -8,7 +8,7 @@ If a rule asks for credentials, the gate calls the authenticator of each of the 
 4. :meth:`Authenticator.challenge` tells the client how to authenticate, if no method has admitted the request.
 
 To add a method, derive from :class:`Authenticator`, and give it to the gates of agents (``AccessTools`` in
-:mod:`pico.agent.access`) or nodes (:mod:`pico.node.server.access`).
+:mod:`pico.agent.access.gates`) or nodes (:mod:`pico.node.server.access`).
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ from twisted.python.failure import Failure
 from pico.agent.connect.settings import read_secret
 from pico.agent.docker.engine import ContainerEvent, Engine, EventStream
 from pico.agent.docker.plan import LOCAL, Container, ExposurePlan
-from pico.agent.endpoint_set import UseListeners
+from pico.agent.endpoints.endpoint_set import UseListeners
 from pico.config.agent import AgentConfig, ListenerConfig
 from pico.config.passwords import parse_password
 from pico.config.text import is_text

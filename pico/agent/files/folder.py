@@ -23,7 +23,7 @@ import attrs
 
 from pico.access.rules import Rule, Verdict
 from pico.agent.files.private import VOLUME_VERSION, PrivateFiles, inode_of
-from pico.agent.route_rules import bypasses_rules, rules_for
+from pico.agent.http.route_rules import bypasses_rules, rules_for
 
 #: Windows also reads a colon as the start of a stream name, and ignores dots and spaces at the end of a name.
 _NOT_IN_NAMES: Final = re.compile(r"[\x00-\x1f/\\:]|[. ]\Z" if sys.platform == "win32" else r"[\x00-\x1f/\\]")

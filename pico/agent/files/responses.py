@@ -16,7 +16,7 @@ import attrs
 from pico.agent.files.conditions import accepts_coding, evaluate
 from pico.agent.files.folder import FileReplacedError, Folder, Found, Names, View, quote_name
 from pico.agent.files.media_types import DECLARATION_BYTES, media_type, text_type
-from pico.agent.route_table import INDEX
+from pico.agent.http.route_table import INDEX
 from pico.net.http.responses import Response, error_response, wants_page
 from pico.wire.http1.events import RequestHead
 

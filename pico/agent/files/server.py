@@ -26,12 +26,12 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from pico.access.rules import make_rule
-from pico.agent.application import ProgramPart
 from pico.agent.files.folder import Folder
 from pico.agent.files.private import agent_files, words_in
 from pico.agent.files.responses import FileResponse, Listing, Site
-from pico.agent.listener import LIMITS
-from pico.agent.route_table import INDEX, PathRoute
+from pico.agent.http.listener import LIMITS
+from pico.agent.http.route_table import INDEX, PathRoute
+from pico.agent.local.application import ProgramPart
 from pico.config.addresses import parse_service_of
 from pico.config.agent import AgentConfig, ListenerConfig
 from pico.errors import ConfigError

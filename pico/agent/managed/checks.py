@@ -17,11 +17,11 @@ from twisted.internet.interfaces import IReactorPluggableNameResolver, IReactorT
 from twisted.logger import ILogObserver, LogEvent, Logger, LogLevel, globalLogPublisher
 
 from pico.agent.connect.check_in import CheckIn
-from pico.agent.connector import ServiceConnector
-from pico.agent.endpoint_set import EndpointSet
-from pico.agent.health import TIMEOUT, probe
+from pico.agent.endpoints.endpoint_set import EndpointSet
+from pico.agent.endpoints.service_state import ServiceState, describe_failure, without_certificate
+from pico.agent.local.connector import ServiceConnector
+from pico.agent.local.health import TIMEOUT, probe
 from pico.agent.managed.limits import Guard, Limits, NotAllowed, listener_for
-from pico.agent.service_state import ServiceState, describe_failure, without_certificate
 from pico.base.log.observer import message_of
 from pico.base.names import UDP
 from pico.base.secret_patterns import JWT, MASK

@@ -14,7 +14,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from pico.agent.connect.check_in import CheckIn
-from pico.agent.endpoint_set import Endpoint, EndpointSet, ManagedTerms
+from pico.agent.endpoints.endpoint_set import Endpoint, EndpointSet, ManagedTerms
 from pico.agent.events import AgentConnected, AgentEvent, AgentLost, AgentRefused
 from pico.agent.managed.limits import Guard, Limits, NotAllowed, listener_for
 from pico.config.addresses import ServiceAddress, is_ip, without_secrets

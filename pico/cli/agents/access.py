@@ -239,7 +239,7 @@ def _load(sources: Sources, tree: type[Config]) -> Config:
 def _rules_of_agent(sources: Sources, host: str) -> tuple[str, Sequence[Rules]]:
     """Return the agent's endpoint that a hostname refers to, and the access rules of that endpoint."""
     from pico.access.rules import Rules, make_rule
-    from pico.agent.route_rules import with_index_rules
+    from pico.agent.http.route_rules import with_index_rules
     from pico.config.agent import AgentConfig
 
     listeners = _load(sources, AgentConfig).listeners

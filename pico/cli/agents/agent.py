@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from twisted.application.service import Service
     from twisted.internet.interfaces import IReactorTCP
 
-    from pico.agent.endpoint_set import ListenerSource, UseListeners
+    from pico.agent.endpoints.endpoint_set import ListenerSource, UseListeners
 
 #: The key in click's ``Context.meta`` for the command line that follows ``--``.
 _COMMAND = "pico.command"
@@ -407,7 +407,7 @@ def run_listener(
     listener = msgspec.structs.replace(listener, access=rules)
     _check_rules_are_kept(loaded.config, listener, unnamed)
     if routes:
-        from pico.agent.route_rules import route_warnings
+        from pico.agent.http.route_rules import route_warnings
 
         listener = _with_routes(listener, routes)
         warn(route_warnings(listener))
@@ -429,7 +429,7 @@ def _check_rules_are_kept(config: AgentConfig, listener: ListenerConfig, unnamed
     configured, given = config.listeners, (listener,)
     if configured and config.connect.identity:
         from pico.agent.connect.identity import Identity, read_identity
-        from pico.agent.own_name import with_own_name
+        from pico.agent.endpoints.own_name import with_own_name
 
         identity = read_identity(config.connect.identity, must_be_valid=False)
         identity = identity if identity.id else Identity(name="name", endpoints=("name",))

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from twisted.application.service import Service
     from twisted.internet.interfaces import IReactorTCP, IStreamClientEndpoint
 
-    from pico.agent.endpoint_set import UseListeners
+    from pico.agent.endpoints.endpoint_set import UseListeners
 
 
 @click.command("docker", cls=TreeCommand, tree=AgentConfig)

@@ -136,7 +136,8 @@ def _check_start(config: msgspec.Struct) -> None:
     check_parts(config)
     reactor = MemoryReactorClock()
     if isinstance(config, AgentConfig) and config.listeners:
-        from pico.agent.assembly import DialOptions, Runtime, make_agent
+        from pico.agent.assembly import make_agent
+        from pico.agent.options import DialOptions, Runtime
 
         make_agent(config, Runtime(reactor, reactor), dial=DialOptions(environment=os.environ))
     elif isinstance(config, ForwardConfig):

@@ -158,7 +158,7 @@ def _pinned_name(parsed: _Parsed, config: AgentConfig | None) -> Sequence[str]:
     """Return the default name of an unnamed endpoint, which would otherwise change with the working directory."""
     from pico.agent.connect.identity import read_identity
     from pico.agent.connect.settings import identity_path
-    from pico.agent.own_name import default_endpoint
+    from pico.agent.endpoints.own_name import default_endpoint
     from pico.tunnel.endpoint import default_name
 
     if parsed.name == "http" and parsed.params["endpoint"] is not None and parsed.params["addr"] is None:

@@ -22,10 +22,11 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from pico.access.store import AccessStore, store_in
-from pico.agent.assembly import DialOptions, Observers, Runtime, make_agent
+from pico.agent.assembly import make_agent
 from pico.agent.connect.dialer import LocalNode
-from pico.agent.endpoint_set import LocalService
+from pico.agent.endpoints.endpoint_set import LocalService
 from pico.agent.events import AgentConnected, AgentEvent, AgentRefused
+from pico.agent.options import DialOptions, Observers, Runtime
 from pico.agent.service import AgentService
 from pico.config.agent import AgentConfig, Connect, ListenerConfig
 from pico.net.deadlines import Deadlines

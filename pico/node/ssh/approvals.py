@@ -10,7 +10,7 @@ from twisted.internet.interfaces import IReactorTime
 
 from pico.access.authenticators.approval_requests import Reply
 from pico.access.store import AccessStore
-from pico.agent.approvals import ApprovalPrompts, describe_visitor, too_late
+from pico.agent.access.approvals import ApprovalPrompts, describe_visitor, too_late
 from pico.agent.events import AccessRequested
 
 #: The answers that are offered. Longer approvals are not, because SSH users have no way to revoke them.

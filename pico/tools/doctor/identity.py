@@ -9,7 +9,7 @@ import attrs
 from msgspec.structs import replace
 
 from pico.agent.connect.node_client import DialSettings
-from pico.agent.own_name import with_own_name
+from pico.agent.endpoints.own_name import with_own_name
 from pico.aio.fleet import make_member
 from pico.config.agent import Connect, ListenerConfig
 from pico.errors import PicoError

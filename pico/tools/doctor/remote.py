@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 from pico.agent.connect.dialer import PATHS
 from pico.agent.connect.node_client import DialSettings
-from pico.agent.unix import unix_socket
+from pico.agent.local.unix import unix_socket
 from pico.config.addresses import ServiceAddress, parse_node_url, parse_service_of
 from pico.config.agent import Connect, ListenerConfig
 from pico.config.sections import ClientTLS

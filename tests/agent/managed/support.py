@@ -9,8 +9,9 @@ from twisted.internet.address import IPv4Address, IPv6Address
 from twisted.internet.protocol import Protocol, ServerFactory
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.assembly import DialOptions, Runtime, make_agent
+from pico.agent.assembly import make_agent
 from pico.agent.connect.identity import Identity
+from pico.agent.options import DialOptions, Runtime
 from pico.config.agent import AgentConfig
 from pico.net.http.headers import header_value
 from pico.runtime.sources import gather

@@ -4,7 +4,8 @@ from pathlib import Path
 
 from twisted.internet.protocol import DatagramProtocol
 
-from pico.agent.assembly import Runtime, make_agent, prepare_targets
+from pico.agent.assembly import make_agent, prepare_targets
+from pico.agent.options import Runtime
 from pico.config.agent import AgentConfig, parse_listener
 from pico.errors import ConfigError
 from pico.net.http.headers import header_value

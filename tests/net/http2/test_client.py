@@ -1,4 +1,4 @@
-"""Tests for :mod:`pico.net.http2.client`. Those in :mod:`tests.agent.test_http2` run a whole agent."""
+"""Tests for :mod:`pico.net.http2.client`. Those in :mod:`tests.agent.http.test_http2` run a whole agent."""
 
 from __future__ import annotations
 

@@ -8,7 +8,8 @@ import random
 from msgspec.structs import replace
 from twisted.internet.protocol import Protocol, ServerFactory
 
-from pico.agent.assembly import Observers, Runtime, make_agent
+from pico.agent.assembly import make_agent
+from pico.agent.options import Observers, Runtime
 from pico.config import notify
 from pico.config.agent import AgentConfig, Connect, ListenerConfig
 from tests.node.fleet.support import Fleet, FleetTestCase, admin_token, json_of

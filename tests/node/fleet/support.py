@@ -12,7 +12,8 @@ import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.assembly import Observers, Runtime, make_agent
+from pico.agent.assembly import make_agent
+from pico.agent.options import Observers, Runtime
 from pico.agent.service import AgentService
 from pico.config.agent import AgentConfig, Connect, ListenerConfig
 from pico.config.auth import AdminAuth, TunnelAuth

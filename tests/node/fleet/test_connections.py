@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 
-from pico.agent.assembly import Runtime, make_agent
+from pico.agent.assembly import make_agent
+from pico.agent.options import Runtime
 from pico.config.agent import AgentConfig, Connect, ListenerConfig
 from pico.config.auth import ClientAuth
 from pico.config.fleet import FleetSettings

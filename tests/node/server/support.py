@@ -13,8 +13,9 @@ from twisted.internet.interfaces import IAddress
 from twisted.internet.protocol import Factory, ServerFactory
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.assembly import DialOptions, Observers, Runtime, make_agent
+from pico.agent.assembly import make_agent
 from pico.agent.events import AgentEvent
+from pico.agent.options import DialOptions, Observers, Runtime
 from pico.agent.service import AgentService
 from pico.config.agent import AgentConfig, Connect, ListenerConfig
 from pico.config.load import load

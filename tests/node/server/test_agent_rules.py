@@ -6,9 +6,10 @@ import random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.assembly import DialOptions, Observers, Runtime, make_agent
+from pico.agent.assembly import make_agent
 from pico.agent.connect.core import PROTECTED
 from pico.agent.events import AgentRefused
+from pico.agent.options import DialOptions, Observers, Runtime
 from pico.agent.service import AgentService
 from pico.config.access import AccessRule
 from pico.config.agent import AgentConfig, Connect, ListenerConfig

@@ -9,7 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.access.sealed import SESSION, Grant, Scope, Sealer
 from pico.access.session_cookies import make_nonce
 from pico.access.store import store_in
-from pico.agent.assembly import Observers, Runtime, make_agent
+from pico.agent.assembly import make_agent
+from pico.agent.options import Observers, Runtime
 from pico.base.names import AGENT_COOKIE, NODE_COOKIES
 from pico.config.access import AccessRule
 from pico.config.agent import AgentConfig, Connect, ListenerConfig

@@ -9,7 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyClass
 
 from pico import __version__
-from pico.agent.assembly import Runtime, make_agent
+from pico.agent.assembly import make_agent
+from pico.agent.options import Runtime
 from pico.agent.service import AgentService
 from pico.config.agent import AgentConfig, AgentServer, Connect, ListenerConfig
 from pico.config.auth import AdminAuth

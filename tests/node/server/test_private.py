@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from twisted.internet.protocol import DatagramProtocol
 from zope.interface import implementer
 
-from pico.agent.assembly import Observers, Runtime, make_agent
+from pico.agent.assembly import make_agent
+from pico.agent.options import Observers, Runtime
 from pico.agent.service import AgentService
 from pico.base.names import EndpointKey, TenantId
 from pico.config.agent import AgentConfig, Connect, ListenerConfig

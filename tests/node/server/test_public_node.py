@@ -8,8 +8,9 @@ from pathlib import Path
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.assembly import Observers, Runtime, make_agent
+from pico.agent.assembly import make_agent
 from pico.agent.events import AgentConnected, AgentRefused
+from pico.agent.options import Observers, Runtime
 from pico.config.agent import AgentConfig, Connect, ListenerConfig
 from pico.config.auth import TunnelAuth
 from pico.config.cluster import Cluster

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pico.config.agent import ListenerConfig
 from pico.testing import MemoryTransport
-from tests.agent.http2_service import HTTP2Service
+from tests.agent.http.http2_service import HTTP2Service
 from tests.node.server.support import OK, Client, NodeTestCase, Service, request_bytes
 
 BODY = bytes(700_000)
