@@ -147,6 +147,14 @@ class SQLiteTests(FleetTestCase):
             self.assertEqual((done.stderr, "2 agents" in done.stdout), ("", True))
         self.assertEqual((folder / "fleet.db").read_bytes(), (SAMPLE / "node/fleet/fleet.db").read_bytes())
 
+    def test_agent_joins_a_node_that_has_no_directory_for_temporary_files(self):
+        # A mount that is inside /tmp, as the test's directory is, stays writable.
+        script = "for d in /tmp /var/tmp; do mount --rbind $d $d && mount -o remount,bind,ro $d; done; cd /var/tmp"
+        script = f'mount --bind "$0" "$0" && {script} && exec env -u TMPDIR "$@"'
+        confined = ["unshare", "--mount", "sh", "-c", script, str(self.testbed.directory), *PICO]
+        (node,) = self.start_nodes(f"sqlite://{self.testbed.directory}/fleet.db", 1, confined)
+        self.assertEqual(ask(node, Device(self.invite("hq")), joins=True).status, 200)
+
     def test_doctor_reports_a_damaged_page_and_what_only_the_running_node_knows(self):
         path, backup = self.testbed.directory / "fleet.db", DatabaseAddress(path=str(self.testbed.directory / "old.db"))
         (node,) = self.start_nodes(f"sqlite://{path}", 1)

@@ -237,6 +237,8 @@ class _SQLite(Connection):
             with locked(self._path.parent):
                 self.execute("PRAGMA journal_mode = WAL")
         self.execute("PRAGMA synchronous = FULL")
+        # Savepoints and sorting need temporary files, for which a container may have no writable directory.
+        self.execute("PRAGMA temp_store = MEMORY")
 
     def _is_frozen(self) -> bool:
         """Return whether the file is in a read-only folder, and has no log of further changes beside it."""
