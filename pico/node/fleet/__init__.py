@@ -1,6 +1,6 @@
 """The fleet: agents that join with an invitation, keep an identity, and get their tokens from the nodes.
 
-Three rules hold throughout the package. Traffic never depends on the database. Records that need a transaction live in
+Three rules hold throughout the package. No request of a client uses the database. Records that need a transaction live in
 the database. If a node cannot tell whether an agent is known, it responds with 503.
 
 Each of the packages ``database``, ``membership``, ``history``, ``remote``, ``releases`` and ``api`` may import those

@@ -199,6 +199,9 @@ class GuardTests(ServiceTestCase):
         ]:
             self.assertEqual(self.expose(token=token, **terms).status, status, terms)
         only_web = admin_token("expose", endpoints=("web",))
+        self.expose("db", "tcp://localhost:4000")
+        listed = json_of(self.fleet.api("GET", "/fleet/agents/hq/services", token=only_web))["services"]
+        self.assertEqual([each["endpoint"] for each in listed], ["web"])
         self.assertEqual(self.fleet.api("POST", "/fleet/agents/hq/checks", {}, token=only_web).status, 403)
         self.assertEqual(self.fleet.api("DELETE", "/fleet/agents/hq", token=only_web).status, 401)
         terms = {"endpoints": ["*"], "services": [{"endpoint": "web", "address": "http://localhost:80"}]}

@@ -143,11 +143,16 @@ class Services:
         ]
 
     async def list_services(self, caller: Caller, named: NamedAgent) -> ServiceList:
-        """Show an agent's limits, and the state of each service that operators have requested."""
+        """Show an agent's limits, and the state of each service that operators have requested. A token with the
+        right `expose` sees only the services whose endpoints it covers.
+        """
         tenant = caller.tenant_for(named.tenant)
 
         def select(transaction: Transaction) -> ServiceList:
-            return list_services(transaction, get_agent(transaction, tenant, named.name).id)
+            listed = list_services(transaction, get_agent(transaction, tenant, named.name).id)
+            if "expose" in caller.rights:
+                listed.services = [each for each in listed.services if caller.covers([each.endpoint], ports=False)]
+            return listed
 
         await self._prepare()
         return await self._ledger.read(tenant, select)
