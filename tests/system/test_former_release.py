@@ -7,6 +7,7 @@ import json
 
 from tests.node.fleet.support import Device
 from tests.node.server.test_udp import UPGRADE
+from tests.node.tokens.support import SECRET
 from tests.system.balancers import HAProxy
 from tests.system.case import Node, SystemTestCase, pico, run
 from tests.system.crowd import Crowd
@@ -16,10 +17,14 @@ from tests.system.installation import CURRENT, RELEASED, Installation
 from tests.system.load import RATE, REQUESTS
 from tests.system.postgres import PostgreSQL
 from tests.system.processes import eventually, free_port
+from tests.system.receiver import JOINED, REMOVED
 from tests.system.rolling import KEY, STEP, RollingTestCase, RoutingMonitor
 from tests.system.services import HTTPService, WebSocketEcho
 from tests.system.ssh_clients import SSHFiles
 from tests.system.test_revocation import RevocationCase
+
+#: The commit of version 0.2.0.
+FIRST_WITH_FLEET = "97a6913c"
 
 
 def fixed_ports() -> dict[str, object]:
@@ -80,7 +85,7 @@ class SharedDatabaseTests(FleetTestCase):
         self.share(self.testbed.run(PostgreSQL()).url)
 
     def share(self, database: str) -> None:
-        released = Installation(self.testbed.directory / "venv", "97a6913c")
+        released = Installation(self.testbed.directory / "venv", FIRST_WITH_FLEET)
         (old,) = self.start_nodes(database, 1, pico=released.pico)
         first = Device(self.invite("first"))
         self.assertEqual(ask(old, first, joins=True).status, 200)
@@ -135,6 +140,80 @@ class SharedDatabaseTests(FleetTestCase):
         self.assertTrue(json.loads(self.output("fleet", "show", "first", "-o", "json", node="b"))["private"])
         invited = Device(self.invite("fourth", "--private", node="b"))
         self.assertEqual([ask(node, invited, joins=True).status for node in (old, new)], [403, 200])
+
+
+class FleetTests(FleetTestCase):
+    """All nodes and agents start with 0.2.0. The node a is upgraded by a reload, and the others by a restart."""
+
+    def test_rolling_upgrade_loses_no_request_and_no_record(self) -> None:
+        folder, places = self.testbed.directory, self.places[:3]
+        balancer = HAProxy(self.testbed, places)
+        installed = {
+            name: Installation(folder / f"venv-{name}", FIRST_WITH_FLEET) for name in ("a", "b", "c", "agents")
+        }
+        shared = {
+            "upstream.auth.hmac_secret_key": SECRET,
+            "database.url": self.testbed.run(PostgreSQL()).url,
+            "fleet.url": f"http://127.0.0.1:{balancer.agents}",
+        }
+        for place in places:
+            own = {"workers": 1, "cluster.node_id": ""} if place.name == "a" else {}
+            self.node_settings = {**shared, **own, "state_dir": folder / place.name}
+            self.start(place, pico=installed[place.name].pico)
+            eventually(lambda name=place.name: self.nodes[name].metrics().get("pico_database_up") == 1, "the database")
+        for name, connections in (("one", 1), ("two", 2)):
+            self.agent_settings["connect.identity"] = identity = folder / f"{name}.json"
+            done = run([*installed["agents"].pico, "join", self.invite(name), f"--connect.identity={identity}"])
+            self.assertEqual(done.returncode, 0, done.stderr)
+            self.agent(balancer.agents, name, connections=connections, pico=installed["agents"].pico)
+        removed, invited = Device(self.invite("removed")), Device(self.invite("invited"))
+        self.assertEqual(ask(self.nodes["a"], removed, joins=True).status, 200)
+        self.output("fleet", "remove", "removed")
+        agents, invitations, events = self.records("a")
+        self.assertEqual(
+            ([name for name, *_ in agents], len(invitations), [kind for _, kind in events]),
+            (["one", "two"], 1, [JOINED, JOINED, JOINED, REMOVED]),
+        )
+        crowd = Crowd(balancer.clients, endpoints=("one", "two"), rate=RATE)
+
+        def upgrade(name: str) -> None:
+            installed[name].install(CURRENT)
+            if name == "a":
+                self.assertIn("a new process serves", pico("reload", str(self.nodes[name].program.pid)).stdout)
+            else:
+                self.stop(name)
+                self.restart(name)
+
+        async def plan() -> None:
+            for name in "abc":
+                await crowd.until(STEP)
+                await asyncio.to_thread(upgrade, name)
+            await crowd.until(STEP)
+
+        self.drive(crowd, plan, None, 4 * STEP, f"three nodes with a fleet from {FIRST_WITH_FLEET}")
+        self.assert_nothing_failed(crowd, None, 4 * STEP)
+        sent = [crowd.served + crowd.counts["stream"], crowd.counts["websocket"]]
+        eventually(lambda: self.usage() == sent, f"the usage {sent}", interval=1)
+        for name, node in self.nodes.items():
+            self.assertEqual(self.records(name), (agents, invitations, events))
+            self.assertEqual(ask(node, removed).status, 410)
+        self.assertEqual(ask(self.nodes["c"], invited, joins=True).status, 200)
+        self.assertEqual(self.usage(), sent)
+
+    def listed(self, command: str, field: str, node: str = "a") -> list[dict]:
+        return json.loads(self.output("fleet", command, "-o", "json", node=node))[field]
+
+    def records(self, node: str) -> tuple[list, list, list]:
+        events = map(json.loads, self.output("fleet", "events", "-o", "json", node=node).splitlines())
+        return (
+            [(each["name"], each["id"], each["joined"], each["state"]) for each in self.listed("list", "agents", node)],
+            [(each["id"], each["expires"]) for each in self.listed("invitations", "invitations", node)],
+            [(each["id"], each["type"]) for each in events],
+        )
+
+    def usage(self) -> list[int]:
+        rows = self.listed("usage", "usage")
+        return [sum(each[column] for each in rows) for column in ("requests", "connections")]
 
 
 class InPlaceTests(RollingTestCase):
