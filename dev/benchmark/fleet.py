@@ -20,6 +20,7 @@ from typing import cast
 import jwt
 
 from dev.benchmark.programs import HERE, Bench
+from pico.errors import PicoError
 from pico.tools.bench.comparison import QUICK
 from pico.tools.bench.figures import Samples, format_table, show
 from pico.tools.bench.processes import cpu_seconds, resident_bytes
@@ -174,7 +175,9 @@ def start_agents(
 def next_report(agents: subprocess.Popen[bytes]) -> dict[str, float]:
     """Wait until all agents have connected (again), and return their report."""
     assert agents.stdout is not None
-    return dict(json.loads(agents.stdout.readline()))
+    if not (line := agents.stdout.readline()):
+        raise PicoError("the load generator has given up, because its agents did not all connect in time")
+    return dict(json.loads(line))
 
 
 class Visitor(threading.Thread):

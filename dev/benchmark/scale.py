@@ -1,4 +1,4 @@
-"""Measures large fleets: an overloaded node, the cost of idle agents, and a cluster with 100,000 joined agents.
+"""Measures large fleets: an overloaded node, the cost of idle agents, and a cluster with up to 100,000 joined agents.
 
 Each takes minutes and varies little, so it runs only in the first round. The load generator shares the machine with the
 nodes, so for the longest wait of a request, the table also says how long a node was running meanwhile.
@@ -6,6 +6,8 @@ nodes, so for the longest wait of a request, the table also says how long a node
 
 from __future__ import annotations
 
+import math
+import os
 import re
 import subprocess
 import time
@@ -33,13 +35,16 @@ from pico.node.fleet.membership.tokens import MemberTokens
 from pico.node.server.tokens import cluster_keys
 from pico.node.tokens.revocations import Revocations
 from pico.node.tokens.seen import SeenTokens
-from pico.tools.bench.comparison import QUICK
+from pico.tools.bench.comparison import QUICK, say
 from pico.tools.bench.processes import cpu_seconds, resident_bytes
 from pico.tools.bench.programs import Node, wait_for
 from tests.system.postgres import PostgreSQL
 from tests.system.processes import Program, eventually
 
 _SECRET = "0123456789abcdef" * 4
+
+#: With more agents, the nodes and the load generator leave the machine no CPU time for the events that are measured.
+_AGENTS_PER_CPU = 30_000
 
 
 def measure_overload(bench: Bench) -> None:
@@ -86,7 +91,8 @@ def measure_idle(bench: Bench) -> None:
 
 def measure_cluster(bench: Bench) -> None:
     """Fill the nodes of a cluster one after the other. Then an operator looks, a node joins, and a node is killed."""
-    count, each, seconds = (3, 100, 1) if bench.seconds == QUICK[0] else (6, 16_667, 20)
+    agents = min(100_000, _AGENTS_PER_CPU * len(os.sched_getaffinity(0)))
+    count, each, seconds = (3, 100, 1) if bench.seconds == QUICK[0] else (6, math.ceil(agents / 6), 20)
     for name, program in _builds(bench)[:1]:
         with ExitStack() as stack:
             cluster = _Cluster(bench, stack, program, partial(adder(bench, name), f"{count * each:,} joined agents"))
@@ -190,6 +196,7 @@ class _Cluster:
             yield
             self.add(f"{name}: duration, s", time.perf_counter() - began)
             time.sleep(0.1)
+        say(f"{name}: the longest wait was {max(visitor.waits):.2f} s, and {visitor.failed} requests failed")
         _add_waits(visitor, lambda figure, value: self.add(f"{name}: {figure}", value))
 
 
