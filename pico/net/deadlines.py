@@ -4,7 +4,7 @@ Moving a deadline later, as an idle timer does with every byte, is an attribute 
 and moves when that bucket is due. Only a move to an earlier bucket happens at once. So each deadline is in one bucket
 at most, buckets hold nothing stale, and cancelling frees everything.
 
-Deadlines fire up to one resolution late, never early.
+Deadlines fire up to one resolution late, or a few reactor iterations later if many are due together, but never early.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from heapq import heappop, heappush
+from itertools import islice
 from math import ceil, inf
 from typing import Final
 
@@ -24,6 +25,10 @@ _log: Final = Logger(namespace="net")
 
 #: The maximum number of :meth:`Deadlines.call_soon` callbacks that run in one reactor iteration.
 MAX_CALLS: Final = 4
+
+#: The maximum number of deadlines that one reactor iteration handles. Thousands can be due together, such as the pings
+#: of all tunnels whose responses were read after the same delay.
+MAX_EXPIRED: Final = 100
 
 
 class Deadline:
@@ -156,13 +161,15 @@ class Deadlines:
 
     def _run(self) -> None:
         self._timer = None
-        self._last = number = heappop(self._order)
-        bucket = self._buckets.pop(number)
-        for deadline in bucket:
+        self._last = number = self._order[0]
+        bucket = self._buckets[number]
+        batch = list(islice(bucket, MAX_EXPIRED))
+        for deadline in batch:
+            del bucket[deadline]
             deadline._bucket = None
             deadline._floor = inf
         # The callbacks may set and cancel any of them.
-        for deadline in bucket:
+        for deadline in batch:
             due = deadline._due
             if due == inf:
                 continue

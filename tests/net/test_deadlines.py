@@ -12,7 +12,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.net.deadlines import MAX_CALLS, Deadline, Deadlines
+from pico.net.deadlines import MAX_CALLS, MAX_EXPIRED, Deadline, Deadlines
 
 RESOLUTION = 0.5
 
@@ -228,6 +228,24 @@ class DeadlinesTests(SynchronousTestCase):
         self.clock.advance(0)
         self.assertEqual(first, [*range(MAX_CALLS)])
         self.assertEqual(calls, [*range(3 * MAX_CALLS)])
+
+    def test_many_deadlines_that_are_due_together_fire_in_order_over_several_turns(self) -> None:
+        names = [str(number) for number in range(3 * MAX_EXPIRED)]
+        deadlines = [self.watch(name) for name in names]
+        for deadline in deadlines:
+            deadline.set(1)
+        first: list[str] = []
+
+        def between_turns() -> None:
+            first.extend(self.missed)
+            deadlines[-1].cancel()
+            deadlines[-2].set(5)
+
+        self.clock.callLater(2, between_turns)
+        self.clock.advance(2)
+        self.assertEqual((first, self.missed), (names[:MAX_EXPIRED], names[:-2]))
+        self.clock.advance(6)
+        self.assertEqual(self.missed, names[:-1])
 
     def test_late_timer_fires_everything_that_is_due(self) -> None:
         for seconds in (1, 2, 30):
