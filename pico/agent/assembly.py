@@ -108,13 +108,13 @@ def prepare_targets(agent: AgentService, written: Sequence[str]) -> Callable[[],
 def _add_managed(agent: AgentService, factory: EndpointFactory, runtime: Runtime, targets: Targets) -> ManagedServices:
     """Let the fleet's operator open and check services within the targets."""
     from pico.agent.managed.checks import Checks  # Most agents do not need these.
-    from pico.agent.managed.limits import Limits
+    from pico.agent.managed.limits import DialLimits
     from pico.agent.managed.services import ManagedServices
 
     def make(config: ListenerConfig, terms: ManagedTerms) -> Endpoint:
         return factory.make(config, terms=terms)
 
-    check_in, limits = agent.check_in, Limits(targets, lambda: agent.own_ports)
+    check_in, limits = agent.check_in, DialLimits(targets, lambda: agent.own_ports)
     assert check_in is not None
     services = ManagedServices(limits, check_in, agent.endpoints, make, runtime.reactor, runtime.clock)
     agent.endpoints.on_use = services.reconcile

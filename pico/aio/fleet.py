@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
-from pico.agent.connect.member import Member, Reports, try_with_token
+from pico.agent.connect.member import Member, MemberLog, try_with_token
 from pico.agent.connect.post import Post
 from pico.aio.dialer import NodeClient
 from pico.aio.endpoint import Listener
@@ -44,7 +44,7 @@ async def send(connect: Connect, path: str, body: bytes, order: AddressOrder | N
     return await client.try_each(post)
 
 
-def make_member(connect: Connect, reports: Reports | None = None) -> Member:
+def make_member(connect: Connect, reports: MemberLog | None = None) -> Member:
     """Return the membership of an agent, for use on asyncio."""
     return Member(connect, partial(send, order=AddressOrder()), time.monotonic, reports)
 
@@ -113,7 +113,7 @@ class FleetListener(Listener):
     def __init__(self, endpoint: str, connect: Connect, *, grace: float) -> None:
         """:raises pico.errors.ConfigError: the identity cannot be used."""
         super().__init__(endpoint, dial_settings(connect), grace=grace, joined=True)
-        self._member = make_member(connect, Reports(_log.info, _log.warning))
+        self._member = make_member(connect, MemberLog(_log.info, _log.warning))
         self._member.check_invitation()
         self._client = self._fleet = FleetClient(self._member)
         self._moves = 0

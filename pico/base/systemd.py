@@ -26,7 +26,7 @@ FIRST = 3
 
 
 @attrs.frozen
-class Descriptor:
+class InheritedDescriptor:
     """An inherited file descriptor.
 
     :ivar name: ``FileDescriptorName=`` of its socket unit.
@@ -64,7 +64,7 @@ def parse_supervision(variables: Mapping[str, str], pid: int) -> Supervision:
     return Supervision(address, int(usec) / 1e6 if address and is_ours and _is_number(usec) else 0.0)
 
 
-def parse_descriptors(variables: Mapping[str, str], pid: int) -> Sequence[Descriptor]:
+def parse_descriptors(variables: Mapping[str, str], pid: int) -> Sequence[InheritedDescriptor]:
     """Return the sockets that systemd has passed (sd_listen_fds(3))."""
     count = variables.get("LISTEN_FDS")
     if count is None or variables.get("LISTEN_PID") != str(pid):
@@ -75,7 +75,7 @@ def parse_descriptors(variables: Mapping[str, str], pid: int) -> Sequence[Descri
     if names and len(names) != int(count):
         raise ListenError(f"LISTEN_FDNAMES has {len(names)} names for {count} sockets")
     names = names or ["unknown"] * int(count)
-    return [Descriptor(name, FIRST + index) for index, name in enumerate(names)]
+    return [InheritedDescriptor(name, FIRST + index) for index, name in enumerate(names)]
 
 
 def message_of(fields: Mapping[str, str]) -> bytes:

@@ -17,7 +17,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
-from pico.base.systemd import Descriptor, message_of, notification_socket, socket_address
+from pico.base.systemd import InheritedDescriptor, message_of, notification_socket, socket_address
 from pico.errors import ListenError
 from pico.net.waiters import background
 
@@ -30,7 +30,9 @@ STOPPING_INTERVAL = 0.5
 _SEND_TIMEOUT = 1.0
 
 
-def inherited_sockets(descriptors: Sequence[Descriptor], known: Collection[str]) -> dict[str, list[socket.socket]]:
+def inherited_sockets(
+    descriptors: Sequence[InheritedDescriptor], known: Collection[str]
+) -> dict[str, list[socket.socket]]:
     """Turn inherited descriptors into sockets, by name. Several may share a name.
 
     :param known: the valid names.
@@ -53,7 +55,7 @@ def inherited_sockets(descriptors: Sequence[Descriptor], known: Collection[str])
     return taken
 
 
-def _listening_socket(descriptor: Descriptor) -> socket.socket:
+def _listening_socket(descriptor: InheritedDescriptor) -> socket.socket:
     what = f'the inherited descriptor {descriptor.number} ("{descriptor.name}")'
     try:
         if not stat.S_ISSOCK(os.fstat(descriptor.number).st_mode):
@@ -72,7 +74,7 @@ def _listening_socket(descriptor: Descriptor) -> socket.socket:
     return made
 
 
-def take_socket(descriptor: Descriptor) -> socket.socket:
+def take_socket(descriptor: InheritedDescriptor) -> socket.socket:
     """Wrap an inherited file descriptor in a non-blocking socket object."""
     made = socket.socket(fileno=descriptor.number)
     made.set_inheritable(False)

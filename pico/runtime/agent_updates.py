@@ -22,7 +22,7 @@ from twisted.logger import Logger
 from pico import __version__
 from pico.agent.connect.identity import reason_of
 from pico.agent.connect.settings import identity_path, keep_private
-from pico.agent.update.contract import RETIRED, SERVING, TRIAL, Briefing, Pulse, python_command
+from pico.agent.update.contract import RETIRED, SERVING, TRIAL, LauncherBriefing, Pulse, python_command
 from pico.agent.update.launcher import Installation, Launcher
 from pico.agent.update.pipes import Pipes
 from pico.base.standalone import why_not_standalone
@@ -135,7 +135,7 @@ class Launched(Service):
 
     def __init__(
         self,
-        pipes: Pipes[Briefing],
+        pipes: Pipes[LauncherBriefing],
         config: AgentConfig,
         agent: AgentService,
         progress: AgentProgress,
@@ -143,7 +143,7 @@ class Launched(Service):
         reactor: IReactorTCP,
     ) -> None:
         from pico.agent.update.download import Downloader  # The launcher does not need these.
-        from pico.agent.update.updater import Limits, Tools, Updater
+        from pico.agent.update.updater import Tools, UpdateLimits, Updater
         from pico.runtime.agent_reload import AgentReloader
 
         briefing, check_in, threads = pipes.read(), agent.check_in, cast(IReactorThreads, reactor)
@@ -173,7 +173,7 @@ class Launched(Service):
 
         downloader = Downloader(check_in.token, reactor, clock)
         tools = Tools(clock=clock, downloader=downloader, in_thread=in_thread, ask_for_trial=self._pulse)
-        limits = Limits(keys=_keys_of(config), window=config.update_window)
+        limits = UpdateLimits(keys=_keys_of(config), window=config.update_window)
         self._updater = Updater(__version__, limits, briefing, check_in, tools)
         check_in.add(self._updater)
 
@@ -208,7 +208,7 @@ class Launched(Service):
         )
         self._pipes.send(pulse)
 
-    def _briefed(self, briefing: Briefing) -> None:
+    def _briefed(self, briefing: LauncherBriefing) -> None:
         former, self._role = self._role, briefing.role
         self._updater.briefed(briefing)
         if briefing.role == RETIRED and self._agent.port is not None:

@@ -20,7 +20,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from pico.base.log.start import Log, LogSettings, make_log, start_logging
-from pico.base.systemd import Descriptor, parse_descriptors, parse_supervision, take_variables
+from pico.base.systemd import InheritedDescriptor, parse_descriptors, parse_supervision, take_variables
 from pico.config.sections import Log as LogConfig
 from pico.errors import PicoError
 from pico.net.kept_ports import is_kept
@@ -136,7 +136,7 @@ class Supervisor:
         return {each.name: take_socket(each) for each in self._descriptors if is_kept(each.name)}
 
     @property
-    def _descriptors(self) -> Sequence[Descriptor]:
+    def _descriptors(self) -> Sequence[InheritedDescriptor]:
         return parse_descriptors(self._variables, os.getpid())
 
     def watch(self, service: Service, status: Callable[[], str], when_ready: Callable[[], Deferred[None]]) -> Service:

@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from pico.agent.connect.identity import digest_of
-from pico.agent.connect.member import GONE, REVOKED, Member, Reports
+from pico.agent.connect.member import GONE, REVOKED, Member, MemberLog
 from pico.aio.fleet import make_member
 from pico.config.agent import Connect
 from pico.errors import PicoError
@@ -39,7 +39,7 @@ async def join_fleet(connect: Connect, replace: bool, warn: Callable[[str], None
 
 
 async def _join(connect: Connect, replace: bool, warn: Callable[[str], None]) -> Member:
-    member = make_member(connect, Reports(warn=warn))
+    member = make_member(connect, MemberLog(warn=warn))
     former = member.identity
     if former.id and not replace:
         member.check_invitation()

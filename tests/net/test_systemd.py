@@ -15,7 +15,7 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.base.systemd import (
-    Descriptor,
+    InheritedDescriptor,
     Supervision,
     message_of,
     parse_descriptors,
@@ -55,9 +55,9 @@ class VariableTests(SynchronousTestCase):
             ({"LISTEN_PID": "7", "LISTEN_FDS": "0"}, []),
             (
                 {"LISTEN_PID": "7", "LISTEN_FDS": "2", "LISTEN_FDNAMES": "proxy:admin"},
-                [Descriptor("proxy", 3), Descriptor("admin", 4)],
+                [InheritedDescriptor("proxy", 3), InheritedDescriptor("admin", 4)],
             ),
-            ({"LISTEN_PID": "7", "LISTEN_FDS": "1"}, [Descriptor("unknown", 3)]),
+            ({"LISTEN_PID": "7", "LISTEN_FDS": "1"}, [InheritedDescriptor("unknown", 3)]),
             ({"LISTEN_PID": "8", "LISTEN_FDS": "1", "LISTEN_FDNAMES": "proxy"}, []),
             ({"LISTEN_FDS": "1", "LISTEN_FDNAMES": "proxy"}, []),
         ):
@@ -79,10 +79,10 @@ class VariableTests(SynchronousTestCase):
 
 
 class InheritedTests(SynchronousTestCase):
-    def passed(self, made: socket.socket, name: str = "proxy") -> Descriptor:
+    def passed(self, made: socket.socket, name: str = "proxy") -> InheritedDescriptor:
         """Detach a socket, as if it were inherited."""
         self.addCleanup(_close, made.fileno())
-        return Descriptor(name, made.detach())
+        return InheritedDescriptor(name, made.detach())
 
     def listening(self) -> socket.socket:
         made = socket.create_server(("127.0.0.1", 0))
@@ -99,7 +99,7 @@ class InheritedTests(SynchronousTestCase):
             self.assertFalse(each.getblocking())
             each.close()
 
-    def refusal(self, *descriptors: Descriptor) -> str:
+    def refusal(self, *descriptors: InheritedDescriptor) -> str:
         """The error for invalid descriptors."""
         with self.assertRaises(ListenError) as caught:
             inherited_sockets(descriptors, ("proxy", "admin"))
@@ -117,10 +117,10 @@ class InheritedTests(SynchronousTestCase):
         made = os.open(os.devnull, os.O_RDONLY)
         self.addCleanup(_close, made)
         self.assertEqual(
-            self.refusal(Descriptor("proxy", made)),
+            self.refusal(InheritedDescriptor("proxy", made)),
             f'the inherited descriptor {made} ("proxy") is not a socket',
         )
-        self.assertIn("bad file descriptor", self.refusal(Descriptor("proxy", 9999)).lower())
+        self.assertIn("bad file descriptor", self.refusal(InheritedDescriptor("proxy", 9999)).lower())
         udp = self.passed(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
         self.assertIn("is not a TCP socket", self.refusal(udp))
         local, other = socket.socketpair(socket.AF_UNIX)

@@ -55,7 +55,7 @@ _REMEMBERED: Final = 16
 _NO_INSTRUCTIONS: Final = Instructions(revision=0)
 
 
-class Part(Protocol):
+class InstructionHandler(Protocol):
     """Carries out one kind of instruction. It calls :meth:`CheckIn.changed` when it has something new to report."""
 
     def follow(self, instructions: Instructions) -> None:
@@ -107,7 +107,7 @@ class CheckIn(Service):
         self._clock = clock
         self._time_of_day = time_of_day
         self._file = instructions_file(token.member.connect.identity)
-        self._parts: list[Part] = []
+        self._parts: list[InstructionHandler] = []
         self._stored = StoredInstructions(agent="")
         #: What has to be added to the monotonic clock to get the time on the nodes' clocks.
         self._offset = time_of_day() - clock.seconds()
@@ -137,7 +137,7 @@ class CheckIn(Service):
         """Return the seconds by which this machine's clock is ahead of the nodes' clocks."""
         return self._time_of_day() - self.node_time()
 
-    def add(self, part: Part) -> None:
+    def add(self, part: InstructionHandler) -> None:
         """Add a part, before or after the start."""
         self._parts.append(part)
         if self.is_following:
@@ -317,7 +317,7 @@ class CheckIn(Service):
             self._warning = ""
         return not self._warning
 
-    def _tell(self, part: Part) -> None:
+    def _tell(self, part: InstructionHandler) -> None:
         with _log.failuresHandled("following the fleet's instructions failed"):
             part.follow(self.instructions)
 

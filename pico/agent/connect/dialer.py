@@ -24,7 +24,7 @@ from twisted.python.failure import Failure
 
 from pico.agent.connect.core import SLOW_NODE_TIMEOUT, NoticeFilter
 from pico.agent.connect.machine import machine_lines
-from pico.agent.connect.member import Member, Reports
+from pico.agent.connect.member import Member, MemberLog
 from pico.agent.connect.node_client import (
     DialSettings,
     NodeClient,
@@ -405,7 +405,7 @@ def make_agent_token(
         [settings] = make_dial_settings(node, "", environment)
         return await NodeClient(attrs.evolve(settings, order=order), reactor=reactor, clock=clock).post(path, body)
 
-    reports = Reports(lambda text: _log.info("{text}", text=text), lambda text: _log.warn("{text}", text=text))
+    reports = MemberLog(lambda text: _log.info("{text}", text=text), lambda text: _log.warn("{text}", text=text))
     member = Member(connect, send, clock.seconds, reports)
     member.check_invitation()
     return FleetToken(member, clock, environment)

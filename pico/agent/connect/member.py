@@ -65,7 +65,7 @@ _REMEMBERED: Final = 16
 
 
 @attrs.frozen
-class Reports:
+class MemberLog:
     """The functions that write a message to the program's log."""
 
     info: Callable[[str], object] = lambda text: None
@@ -97,7 +97,7 @@ class Member:
         connect: Connect,
         send: Send,
         now: Callable[[], float],
-        reports: Reports | None = None,
+        reports: MemberLog | None = None,
         jitter: Callable[[], float] = random.random,
     ) -> None:
         """:param connect: settings from :func:`pico.agent.connect.identity.use_identity`.
@@ -106,7 +106,7 @@ class Member:
         """
         self._send = send
         self._now = now
-        self._reports = reports or Reports()
+        self._reports = reports or MemberLog()
         self._jitter = jitter
         self._file = identity_file(connect.identity)
         self._invitation = Invitation.parse(connect.invitation) if connect.invitation else None

@@ -70,7 +70,7 @@ class EndpointState(msgspec.Struct, frozen=True, kw_only=True):
     service_problem: str = ""
 
 
-class AgentState(msgspec.Struct, frozen=True, kw_only=True):
+class AgentView(msgspec.Struct, frozen=True, kw_only=True):
     """The state of the agent, as the inspector's page shows it.
 
     :ivar link: the URL of the page; empty if there is no page.
@@ -89,7 +89,7 @@ class Api:
         self,
         store: Store,
         targets: Mapping[str, Target],
-        state: Callable[[], AgentState],
+        state: Callable[[], AgentView],
         run: str,
         *,
         check_address: Callable[[str], Deferred[str]],
@@ -347,11 +347,11 @@ def _collect(entries: Sequence[Entry], search: Search, wanted: int, found: list[
 class _Feed:
     """Produces the server-sent events that keep one open inspector page up to date."""
 
-    def __init__(self, store: Store, search: Search, state: Callable[[], AgentState], run: str, version: int) -> None:
+    def __init__(self, store: Store, search: Search, state: Callable[[], AgentView], run: str, version: int) -> None:
         """:param version: the last version of the store that the page has seen; 0 for none."""
         self._run = run
         self._search = search
-        self._sent: AgentState | None = None
+        self._sent: AgentView | None = None
         self._state = state
         self._store = store
         self._version = version

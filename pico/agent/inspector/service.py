@@ -20,7 +20,7 @@ from twisted.internet.interfaces import IListeningPort, IReactorTCP, IReactorTim
 from twisted.internet.protocol import ServerFactory
 from twisted.logger import Logger
 
-from pico.agent.inspector.api import AgentState, Api, EndpointState
+from pico.agent.inspector.api import AgentView, Api, EndpointState
 from pico.agent.inspector.local import AGENTS
 from pico.agent.inspector.replay import Target
 from pico.agent.inspector.store import Store
@@ -161,8 +161,8 @@ class Inspector:
         self._watched = [each for each in self._watched if not each.route or each in self._targets.values()]
         self.changed()
 
-    def state(self) -> AgentState:
-        return AgentState(
+    def state(self) -> AgentView:
+        return AgentView(
             endpoints=self.endpoints(),
             max_memory=self._config.max_memory,
             max_body=self._config.max_body,

@@ -21,7 +21,7 @@ from pico.agent.endpoints.endpoint_set import EndpointSet
 from pico.agent.endpoints.service_state import ServiceState, describe_failure, without_certificate
 from pico.agent.local.connector import ServiceConnector
 from pico.agent.local.health import TIMEOUT, probe
-from pico.agent.managed.limits import Guard, Limits, NotAllowed, listener_for
+from pico.agent.managed.limits import DialLimits, Guard, NotAllowed, listener_for
 from pico.base.log.observer import message_of
 from pico.base.names import UDP
 from pico.base.secret_patterns import JWT, MASK
@@ -47,10 +47,10 @@ _REMEMBERED: Final = 16
 
 
 class Checks:
-    """The :class:`~pico.agent.connect.check_in.Part` for checks. It runs one check at a time."""
+    """The :class:`~pico.agent.connect.check_in.InstructionHandler` for checks. It runs one check at a time."""
 
     def __init__(
-        self, limits: Limits, check_in: CheckIn, endpoints: EndpointSet, reactor: IReactorTCP, clock: IReactorTime
+        self, limits: DialLimits, check_in: CheckIn, endpoints: EndpointSet, reactor: IReactorTCP, clock: IReactorTime
     ) -> None:
         self._limits = limits
         self._check_in = check_in
@@ -139,7 +139,7 @@ class _Test:
         endpoint: str,
         address: str,
         subject: ManagedService | ListenerConfig,
-        limits: Limits,
+        limits: DialLimits,
         state: ServiceState | None = None,
         route: str = "",
     ) -> None:

@@ -68,7 +68,7 @@ def listener_for(service: ManagedService) -> tuple[ListenerConfig, ServiceAddres
     return config, address
 
 
-class Limits:
+class DialLimits:
     """The addresses that an agent may dial for its fleet's operator.
 
     :ivar targets: is replaced by a reload.
@@ -87,7 +87,7 @@ class Limits:
 class Guard:
     """Applies the limits to the connections of one service."""
 
-    def __init__(self, limits: Limits, service: ServiceAddress) -> None:
+    def __init__(self, limits: DialLimits, service: ServiceAddress) -> None:
         self._limits = limits
         self._service = service
         self._permitted: set[str] = set()

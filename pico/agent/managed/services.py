@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 from pico.agent.connect.check_in import CheckIn
 from pico.agent.endpoints.endpoint_set import Endpoint, EndpointSet, ManagedTerms
 from pico.agent.events import AgentConnected, AgentEvent, AgentLost, AgentRefused
-from pico.agent.managed.limits import Guard, Limits, NotAllowed, listener_for
+from pico.agent.managed.limits import DialLimits, Guard, NotAllowed, listener_for
 from pico.config.addresses import ServiceAddress, is_ip, without_secrets
 from pico.config.agent import ListenerConfig
 from pico.config.targets import Targets
@@ -56,14 +56,14 @@ class _Entry:
 
 
 class ManagedServices:
-    """The :class:`~pico.agent.connect.check_in.Part` for services.
+    """The :class:`~pico.agent.connect.check_in.InstructionHandler` for services.
 
     :ivar on_change: is called when :attr:`summary` may have changed.
     """
 
     def __init__(
         self,
-        limits: Limits,
+        limits: DialLimits,
         check_in: CheckIn,
         endpoints: EndpointSet,
         make: Callable[[ListenerConfig, ManagedTerms], Endpoint],

@@ -32,7 +32,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from pico.agent.mcp.calls import Message, parse
-from pico.agent.mcp.process import Parts, ServerProcess, Stream
+from pico.agent.mcp.process import PartialBodies, ServerProcess, Stream
 from pico.agent.mcp.rules import MCP_PATH
 from pico.base.log.text import cut, text_of
 from pico.errors import PicoError
@@ -95,7 +95,7 @@ class Bridge(Application):
         #: The processes by session ID, least recently used first. Clients without a session share the empty ID.
         self._processes: dict[str, ServerProcess] = {}
         self._ending: set[Deferred[str]] = set()
-        self._parts = Parts()
+        self._parts = PartialBodies()
         self._stopped = False
 
     def drain(self) -> None:

@@ -59,7 +59,7 @@ _EVENTS: Final = (
 _log = Logger(namespace="mcp")
 
 
-class Parts:
+class PartialBodies:
     """Counts the bytes of partially received request bodies across all clients."""
 
     size = 0
@@ -74,7 +74,11 @@ class Stream:
     """
 
     def __init__(
-        self, server: HTTPServerProtocol, head: RequestHead, on_request: Callable[[Stream, bytes], None], parts: Parts
+        self,
+        server: HTTPServerProtocol,
+        head: RequestHead,
+        on_request: Callable[[Stream, bytes], None],
+        parts: PartialBodies,
     ) -> None:
         """:param on_request: called with this stream and the request body once the body is complete.
         :param parts: the counter of partially received bytes, which all requests share.

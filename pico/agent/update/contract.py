@@ -5,7 +5,7 @@ The installed program is never updated, so nothing here may change. Fields may b
 - A version is the unpacked archive of the standalone program, in a folder that is named after the version.
 - It is started with the installed program's arguments and environment, and the variable ``_PICO_LAUNCHER``. That
   names two inherited descriptors, or handles on Windows: a pipe to read from, and a pipe to write to.
-- It reads a :class:`Briefing` at its start and after each change, and drains and exits when that pipe ends.
+- It reads a :class:`LauncherBriefing` at its start and after each change, and drains and exits when that pipe ends.
 - It writes a :class:`Pulse` every second. Each message is one line of JSON.
 """
 
@@ -31,8 +31,8 @@ SERVING: Final = "serving"
 RETIRED: Final = "retired"
 
 
-class Briefing(msgspec.Struct, frozen=True, kw_only=True):
-    """A message from the launcher.
+class LauncherBriefing(msgspec.Struct, frozen=True, kw_only=True):
+    """What the launcher tells the version of the agent that it has started.
 
     :ivar directory: where the versions are.
     :ivar previous: the lower version that served before the serving one; empty if there is none.
@@ -57,7 +57,7 @@ class Briefing(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Pulse(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A message to the launcher.
+    """What a running version of the agent tells its launcher about its state.
 
     :ivar status: one line for the service manager.
     :ivar started: whether each endpoint has tried to connect once.

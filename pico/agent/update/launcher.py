@@ -31,7 +31,7 @@ from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
 from pico.agent.connect.identity import reason_of
-from pico.agent.update.contract import RETIRED, SERVING, SIGNERS_FILE, TRIAL, Briefing, Pulse, command_of
+from pico.agent.update.contract import RETIRED, SERVING, SIGNERS_FILE, TRIAL, LauncherBriefing, Pulse, command_of
 from pico.agent.update.pipes import Pipes, spawn
 from pico.base.state_files import write_private
 from pico.net.waiters import Waiters, background
@@ -200,7 +200,7 @@ class Launcher(Service):
         return child
 
     def _brief(self, child: _Child, role: str, ended: str = "", problem: str = "", unconnected: bool = False) -> None:
-        briefing = Briefing(
+        briefing = LauncherBriefing(
             role=role,
             directory=str(self._installation.directory),
             installed=self._installation.version,

@@ -12,7 +12,7 @@ from typing import Final, Generic, TypeVar
 
 import msgspec
 
-from pico.agent.update.contract import Briefing, Pulse
+from pico.agent.update.contract import LauncherBriefing, Pulse
 from pico.base.standalone import PIPES
 
 if sys.platform == "win32":
@@ -49,7 +49,7 @@ class Pipes(Generic[_Message]):
 
         Thread(target=run, name="pico launcher", daemon=True).start()
 
-    def send(self, message: Briefing | Pulse) -> None:
+    def send(self, message: LauncherBriefing | Pulse) -> None:
         with suppress(OSError, ValueError):  # The end of the other process is noticed elsewhere.
             self._outgoing.write(msgspec.json.encode(message) + b"\n")
             self._outgoing.flush()
@@ -90,11 +90,11 @@ def spawn(command: Sequence[str], environment: Mapping[str, str]) -> tuple[subpr
     return process, Pipes(incoming, outgoing, Pulse)
 
 
-def inherited_pipes() -> Pipes[Briefing] | None:
+def inherited_pipes() -> Pipes[LauncherBriefing] | None:
     """Take the pipes to the launcher; ``None`` if no launcher has started this process."""
     numbers = [int(word) for word in os.environ.pop(PIPES, "").split()]
     if sys.platform == "win32":
         numbers = [msvcrt.open_osfhandle(number, 0) for number in numbers]
     for number in numbers:
         os.set_inheritable(number, False)
-    return Pipes(numbers[0], numbers[1], Briefing) if numbers else None
+    return Pipes(numbers[0], numbers[1], LauncherBriefing) if numbers else None

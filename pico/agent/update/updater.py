@@ -34,7 +34,7 @@ from pico.agent.connect.check_in import CheckIn
 from pico.agent.connect.identity import reason_of
 from pico.agent.connect.machine import system_name
 from pico.agent.update import folders
-from pico.agent.update.contract import ATTEMPT_FILE, SERVING, TRIAL, Briefing
+from pico.agent.update.contract import ATTEMPT_FILE, SERVING, TRIAL, LauncherBriefing
 from pico.agent.update.download import Downloader
 from pico.base.state_files import write_private
 from pico.config.kinds import parse_hours
@@ -84,7 +84,7 @@ class _TrialFailed(Exception):
 
 
 @attrs.frozen(kw_only=True)
-class Limits:
+class UpdateLimits:
     """What the agent's own configuration allows.
 
     :ivar window: see ``update_window``.
@@ -116,9 +116,11 @@ class Tools:
 
 
 class Updater:
-    """The :class:`~pico.agent.connect.check_in.Part` for :attr:`~pico.wire.check_in.Instructions.update`."""
+    """The :class:`~pico.agent.connect.check_in.InstructionHandler` for :attr:`~pico.wire.check_in.Instructions.update`."""
 
-    def __init__(self, version: str, limits: Limits, briefing: Briefing, check_in: CheckIn, tools: Tools) -> None:
+    def __init__(
+        self, version: str, limits: UpdateLimits, briefing: LauncherBriefing, check_in: CheckIn, tools: Tools
+    ) -> None:
         """:param version: the version of this process.
         :param briefing: the launcher's first message.
         """
@@ -136,7 +138,7 @@ class Updater:
         self._is_stopped = False
         self._delay = _FIRST_DELAY
         #: The briefing that has ended a trial, until :meth:`_try` takes it.
-        self._verdicts: list[Briefing] = []
+        self._verdicts: list[LauncherBriefing] = []
         self._attempt, self._interruptions = UpdateReport(), 0
         with suppress(OSError, ValueError):
             stored = (self._directory / ATTEMPT_FILE).read_bytes()
@@ -150,7 +152,7 @@ class Updater:
         """Whether this process has checked in, and has a tunnel."""
         return self._check_in.has_checked_in and any(each.tunnels for each in self._check_in.token.listeners)
 
-    def briefed(self, briefing: Briefing) -> None:
+    def briefed(self, briefing: LauncherBriefing) -> None:
         former, self._briefing = self._briefing, briefing
         if (former.role, briefing.role) == (TRIAL, SERVING):
             self._begin_serving()

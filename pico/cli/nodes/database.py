@@ -16,7 +16,7 @@ from pico.config.server import ServerConfig
 from pico.errors import ConfigError, PicoError
 from pico.node.fleet.api.management import Acceptance, DatabaseStatus
 from pico.node.fleet.database.backup import copy_database
-from pico.node.fleet.membership.ledger import Health
+from pico.node.fleet.membership.ledger import DatabaseHealth
 from pico.runtime.terminal import printable
 
 
@@ -101,10 +101,10 @@ def status(url: AdminURL, output: str) -> None:
     found = call(url, "GET", route("fleet", "database"), DatabaseStatus)
     if output == "json":
         print_json(found)
-    if found.state not in (Health.OK, Health.UNUSED):
+    if found.state not in (DatabaseHealth.OK, DatabaseHealth.UNUSED):
         raise PicoError(printable(found.problem) or f"the database is {found.state.value}")
     if output != "json":
-        click.echo("the node can use its database" if found.state is Health.OK else "the node has no fleet yet")
+        click.echo("the node can use its database" if found.state is DatabaseHealth.OK else "the node has no fleet yet")
 
 
 @database.command("accept", cls=FleetCommand)

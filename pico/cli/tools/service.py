@@ -63,13 +63,13 @@ def install(arguments: Sequence[str], file: str) -> None:
     if arguments and (file or arguments[0] not in UNIT_NAMES):
         raise click.UsageError("write either -c FILE, or a command that begins with agent or server")
     from pico.cli.tools.service_command import examine
-    from pico.tools.service.install import Caller, make_plan, start_at_boot, warnings_about
+    from pico.tools.service.install import InvokingUser, make_plan, start_at_boot, warnings_about
     from pico.tools.service.install import install as install_service
 
     if sys.platform == "win32":
         _install_on_windows(arguments, file)
         return
-    caller, manager = Caller.find(os.environ), Manager(is_system=is_root())
+    caller, manager = InvokingUser.find(os.environ), Manager(is_system=is_root())
     if not arguments or list(arguments) == ["agent"]:
         require_systemd()
         arguments = _arguments_for(file or os.path.join(caller.configuration_directory(os.environ), AGENT_FILE))
@@ -238,13 +238,13 @@ def uninstall(program: str | None) -> None:
         _explain_removal(os.environ, str(service_directory()))
         return
     unit, manager = _one_to_change(program)
-    from pico.tools.service.install import Caller
+    from pico.tools.service.install import InvokingUser
     from pico.tools.service.install import uninstall as uninstall_service
 
     uninstall_service(unit, manager)
     click.echo(f"removed {manager.directory / unit}; the configuration and the state are kept")
     if unit == UNIT_NAMES["agent"]:
-        _explain_removal(Caller.find(os.environ).environment(os.environ))
+        _explain_removal(InvokingUser.find(os.environ).environment(os.environ))
 
 
 def _explain_removal(environment: Mapping[str, str], *others: str) -> None:

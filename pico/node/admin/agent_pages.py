@@ -43,7 +43,7 @@ from pico.node.fleet.history.sentences import (
     format_bytes,
 )
 from pico.node.fleet.history.usage import Usage, day_of, select_usage
-from pico.node.fleet.membership.ledger import Health, Ledger
+from pico.node.fleet.membership.ledger import DatabaseHealth, Ledger
 from pico.node.fleet.membership.records import full_name
 from pico.wire.throughput import format_round_trip
 
@@ -105,7 +105,7 @@ class AgentPages:
         if not self._ledger.is_used:
             return []
         unknown = "the state of the agents is unknown"
-        if self._ledger.health is Health.UNREACHABLE:
+        if self._ledger.health is DatabaseHealth.UNREACHABLE:
             # The node's own problems, which tenants do not see, say more.
             return [Problem(unknown, "the database is unavailable", urgent=False)] if tenant else []
         try:

@@ -60,7 +60,7 @@ _log = Logger(namespace="server")
 _T = TypeVar("_T")
 
 
-class Forwarder:
+class AdminForwarder:
     """Forwards requests to other nodes.
 
     :ivar in_flight: the number of requests that are waiting for another node.

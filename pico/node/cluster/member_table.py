@@ -15,7 +15,7 @@ from pico.node.cluster.published import (
     DownEndpoint,
     NodeProperty,
     Served,
-    UnknownKey,
+    UnknownGossipKey,
     is_stored,
     read_key,
     read_period,
@@ -310,7 +310,7 @@ class MemberTable:
                         changes.facts[key] = period.merge(changes.facts.get(key))
                 else:
                     self._set_served(entry, key, read_served(value) if value is not None else None, changes)
-            except UnknownKey:
+            except UnknownGossipKey:
                 self.skipped += 1
 
     def _set_property(self, entry: Entry, key: NodeProperty, text: str | None) -> None:

@@ -15,7 +15,7 @@ from pico.node.cluster.link_server import LinkServer
 from pico.node.cluster.local_state import LocalState
 from pico.node.cluster.member_table import MemberTable
 from pico.node.cluster.membership import Membership
-from pico.node.cluster.published import DownEndpoint, NodeProperty, UnknownKey, read_key
+from pico.node.cluster.published import DownEndpoint, NodeProperty, UnknownGossipKey, read_key
 from pico.node.cluster.remote import RemoteUpstreams
 from pico.node.facts import FactKey
 from pico.node.gossip.config import Counters
@@ -85,7 +85,7 @@ def _show(record: Record) -> GossipKey:
 def _name_of(data: bytes) -> str:
     try:
         key = read_key(data)
-    except UnknownKey:
+    except UnknownGossipKey:
         return _decode(data)
     if isinstance(key, NodeProperty):
         return key.value.decode("ascii")

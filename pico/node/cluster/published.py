@@ -148,7 +148,7 @@ class DownEndpoint:
     key: EndpointKey
 
 
-class UnknownKey(ValueError):
+class UnknownGossipKey(ValueError):
     """Another node has published a gossip key or value that this version of Pico cannot parse."""
 
 
@@ -174,7 +174,7 @@ def read_key(data: bytes) -> NodeProperty | EndpointKey | FactKey | DownEndpoint
     """Parse a gossip key into what it refers to: a property of the node, a served endpoint, a cluster-wide record such
     as a logout, or an endpoint whose service is down.
 
-    :raises UnknownKey: this version does not know the format.
+    :raises UnknownGossipKey: this version does not know the format.
     """
     if data in _PROPERTIES:
         return _PROPERTIES[data]
@@ -185,14 +185,14 @@ def read_key(data: bytes) -> NodeProperty | EndpointKey | FactKey | DownEndpoint
     kind = data[:1]
     is_known = (kind in _KINDS and separator) or (kind in (b"/", _DOWN) and endpoint)
     if not is_known or b"\0" in endpoint or max(len(tenant), len(endpoint)) > MAX_NAME:
-        raise UnknownKey
+        raise UnknownGossipKey
     try:
         key = EndpointKey(TenantId(tenant.decode()), endpoint.decode())
     except UnicodeDecodeError:
-        raise UnknownKey from None
+        raise UnknownGossipKey from None
     if kind in _KINDS:
         if _KINDS[kind].is_ordered and Subject(key.tenant, key.endpoint).problem:
-            raise UnknownKey
+            raise UnknownGossipKey
         return FactKey(_KINDS[kind], key.tenant, key.endpoint)
     return key if kind == b"/" else DownEndpoint(key)
 
@@ -211,14 +211,14 @@ def write_served(served: Served) -> bytes:
 def read_served(value: bytes) -> Served:
     """Parse the gossip value that says how another node serves an endpoint: its tunnels, load, protocol and so on.
 
-    :raises UnknownKey: the number of tunnels or the load is invalid.
+    :raises UnknownGossipKey: the number of tunnels or the load is invalid.
     """
     # Values are short: gossip limits them.
     private = _PRIVATE.match(value)
     words = [*value[private.end() if private else 0 :].split(b" "), *[b""] * 9]
     tunnels, load, machine, protocol, port, owner, rules, is_open, replicas, callers, *_ = words
     if not (tunnels.isdigit() and load.isdigit()) or not 0 < int(tunnels) <= _MAX_NUMBER or int(load) > _MAX_NUMBER:
-        raise UnknownKey
+        raise UnknownGossipKey
     return Served(
         int(tunnels),
         int(load),
@@ -237,11 +237,11 @@ def read_served(value: bytes) -> Served:
 def read_property(value: bytes) -> str:
     """Decode the gossip value of a node's property, such as its version or proxy address.
 
-    :raises UnknownKey: it is not a short line of printable ASCII, which may safely be shown in a terminal.
+    :raises UnknownGossipKey: it is not a short line of printable ASCII, which may safely be shown in a terminal.
     """
     text = value.decode("ascii", "replace")
     if len(value) > MAX_PROPERTY or not text.isascii() or not text.isprintable():
-        raise UnknownKey
+        raise UnknownGossipKey
     return text
 
 
@@ -262,12 +262,12 @@ def read_period(key: FactKey, value: bytes) -> Period | None:
     an earlier version of Pico has published the record.
 
     :return: ``None`` for a copy that is only meant for earlier versions.
-    :raises UnknownKey: the value does not consist of times.
+    :raises UnknownGossipKey: the value does not consist of times.
     """
     is_revocation = key.kind is FactKind.REVOKED_SUBJECT
     times = [b"0", value] if key.tenant is None else value.split(b" ")[: 1 if is_revocation else 2]
     if (len(times) < 2 and not is_revocation) or not all(each.isdigit() and len(each) <= _MAX_DIGITS for each in times):
-        raise UnknownKey
+        raise UnknownGossipKey
     if is_revocation:
         return Period(int(times[0]), NEVER)
     return None if key.tenant is None and value.startswith(b"0") else Period(*map(int, times))

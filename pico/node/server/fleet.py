@@ -28,13 +28,13 @@ from pico.node.fleet.api.routes import API
 from pico.node.fleet.api.updating import Updating
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.joining import Destination, Joining
-from pico.node.fleet.membership.ledger import Health, Ledger
+from pico.node.fleet.membership.ledger import DatabaseHealth, Ledger
 from pico.node.fleet.membership.records import AgentRecord
 from pico.node.fleet.membership.removals import Removals
 from pico.node.fleet.membership.tokens import MemberTokens
 from pico.node.fleet.releases.downloads import Downloads
 from pico.node.fleet.releases.rollouts import advance_all, forget_removed, note_report
-from pico.node.fleet.releases.store import Store, check_location
+from pico.node.fleet.releases.store import ReleaseStore, check_location
 from pico.node.fleet.remote.announcer import Announcer
 from pico.node.fleet.remote.check_in import check_in
 from pico.node.fleet.remote.instructions import close_expired
@@ -120,7 +120,7 @@ class Fleet(Part):
         self._joining.destination = load_destination(config.fleet)
         self._joining.check_in = self._check_in
         self._joining.is_ready = lambda: cluster.joined
-        self._store = Store(check_location(config.fleet.releases), node.reactor, node.clock)
+        self._store = ReleaseStore(check_location(config.fleet.releases), node.reactor, node.clock)
         self._downloads = Downloads(self._store, ledger, tokens, node.clock)
         self._downloads.bandwidth = config.fleet.release_bandwidth
         agents.port.fleet = _AgentRoutes(self._joining, self._downloads, node.deadlines)
@@ -131,18 +131,18 @@ class Fleet(Part):
         self.use_verifiers(verifiers)
         self._watch(
             "pico_database_up",
-            {Health.UNREACHABLE, Health.FAILING},
+            {DatabaseHealth.UNREACHABLE, DatabaseHealth.FAILING},
             "0 while the node cannot use the fleet's database, or some of its work there keeps failing, else 1.",
         )
         self._watch(
             "pico_database_complete",
-            {Health.RESTORED},
+            {DatabaseHealth.RESTORED},
             "0 if the fleet's database has lost changes and no operator has accepted that yet, else 1.",
         )
 
-    def _watch(self, name: str, bad: set[Health], description: str) -> None:
+    def _watch(self, name: str, bad: set[DatabaseHealth], description: str) -> None:
         def samples() -> Samples:
-            return [] if self.ledger.health is Health.UNUSED else [((), float(self.ledger.health not in bad))]
+            return [] if self.ledger.health is DatabaseHealth.UNUSED else [((), float(self.ledger.health not in bad))]
 
         self._node.metrics.gauges(name, f"{description} Only nodes with a fleet have this metric.", [], samples)
 

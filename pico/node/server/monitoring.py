@@ -18,7 +18,7 @@ from pico.net.waiters import background
 from pico.node.admin.agent_pages import AgentPages
 from pico.node.fleet.api.connections import Connections
 from pico.node.fleet.api.listing import Listing
-from pico.node.fleet.api.reports import Reports
+from pico.node.fleet.api.reports import ReportRoutes
 from pico.node.fleet.api.services import Services
 from pico.node.fleet.database.runner import MAX_DURATION
 from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
@@ -26,10 +26,10 @@ from pico.node.fleet.history import usage
 from pico.node.fleet.history.connections import ConnectionRecorder, find_excess, forget_old_connections
 from pico.node.fleet.history.delivery import Courier, give_up_old_deliveries
 from pico.node.fleet.history.events import forget_old_events, record_failed_renewal, record_membership
-from pico.node.fleet.history.messages import Destination, make_destinations
+from pico.node.fleet.history.messages import CheckedReceiver, make_destinations
 from pico.node.fleet.history.presence import HEARTBEAT, Presence, forget_former_agents, track_membership
 from pico.node.fleet.history.sightings import Sightings, TunnelDetails, Who
-from pico.node.fleet.membership.ledger import Health
+from pico.node.fleet.membership.ledger import DatabaseHealth
 from pico.node.server.agents import Agents
 from pico.node.server.base import Node, Part
 from pico.node.server.certificates import Certificates
@@ -95,7 +95,7 @@ class Monitoring(Part):
         ledger.observers += [track_membership, record_membership]
         services = Services(ledger, fleet.removals, self._prepare, node.clock)
         listing = Listing(ledger, self._prepare)
-        reports = Reports(ledger, self._prepare, self._couriers.values(), node.time_of_day)
+        reports = ReportRoutes(ledger, self._prepare, self._couriers.values(), node.time_of_day)
         fleet.api.routes += [*listing.routes, *services.routes, *reports.routes]
         fleet.api.routes += Connections(ledger, self._prepare).routes
         self.pages = AgentPages(ledger, self._prepare)
@@ -121,7 +121,7 @@ class Monitoring(Part):
         if self._is_running and self._node.clock.seconds() + _BATCHING < self._next_write:
             self._write_in(_BATCHING)
 
-    def _use_destinations(self, destinations: Sequence[Destination]) -> None:
+    def _use_destinations(self, destinations: Sequence[CheckedReceiver]) -> None:
         node, former = self._node, dict(self._couriers)
         self._couriers.clear()
         for each in destinations:
@@ -172,7 +172,7 @@ class Monitoring(Part):
         except RemoteProtocolError:
             if len(self._connections.outbox.unwritten) < _FEW_ROWS:
                 self._connections.outbox.spool()
-        if self._is_running and self._ledger.health is not Health.UNREACHABLE:
+        if self._is_running and self._ledger.health is not DatabaseHealth.UNREACHABLE:
             for courier in self._couriers.values():
                 courier.wake()
             for step in (self._record_failed_renewals, self._tidy):
@@ -209,7 +209,7 @@ class Monitoring(Part):
         :raises RemoteProtocolError: the node has no database that it shares with the other nodes.
         """
         await self._create_database()
-        if not self._is_running or self._writing.locked or self._ledger.health is Health.UNREACHABLE:
+        if not self._is_running or self._writing.locked or self._ledger.health is DatabaseHealth.UNREACHABLE:
             return
         self._collect()
         if any(outbox.unwritten for outbox in self._outboxes) or self._sightings.has_news:

@@ -16,7 +16,7 @@ from pico.net.http.exchange import Exchange
 from pico.net.pages.routes import Handler
 from pico.node.admin.dashboard import Dashboard
 from pico.node.admin.debug import debug_actions
-from pico.node.admin.forward import Forwarder
+from pico.node.admin.forward import AdminForwarder
 from pico.node.admin.overview import DownService, Report, TunnelSpeed, slowest
 from pico.node.admin.port import AdminAccess, make_admin_site, parse_networks
 from pico.node.admin.problems import METRICS, problems_in
@@ -72,7 +72,7 @@ class Operators(Part):
         config, view, membership = node.config, node.view, cluster.membership
         trusted = bool(config.cluster.secret_keys)
         self._cluster = cluster
-        self._reports = Reports(node, cluster, certificates, agents, clients)
+        self._reports = NodeReporter(node, cluster, certificates, agents, clients)
         self._view = view
         self._callers = fleet.callers
         self._access = AdminAccess(
@@ -82,7 +82,7 @@ class Operators(Part):
             operate=verifiers.operate,
             public_metrics=config.admin.auth.public_metrics,
         )
-        self._forwarder = Forwarder(
+        self._forwarder = AdminForwarder(
             view,
             node.reactor,
             node.clock,
@@ -179,7 +179,7 @@ def _forwards_plainly(admin: Admin) -> bool:
     return not admin.tls.enabled and not admin.auth.required
 
 
-class Reports:
+class NodeReporter:
     """Samples the node's traffic, and builds the node's report for the dashboard."""
 
     def __init__(

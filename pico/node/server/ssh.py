@@ -39,7 +39,7 @@ from pico.node.server.agents import Agents, upstream_settings
 from pico.node.server.base import Node, Part
 from pico.node.server.listener import PortListener, behind_balancers
 from pico.node.server.tokens import SSH_HOST_KEY, PortVerifiers, cluster_keys
-from pico.node.ssh.agents import AgentMaker, NodeEndpoint
+from pico.node.ssh.agents import AgentMaker, OwnNodeEndpoint
 from pico.node.ssh.authorized_keys import AuthorizedKey
 from pico.node.ssh.interfaces import SSHLimits
 from pico.node.ssh.login import AgentVerifier, CredentialChecker, KeyRing, LoginRules, fingerprint, read_keys
@@ -145,7 +145,7 @@ class SSH(Part):
             self._login,
             AgentMaker(
                 node.reactor,
-                partial(NodeEndpoint, cast(IReactorSocket, node.reactor), internal),
+                partial(OwnNodeEndpoint, cast(IReactorSocket, node.reactor), internal),
                 secret=key.privateBlob(),
                 deadlines=node.deadlines,
             ),

@@ -15,7 +15,7 @@ from pico.base.names import NodeId
 from pico.net.http.responses import Response
 from pico.net.pages.routes import error_page, json_page, number_argument, timestamp
 from pico.net.pages.site import PageRequest
-from pico.node.admin.forward import Forwarder
+from pico.node.admin.forward import AdminForwarder
 from pico.node.facts import NEVER, Period
 from pico.node.interfaces import Identity, SeenToken
 from pico.node.server.base import Node
@@ -78,7 +78,7 @@ class TokenRoutes:
         node: Node,
         verifiers: PortVerifiers,
         facts: SharedFacts,
-        forwarder: Forwarder,
+        forwarder: AdminForwarder,
         *,
         tunnels: Callable[[], Iterable[Identity]],
         clients: Callable[[], Iterable[Identity]],

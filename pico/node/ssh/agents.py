@@ -48,7 +48,7 @@ _CONNECT_TIMEOUT: Final = 30.0
 
 
 @implementer(IStreamClientEndpoint)
-class NodeEndpoint:
+class OwnNodeEndpoint:
     """A Twisted client endpoint that connects to this process's own upstream port through a socket pair."""
 
     def __init__(self, reactor: IReactorSocket, port: IProtocolFactory, peer: IAddress) -> None:
@@ -172,7 +172,7 @@ class AgentMaker:
         secret: bytes,
         deadlines: Deadlines,
     ) -> None:
-        """:param dial: given an SSH client's address, returns an endpoint for the node, such as :class:`NodeEndpoint`.
+        """:param dial: given an SSH client's address, returns an endpoint for the node, such as :class:`OwnNodeEndpoint`.
         :param secret: a secret that all nodes share, so that visitors' passwords and sessions survive a reconnect.
         """
         self._reactor = reactor

@@ -51,7 +51,7 @@ class Sums:
 
 
 @attrs.define(eq=False)
-class Account:
+class EndpointAccount:
     """The metrics of one endpoint.
 
     :ivar labels: the values of the labels ``tenant`` and ``endpoint``.
@@ -89,12 +89,12 @@ class Traffic:
         self.settings = settings
         #: Counts the tunnels that other processes of this node still hold.
         self.of_other_processes: Callable[[], Mapping[EndpointKey, int]] = dict
-        self._accounts: FairTable[EndpointKey, Account] = FairTable(limit_of)
+        self._accounts: FairTable[EndpointKey, EndpointAccount] = FairTable(limit_of)
         #: The accounts without tunnels, so that a new tunnel need not search for them.
         self._unused: FairTable[EndpointKey, None] = FairTable()
-        self._other = Account((DEFAULT_TENANT, OTHER))
-        self._of: dict[TunnelUpstream, Account] = {}
-        self._of_remote: dict[RemoteUpstream, Account] = {}
+        self._other = EndpointAccount((DEFAULT_TENANT, OTHER))
+        self._of: dict[TunnelUpstream, EndpointAccount] = {}
+        self._of_remote: dict[RemoteUpstream, EndpointAccount] = {}
         self._ended = Sums()
         #: The earliest time for the next scan for expired endpoints. Scans are slow, so they are rate-limited.
         self._next_scan = 0.0
@@ -174,14 +174,14 @@ class Traffic:
         account.ended.requests += remote.requests
         account.unused_since = self._clock.seconds()
 
-    def _account(self, key: EndpointKey, owner: str, *, evict: bool = True) -> Account:
+    def _account(self, key: EndpointKey, owner: str, *, evict: bool = True) -> EndpointAccount:
         account = self._accounts.get(key)
         if account is not None:
             return account
         labels = (key.tenant, key.endpoint)
         if labels == self._other.labels or not (self._has_room() or (evict and self._evict_for(owner))):
             return self._other
-        account = Account(labels, owner)
+        account = EndpointAccount(labels, owner)
         self._accounts.put(owner, key, account)
         self._unused.put(owner, key, None)
         return account
@@ -232,7 +232,7 @@ class Traffic:
                 self._accounts.pop(key)
                 self._unused.pop(key)
 
-    def _count_tunnels(self, accounts: Collection[Account]) -> Mapping[tuple[str, str], int]:
+    def _count_tunnels(self, accounts: Collection[EndpointAccount]) -> Mapping[tuple[str, str], int]:
         """Return a mapping from tenant and endpoint to the number of tunnels in all processes of this node. Endpoints
         beyond the limit on metric series are counted under a catch-all label.
         """

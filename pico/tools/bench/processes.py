@@ -27,7 +27,7 @@ class Program(Protocol):
     def kill(self) -> None: ...
 
 
-class Launcher(Protocol):
+class ProgramStarter(Protocol):
     """Starts programs, and keeps their logs in a directory. ``make bench`` uses the harness of the system tests."""
 
     @property
@@ -37,7 +37,7 @@ class Launcher(Protocol):
 
 
 class Processes:
-    """A :class:`Launcher` whose programs see none of the user's settings, logins or state."""
+    """A :class:`ProgramStarter` whose programs see none of the user's settings, logins or state."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory

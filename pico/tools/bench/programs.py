@@ -14,7 +14,7 @@ import attrs
 
 from pico.tools.bench.bodies import MEBIBYTE, make_context
 from pico.tools.bench.figures import Samples
-from pico.tools.bench.processes import Launcher, Program, cpu_seconds, find_program, free_port
+from pico.tools.bench.processes import Program, ProgramStarter, cpu_seconds, find_program, free_port
 
 T = TypeVar("T")
 
@@ -94,7 +94,7 @@ class Bench:
     :ivar round: the number of the current round, from 0.
     """
 
-    testbed: Launcher
+    testbed: ProgramStarter
     builds: Mapping[str, str]
     seconds: int
     bodies: int

@@ -38,7 +38,7 @@ _LOG_LINES: Final = 12
 
 
 @attrs.frozen
-class Caller:
+class InvokingUser:
     """The user who has called the command. Under ``sudo``, this is the user who has called ``sudo``."""
 
     name: str
@@ -46,7 +46,7 @@ class Caller:
     is_root: bool
 
     @classmethod
-    def find(cls, environment: Mapping[str, str]) -> Caller:
+    def find(cls, environment: Mapping[str, str]) -> InvokingUser:
         if sys.platform == "win32":
             raise PicoError("Windows has no systemd")
         import pwd
@@ -69,7 +69,7 @@ class Caller:
         return configuration_directory(self.environment(own), os.path.exists)
 
 
-def make_plan(command: ServiceCommand, caller: Caller, manager: Manager) -> ServicePlan:
+def make_plan(command: ServiceCommand, caller: InvokingUser, manager: Manager) -> ServicePlan:
     """Work out the settings of the systemd unit that runs a command.
 
     :raises PicoError: the service would run as root from files that other users can change.
@@ -101,7 +101,7 @@ def make_plan(command: ServiceCommand, caller: Caller, manager: Manager) -> Serv
     )
 
 
-def _identity_of_root(command: ServiceCommand, caller: Caller, manager: Manager) -> str:
+def _identity_of_root(command: ServiceCommand, caller: InvokingUser, manager: Manager) -> str:
     """Return the identity file from ``sudo pico join``, if an agent that runs as another user needs it."""
     path = identity_path(os.environ)
     is_needed = command.arguments[0] == "agent" and manager.is_system and not caller.is_root and not command.identity
@@ -136,7 +136,7 @@ def _check_ownership(files: Sequence[str]) -> None:
         )
 
 
-def _uses_system_state(caller: Caller) -> bool:
+def _uses_system_state(caller: InvokingUser) -> bool:
     """Return whether the installed node should keep its state in ``/var/lib/pico``. That is the case unless the caller
     is not root and only the caller's home directory has earlier state.
     """
@@ -224,7 +224,7 @@ def _write(unit: str, text: str, private_text: str, manager: Manager) -> None:
     manager.run("daemon-reload")
 
 
-def start_at_boot(caller: Caller) -> Iterator[str]:
+def start_at_boot(caller: InvokingUser) -> Iterator[str]:
     """Let the user's service manager run without a login session, and yield a warning if that is not permitted."""
     if run_program(["loginctl", "show-user", caller.name, "--property=Linger"]).stdout.strip() == "Linger=yes":
         return

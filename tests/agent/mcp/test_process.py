@@ -9,7 +9,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.mcp.calls import MAX_MESSAGE, encode, parse
-from pico.agent.mcp.process import IDLE_TIMEOUT, PING_INTERVAL, START_TIMEOUT, Parts, ServerProcess, Stream
+from pico.agent.mcp.process import IDLE_TIMEOUT, PING_INTERVAL, START_TIMEOUT, PartialBodies, ServerProcess, Stream
 from pico.net.deadlines import Deadlines
 from pico.net.http.responses import Response, error_response
 from pico.net.http.server import Application, HTTPServerProtocol, RequestHandler, ServerSettings
@@ -30,7 +30,7 @@ class _Application(Application):
         self._process = process
 
     def request_received(self, server: HTTPServerProtocol, head: RequestHead) -> RequestHandler:
-        return Stream(server, head, lambda stream, body: self._process.call(stream, parse(body)), Parts())
+        return Stream(server, head, lambda stream, body: self._process.call(stream, parse(body)), PartialBodies())
 
     def connection_made(self, server: HTTPServerProtocol) -> None:
         pass

@@ -10,7 +10,7 @@ from pico.base.metrics import Metrics
 from pico.base.names import DEFAULT_TENANT, NodeId
 from pico.errors import ConfigError, PicoError
 from pico.net.pages.site import PageRequest
-from pico.node.admin.forward import Forwarder
+from pico.node.admin.forward import AdminForwarder
 from pico.node.admin.port import AdminAccess, drain_actions, make_admin_site, parse_networks
 from pico.node.interfaces import Identity, NodeStatus
 from pico.node.server.tokens import AllowAll
@@ -56,7 +56,7 @@ class DrainTests(SynchronousTestCase):
             node,
             Metrics(),
             clock=host,
-            forward=Forwarder(node, host, host),
+            forward=AdminForwarder(node, host, host),
             actions=drain_actions(node, lambda: change("drain"), lambda: change("undrain")),
             check=access.check,
         )

@@ -8,7 +8,7 @@ from pico.base.metrics import Metrics
 from pico.base.names import DEFAULT_TENANT, NodeId, TenantId
 from pico.errors import RemoteProtocolError
 from pico.node.admin.dashboard import INTERVAL, MAX_OF_CLIENT, Dashboard
-from pico.node.admin.forward import Forwarder
+from pico.node.admin.forward import AdminForwarder
 from pico.node.admin.overview import Overview, Report
 from pico.node.admin.page import Frame, Selection, parts
 from pico.node.admin.port import AdminAccess, make_admin_site
@@ -37,7 +37,7 @@ class DashboardTests(SynchronousTestCase):
         ]
         access = AdminAccess(NodeId(name), (), status=self, operate=self)
         sessions = DashboardSessions(access.check, "c", secrets=[b"x" * 32], secure=False)
-        forward = Forwarder(node, host, host)
+        forward = AdminForwarder(node, host, host)
 
         def report(tenant: str) -> Report:
             return Report(name, self.network.clock.seconds(), 0, requests=[] if tenant else [120])

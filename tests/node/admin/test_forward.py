@@ -15,7 +15,7 @@ from zope.interface import implementer
 
 from pico.base.metrics import Metrics
 from pico.base.names import NodeId
-from pico.node.admin.forward import MAX_FORWARDED, Forwarder
+from pico.node.admin.forward import MAX_FORWARDED, AdminForwarder
 from pico.node.admin.port import make_admin_site
 from pico.node.cluster.handshake import LinkError
 from pico.node.interfaces import NodeStatus
@@ -49,7 +49,7 @@ class ForwardTests(SynchronousTestCase):
             others = [other for other in self.nodes if other != name]
             node.known = [self.status(each) for each in (name, *others)]
             host = self.network.host(name)
-            self.forwarders[name] = Forwarder(node, host, host, max_body=2000)
+            self.forwarders[name] = AdminForwarder(node, host, host, max_body=2000)
             metrics = Metrics()
             metrics.gauge(f"pico_{name}", "Of this node.")
             site = make_admin_site(node, node, node, metrics, clock=host, forward=self.forwarders[name])
@@ -153,7 +153,7 @@ class ForwardTests(SynchronousTestCase):
 
     def test_token_is_not_sent_in_the_clear_to_a_port_with_tls(self) -> None:
         node, host = self.nodes["n2"], self.network.host("n2")
-        forward = Forwarder(node, host, host, plain=False)
+        forward = AdminForwarder(node, host, host, plain=False)
         serve(self.network, make_admin_site(node, node, node, Metrics(), clock=host, forward=forward), "n4")
         response = fetch(self.network, "/health?forward=n1", host="n4")
         self.assertEqual(response.status, 502)
@@ -165,7 +165,7 @@ class ForwardTests(SynchronousTestCase):
         self.publish("n2", "n2:9")
         node, host = self.nodes["n1"], self.network.host("n1")
         for name, refusal, status in (("n4", Refusal.DRAINING, 502), ("n5", Refusal.PURPOSE, 200)):
-            forward = Forwarder(node, host, host, endpoint_of=partial(Refusing, refusal), plain=False)
+            forward = AdminForwarder(node, host, host, endpoint_of=partial(Refusing, refusal), plain=False)
             serve(self.network, make_admin_site(node, node, node, Metrics(), clock=host, forward=forward), name)
             response = fetch(self.network, "/health?forward=n2", "GET", "Authorization: Bearer a", host=name)
             self.assertEqual(response.status, status)

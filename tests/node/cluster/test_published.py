@@ -10,7 +10,7 @@ from pico.node.cluster.published import (
     MAX_ENDPOINTS,
     NodeProperty,
     Served,
-    UnknownKey,
+    UnknownGossipKey,
     may_be_published,
     read_key,
     read_property,
@@ -50,7 +50,7 @@ class KeyTests(SynchronousTestCase):
             b"/" + b"t" * 256 + b"\0e",
             b"/t\0" + b"e" * 256,
         ]:
-            self.assertRaises(UnknownKey, read_key, data)
+            self.assertRaises(UnknownGossipKey, read_key, data)
 
     def test_longest_names_fit_into_a_key_of_gossip(self) -> None:
         longest = key_of("ä" * 127 + "e", "t" * 255)
@@ -96,13 +96,13 @@ class ValueTests(SynchronousTestCase):
             b"2147483648 0",
             b"9" * 99,
         ]:
-            self.assertRaises(UnknownKey, read_served, value)
+            self.assertRaises(UnknownGossipKey, read_served, value)
 
     def test_fact_is_a_short_printable_line(self) -> None:
         self.assertEqual(read_property(b"10.0.0.1:8000"), "10.0.0.1:8000")
         self.assertEqual(read_property(b"x" * 255), "x" * 255)
         for value in [b"x" * 256, b"\x1b[2J", "ä".encode(), b"\xff", b"a\nb"]:
-            self.assertRaises(UnknownKey, read_property, value)
+            self.assertRaises(UnknownGossipKey, read_property, value)
 
 
 class RoundLoadTests(SynchronousTestCase):

@@ -4,14 +4,21 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.node.fleet.history.absences import COMEBACK, DAMPING_BURST, DAMPING_INTERVAL, AgentState, Times, Visit
+from pico.node.fleet.history.absences import (
+    COMEBACK,
+    DAMPING_BURST,
+    DAMPING_INTERVAL,
+    AgentState,
+    ConnectedPeriod,
+    Times,
+)
 
 OFFLINE, ONLINE = "agent.offline", "agent.online"
 
 
 def judge(state, visits, now, horizon=None, resumed=0.0):
     times = Times(now, now if horizon is None else horizon, resumed, offline_after=30)
-    return [(change.type, change.time) for change in state.judge([Visit(*each) for each in visits], times)]
+    return [(change.type, change.time) for change in state.judge([ConnectedPeriod(*each) for each in visits], times)]
 
 
 class AbsenceTests(SynchronousTestCase):

@@ -52,7 +52,7 @@ class KeyNeeded(RemoteProtocolError):
 
 
 @attrs.frozen
-class Caller:
+class APICaller:
     """The bounds of a client's token.
 
     :ivar tenant: the only tenant that the client may see; empty for all tenants.
@@ -99,7 +99,7 @@ def operator_token(key: str, port: int, now: float) -> str:
 
 
 class Callers:
-    """Finds the :class:`Caller` of each request.
+    """Finds the :class:`APICaller` of each request.
 
     :ivar port: the number of the admin port.
     :ivar status: the verifier for the right ``status``, which accepts everyone if ``admin.auth`` is not set.
@@ -115,7 +115,7 @@ class Callers:
         self._key = key_file(Path(state_dir).absolute() / OPERATOR_KEY) if state_dir else None
         self._time_of_day = time_of_day
 
-    def identify(self, request: PageRequest, *, changes: bool, right: str = "fleet") -> Caller:
+    def identify(self, request: PageRequest, *, changes: bool, right: str = "fleet") -> APICaller:
         """:param right: what a change needs. Any of the fleet's rights allows reading.
         :raises RemoteProtocolError: the request is refused.
         """
@@ -132,7 +132,7 @@ class Callers:
             raise KeyNeeded(error, offered) from None
         if changes:
             log_command(f"{request.method} {request.path[:100]}", request.peer, identity)
-        return Caller(identity.tenant, identity.endpoints, identity.ports, rights, identity.subject[:_MAX_SUBJECT])
+        return APICaller(identity.tenant, identity.endpoints, identity.ports, rights, identity.subject[:_MAX_SUBJECT])
 
     def _verify(self, request: PageRequest, right: str) -> tuple[Identity, Container[str]]:
         def header(name: bytes) -> bytes:

@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from pico.node.fleet.api.callers import Caller
+from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.routes import Arguments, Limit, PlainText, Route, TenantName, matching
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.connections import DROPPED, ConnectionRow
@@ -103,7 +103,7 @@ class Connections:
         self._prepare = prepare
         self.routes = [Route("GET", "/fleet/connections", self.list_connections, ConnectionPage, ConnectionFilter)]
 
-    async def list_connections(self, caller: Caller, wanted: ConnectionFilter) -> ConnectionPage:
+    async def list_connections(self, caller: APICaller, wanted: ConnectionFilter) -> ConnectionPage:
         """List who has used the private endpoints."""
         tenant = caller.tenant_for(wanted.tenant)
         await self._prepare()

@@ -15,7 +15,7 @@ from msgspec import UNSET, UnsetType
 from pico import __version__
 from pico.config.targets import split_targets
 from pico.errors import RemoteProtocolError
-from pico.node.fleet.api.callers import Caller
+from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.listing import get_agent
 from pico.node.fleet.api.routes import AgentName, Arguments, Limit, Route, TenantName, matching
 from pico.node.fleet.api.service_types import InvitedService, make_service
@@ -35,8 +35,8 @@ from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import Time, find_agent, full_name, stored_as, time_of
 from pico.node.fleet.membership.tokens import MemberTokens
 from pico.node.fleet.releases.downloads import tickets_of
-from pico.node.fleet.releases.lines import Installation
-from pico.node.fleet.releases.store import Release, Store
+from pico.node.fleet.releases.lines import LineContents
+from pico.node.fleet.releases.store import Release, ReleaseStore
 from pico.node.fleet.remote.instructions import add_invitation_services, check_size
 from pico.node.tokens.verify import Endpoints
 from pico.wire.check_in import MAX_SERVICES, MAX_TARGETS, MAX_UPDATE_KEYS, ManagedService
@@ -207,7 +207,7 @@ class Inviting:
         ledger: Ledger,
         tokens: MemberTokens,
         terms_of: Callable[[str, Sequence[str], str, bool], Terms],
-        store: Store,
+        store: ReleaseStore,
     ) -> None:
         """:param terms_of: takes an invitation's tenant, endpoints, URL and whether it is private. It raises
         :class:`RemoteProtocolError` if the node's settings do not allow the invitation.
@@ -223,7 +223,7 @@ class Inviting:
             Route("DELETE", "/fleet/invitations/{id}", self.withdraw, Invitation, InvitationID),
         ]
 
-    async def invite(self, caller: Caller, retry: Retry, wanted: InvitationRequest) -> CreatedInvitation:
+    async def invite(self, caller: APICaller, retry: Retry, wanted: InvitationRequest) -> CreatedInvitation:
         """Create an invitation."""
         tenant, name = caller.tenant_for(wanted.tenant), wanted.name or ""
         is_named = bool(name) and wanted.uses == 1
@@ -257,7 +257,7 @@ class Inviting:
         terms = self._terms_of(tenant, widest, wanted.url, invitation.private)
         text, lines = InvitationText(terms.url, database, secret, terms.ca).format(), None
         if release is not None:
-            plan = Installation(release, terms.url, terms.ca, text, tickets_of(self._tokens, invitation.id)[0], flags)
+            plan = LineContents(release, terms.url, terms.ca, text, tickets_of(self._tokens, invitation.id)[0], flags)
             lines = InstallLines(release.manifest.version, plan.for_linux(), plan.for_windows())
         return CreatedInvitation(
             **msgspec.structs.asdict(invitation),
@@ -277,7 +277,7 @@ class Inviting:
                 raise
             return None, [f"There is no line that installs the agent: {error.detail}."] * bool(self._store.location)
 
-    async def list_invitations(self, caller: Caller, wanted: InvitationFilter) -> InvitationPage:
+    async def list_invitations(self, caller: APICaller, wanted: InvitationFilter) -> InvitationPage:
         """List the invitations, without their secrets."""
         tenant = caller.tenant_for(wanted.tenant)
         self._ledger.check_shared()
@@ -289,7 +289,7 @@ class Inviting:
         found = await self._ledger.read(tenant, select) if self._ledger.is_used else []
         return InvitationPage(found[: wanted.limit], found[-2].id if len(found) > wanted.limit else None)
 
-    async def withdraw(self, caller: Caller, named: InvitationID) -> Invitation:
+    async def withdraw(self, caller: APICaller, named: InvitationID) -> Invitation:
         """Withdraw an invitation. Agents that have joined with it stay in the fleet."""
         self._ledger.check_shared()
         missing = RemoteProtocolError(404, "no such invitation", "'pico fleet invitations' shows the IDs")
@@ -311,7 +311,7 @@ class Inviting:
 
 
 def _add(
-    transaction: Transaction, caller: Caller, wanted: InvitationRequest, invitation_id: str, seed: str
+    transaction: Transaction, caller: APICaller, wanted: InvitationRequest, invitation_id: str, seed: str
 ) -> InvitationRecord:
     tenant, name = transaction.tenant, wanted.name or ""
     replaced = get_agent(transaction, tenant, name) if wanted.replace else None
@@ -342,7 +342,9 @@ def _add(
     return record
 
 
-def _first_services(caller: Caller, record: InvitationRecord, wanted: Sequence[InvitedService]) -> list[ManagedService]:
+def _first_services(
+    caller: APICaller, record: InvitationRecord, wanted: Sequence[InvitedService]
+) -> list[ManagedService]:
     if "expose" not in caller.rights:
         raise RemoteProtocolError(403, "not permitted", "an invitation with services also needs the right expose")
     # No pattern can contain this name, which is as long as any real name.
@@ -375,7 +377,7 @@ def _overlaps(transaction: Transaction, record: InvitationRecord) -> Iterator[st
             yield f"Warning: the agent {agent.full_name} may serve {endpoint} too, so the two would share its clients."
 
 
-def check_invitation(caller: Caller, record: InvitationRecord) -> None:
+def check_invitation(caller: APICaller, record: InvitationRecord) -> None:
     """Refuse a request about an invitation that has permissions which the caller lacks."""
     caller.check(_widest(record.endpoints, record.name, record.uses), record.ports)
 

@@ -9,7 +9,7 @@ from typing import Annotated, Final, Literal, NamedTuple
 import msgspec
 
 from pico.errors import RemoteProtocolError
-from pico.node.fleet.api.callers import Caller
+from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.routes import AgentName, Arguments, Limit, PlainText, Route, TenantName
 from pico.node.fleet.api.service_types import ServiceStatus, list_services
 from pico.node.fleet.database.transaction import Row, Transaction
@@ -326,13 +326,13 @@ class Listing:
             Route("GET", "/fleet/agents/{name}", self.show_agent, AgentDetails, NamedAgent),
         ]
 
-    async def list_agents(self, caller: Caller, wanted: AgentFilter) -> AgentPage:
+    async def list_agents(self, caller: APICaller, wanted: AgentFilter) -> AgentPage:
         """List the agents that have joined, and all others that are connected."""
         tenant = caller.tenant_for(wanted.tenant)
         await self._prepare()
         return await self._ledger.read(tenant, lambda transaction: select_page(transaction, wanted))
 
-    async def show_agent(self, caller: Caller, named: NamedAgent) -> AgentDetails:
+    async def show_agent(self, caller: APICaller, named: NamedAgent) -> AgentDetails:
         """Show an agent that has joined, with its tunnels and recent events."""
         tenant = caller.tenant_for(named.tenant)
 

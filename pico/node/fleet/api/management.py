@@ -10,14 +10,14 @@ from msgspec import UNSET, UnsetType
 
 from pico.errors import RemoteProtocolError
 from pico.node.facts import FactKey, Period
-from pico.node.fleet.api.callers import Caller
+from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.inviting import MAX_LABELS, EndpointList, LabelName, LabelValue, check_invitation
 from pico.node.fleet.api.listing import Agent, NamedAgent, describe_agent, get_agent
 from pico.node.fleet.api.routes import Arguments, Route
 from pico.node.fleet.database.runner import TIMEOUT
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.invitations import NAME, InvitationRecord, check_pattern, withdraw_name
-from pico.node.fleet.membership.ledger import Health, Ledger
+from pico.node.fleet.membership.ledger import DatabaseHealth, Ledger
 from pico.node.fleet.membership.records import AgentRecord, find_agent, remove_agent, stored_as, update_agent
 from pico.node.fleet.membership.removals import Removals, fact_of
 
@@ -61,7 +61,7 @@ class Removal(msgspec.Struct):
 class DatabaseStatus(msgspec.Struct):
     """What this node has last found out about the database."""
 
-    state: Health
+    state: DatabaseHealth
     problem: str
 
 
@@ -93,7 +93,7 @@ class Management:
             Route("POST", "/fleet/database/accept", self.accept_database, Acceptance),
         ]
 
-    async def change_agent(self, caller: Caller, named: NamedAgent, change: AgentChange) -> Agent:
+    async def change_agent(self, caller: APICaller, named: NamedAgent, change: AgentChange) -> Agent:
         """Change an agent's endpoints, its labels, its right to public ports, or whether it is private."""
         tenant = caller.tenant_for(named.tenant)
         fields = {name: value for name, value in msgspec.structs.asdict(change).items() if value is not UNSET}
@@ -127,7 +127,7 @@ class Management:
             await self._order(*fact_of(agent))
         return describe_agent(agent)
 
-    async def remove_agent(self, caller: Caller, named: NamedAgent) -> Removal:
+    async def remove_agent(self, caller: APICaller, named: NamedAgent) -> Removal:
         """Remove an agent for good, close its tunnels on all nodes, and withdraw the invitations for its name.
 
         Without the database, an agent cannot be checked against a token's bounds, so only an unbounded token works.
@@ -179,17 +179,17 @@ class Management:
         if not self._ledger.is_used:
             raise RemoteProtocolError(404, "no such agent", "no agent has joined yet; see 'pico fleet invite'")
 
-    async def show_database(self, caller: Caller, _: Arguments) -> DatabaseStatus:
+    async def show_database(self, caller: APICaller, _: Arguments) -> DatabaseStatus:
         """Show whether this node can use the database."""
         return DatabaseStatus(self._ledger.health, "" if caller.tenant else self._ledger.problem)
 
-    async def accept_database(self, caller: Caller, _: Arguments) -> Acceptance:
+    async def accept_database(self, caller: APICaller, _: Arguments) -> Acceptance:
         """Let agents join and renew again after a backup was restored. This withdraws all open invitations, and
         disconnects the agents that the backup lacks.
         """
         if caller.tenant or not caller.covers(["*"], ports=True):
             detail = "this needs a token without a tenant, for the endpoint * and with the rights fleet and ports"
             raise RemoteProtocolError(403, "not permitted", detail)
-        if not (self._ledger.mark.changes or self._ledger.health is Health.RESTORED):
+        if not (self._ledger.mark.changes or self._ledger.health is DatabaseHealth.RESTORED):
             raise RemoteProtocolError(409, "nothing to accept", "the nodes remember no changes of the fleet")
         return Acceptance(*await self._ledger.accept())

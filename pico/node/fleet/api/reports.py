@@ -9,7 +9,7 @@ import msgspec
 from twisted.internet.defer import Deferred, gatherResults
 
 from pico.errors import RemoteProtocolError
-from pico.node.fleet.api.callers import Caller
+from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.routes import Arguments, Limit, PlainText, Route, TenantName, matching
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.delivery import Courier
@@ -68,7 +68,7 @@ class ReceiverTests(msgspec.Struct):
     receivers: list[ReceiverTest]
 
 
-class Reports:
+class ReportRoutes:
     """Handles the API routes that read events and usage, and that test the receivers of events."""
 
     def __init__(
@@ -91,7 +91,7 @@ class Reports:
             Route("POST", "/fleet/notify/test", self.test_receivers, ReceiverTests),
         ]
 
-    async def list_events(self, caller: Caller, wanted: EventFilter) -> EventPage:
+    async def list_events(self, caller: APICaller, wanted: EventFilter) -> EventPage:
         """Read the events from a cursor."""
         tenant = caller.tenant_for(wanted.tenant)
         condition = "agent = ? AND " * bool(wanted.agent_id) + "number > ? ORDER BY number"
@@ -109,7 +109,7 @@ class Reports:
         await self._prepare()
         return await self._ledger.read(tenant, select)
 
-    async def list_usage(self, caller: Caller, wanted: UsageFilter) -> UsagePage:
+    async def list_usage(self, caller: APICaller, wanted: UsageFilter) -> UsagePage:
         """List a month's usage by day, tenant and endpoint."""
         tenant = caller.tenant_for(wanted.tenant)
         condition = "endpoint = ? AND " * bool(wanted.endpoint) + "day <= ? AND (day, tenant, endpoint) > (?, ?, ?)"
@@ -126,7 +126,7 @@ class Reports:
             return UsagePage(found, None)
         return UsagePage(found[:-1], f"{found[-2].day}/{found[-2].tenant}/{found[-2].endpoint}")
 
-    async def test_receivers(self, caller: Caller, _: Arguments) -> ReceiverTests:
+    async def test_receivers(self, caller: APICaller, _: Arguments) -> ReceiverTests:
         """Send a test event to each receiver of this node, without recording it."""
         if caller.tenant:
             raise RemoteProtocolError(403, "not permitted", "this concerns all tenants; get a token without a tenant")

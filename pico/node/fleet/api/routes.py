@@ -20,7 +20,7 @@ from pico.errors import RemoteProtocolError
 from pico.net.http.responses import Response
 from pico.net.pages.routes import MAX_FORM, json_page
 from pico.net.pages.site import PageRequest
-from pico.node.fleet.api.callers import Caller, Callers, KeyNeeded
+from pico.node.fleet.api.callers import APICaller, Callers, KeyNeeded
 from pico.node.fleet.membership.ledger import DatabaseProblem
 
 PREFIX: Final = "/fleet"
@@ -77,7 +77,7 @@ class Route:
     """One route of the API.
 
     :ivar path: the path, in which ``{name}`` stands for the field ``name`` of ``arguments``.
-    :ivar handle: takes the :class:`Caller`, the arguments and, if the route has one, the body. Its name is the ID of
+    :ivar handle: takes the :class:`APICaller`, the arguments and, if the route has one, the body. Its name is the ID of
         the operation, and the first paragraph of its docstring is the summary.
     :ivar result: the type that ``handle`` returns.
     :ivar arguments: the type of the parameters in the path and the query string.
@@ -125,7 +125,7 @@ class API:
             refusal = json_page(Problem("method not allowed", f"use {' or '.join(routes)}"), 405)
             return attrs.evolve(refusal, lines=(*refusal.lines, b"Allow: " + ", ".join(routes).encode()))
         route = routes[method]
-        caller = Caller()
+        caller = APICaller()
         try:
             caller = self._callers.identify(request, changes=method != "GET", right=route.right)
             return json_page(await route.handle(caller, *_parse(route, request)), route.status)

@@ -8,7 +8,7 @@ import msgspec
 
 from pico.config.addresses import parse_service_of
 from pico.errors import RemoteProtocolError
-from pico.node.fleet.api.callers import Caller
+from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.routes import Arguments, matching
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.presence import open_tunnels
@@ -104,7 +104,7 @@ def check_address(address: str) -> str:
     return address
 
 
-def make_service(caller: Caller, endpoint: str, terms: ServiceTerms, is_private: bool, now: float) -> ManagedService:
+def make_service(caller: APICaller, endpoint: str, terms: ServiceTerms, is_private: bool, now: float) -> ManagedService:
     """Check what a client has requested.
 
     :param is_private: whether the agent's token makes all of its endpoints private.

@@ -19,7 +19,7 @@ from twisted.internet.task import deferLater
 from pico.config.addresses import is_ip, parse_service
 from pico.config.targets import Targets
 from pico.errors import RemoteProtocolError
-from pico.node.fleet.api.callers import Caller
+from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.listing import NamedAgent, get_agent
 from pico.node.fleet.api.routes import AgentName, Arguments, Route, TenantName
 from pico.node.fleet.api.service_types import (
@@ -142,7 +142,7 @@ class Services:
             route("POST", f"{agent}/checks", self.check_agent, Diagnosis, NamedAgent, CheckTerms),
         ]
 
-    async def list_services(self, caller: Caller, named: NamedAgent) -> ServiceList:
+    async def list_services(self, caller: APICaller, named: NamedAgent) -> ServiceList:
         """Show an agent's limits, and the state of each service that operators have requested. A token with the
         right `expose` sees only the services whose endpoints it covers.
         """
@@ -157,24 +157,24 @@ class Services:
         await self._prepare()
         return await self._ledger.read(tenant, select)
 
-    async def expose(self, caller: Caller, named: NamedService, terms: ServiceTerms) -> ServiceOutcome:
+    async def expose(self, caller: APICaller, named: NamedService, terms: ServiceTerms) -> ServiceOutcome:
         """Ask a managed agent to expose a service, in place of any service with this endpoint. The service's `state`
         in the response says whether the agent has done so.
         """
         return await self._change_one(caller, named, terms)
 
-    async def unexpose(self, caller: Caller, named: NamedService) -> ServiceOutcome:
+    async def unexpose(self, caller: APICaller, named: NamedService) -> ServiceOutcome:
         """Ask a managed agent to close a service and its connections."""
         return await self._change_one(caller, named, None)
 
-    async def _change_one(self, caller: Caller, named: NamedService, terms: ServiceTerms | None) -> ServiceOutcome:
+    async def _change_one(self, caller: APICaller, named: NamedService, terms: ServiceTerms | None) -> ServiceOutcome:
         change = ServiceChange([AgentReference(named.name, named.tenant)], named.endpoint, terms, named.wait)
         (found,) = await self._change(caller, change)
         if isinstance(found, RemoteProtocolError):
             raise found
         return found
 
-    async def change_services(self, caller: Caller, _: Arguments, change: ServiceChange) -> ServiceOutcomes:
+    async def change_services(self, caller: APICaller, _: Arguments, change: ServiceChange) -> ServiceOutcomes:
         """Expose or close a service at several agents. An agent that cannot be changed does not stop the others."""
         return ServiceOutcomes(
             [
@@ -185,7 +185,7 @@ class Services:
             ]
         )
 
-    async def _change(self, caller: Caller, change: ServiceChange) -> list[ServiceOutcome | RemoteProtocolError]:
+    async def _change(self, caller: APICaller, change: ServiceChange) -> list[ServiceOutcome | RemoteProtocolError]:
         def apply(transaction: Transaction) -> list[_Changed | RemoteProtocolError]:
             found: list[_Changed | RemoteProtocolError] = []
             for named in change.agents:
@@ -217,7 +217,7 @@ class Services:
         await self._wait(caller.tenant, look, change.wait)
         return [outcomes[each.agent.id] if isinstance(each, _Changed) else each for each in results]
 
-    async def check_agent(self, caller: Caller, named: NamedAgent, terms: CheckTerms) -> Diagnosis:
+    async def check_agent(self, caller: APICaller, named: NamedAgent, terms: CheckTerms) -> Diagnosis:
         """Have a managed agent test its services now, or one address within its targets."""
         tenant, address = caller.tenant_for(named.tenant), check_address(terms.address) if terms.address else ""
         request = CheckRequest(id=random_text(12), address=address, by=caller.subject)
@@ -253,7 +253,7 @@ class Services:
         return found
 
 
-def _apply(transaction: Transaction, caller: Caller, agent: AgentRecord, change: ServiceChange) -> _Changed:
+def _apply(transaction: Transaction, caller: APICaller, agent: AgentRecord, change: ServiceChange) -> _Changed:
     endpoint = change.endpoint.replace(NAME, agent.name)
     caller.check([endpoint], ports=False)
     listed, services = list_services(transaction, agent.id), read_instructions(transaction, agent.id).services

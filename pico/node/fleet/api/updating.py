@@ -11,7 +11,7 @@ from typing import Annotated, Final
 import msgspec
 
 from pico.errors import RemoteProtocolError
-from pico.node.fleet.api.callers import Caller
+from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.listing import get_agent
 from pico.node.fleet.api.routes import Arguments, Limit, PlainText, Route, TenantName
 from pico.node.fleet.database.transaction import Transaction
@@ -30,7 +30,7 @@ from pico.node.fleet.releases.rollouts import (
     select_rollouts,
     select_updates,
 )
-from pico.node.fleet.releases.store import Store
+from pico.node.fleet.releases.store import ReleaseStore
 from pico.node.tokens.verify import Endpoints
 from pico.wire.check_in import FAILED, REFUSED
 
@@ -112,7 +112,7 @@ class RolloutID(Arguments, frozen=True):
 class Updating:
     """Handles the API routes for rollouts."""
 
-    def __init__(self, ledger: Ledger, store: Store) -> None:
+    def __init__(self, ledger: Ledger, store: ReleaseStore) -> None:
         self._ledger = ledger
         self._store = store
         path, change = "/fleet/rollouts", partial(Route, "POST", result=Rollout, arguments=RolloutID, right="update")
@@ -124,7 +124,7 @@ class Updating:
             change(f"{path}/{{id}}/back", self.undo_rollout, status=201),
         ]
 
-    async def start_rollout(self, caller: Caller, _: Arguments, wanted: RolloutRequest) -> Rollout:
+    async def start_rollout(self, caller: APICaller, _: Arguments, wanted: RolloutRequest) -> Rollout:
         """Update agents to a version, a few at a time. They leave the rollouts that have chosen them before."""
         tenant = caller.tenant_for(wanted.tenant)
         self._check_fleet()
@@ -144,7 +144,7 @@ class Updating:
         """Choose the agents in short transactions. If that is interrupted, the rollout asks none of them."""
 
         def choose_page(after: str, transaction: Transaction) -> str:
-            return choose(_get(transaction, Caller(), rollout.id), after, transaction)
+            return choose(_get(transaction, APICaller(), rollout.id), after, transaction)
 
         after = ""
         while after := await self._ledger.change(rollout.tenant, partial(choose_page, after)):
@@ -153,7 +153,7 @@ class Updating:
             raise RemoteProtocolError(404, "no such agent", "no agent matches; 'pico fleet list' shows the agents")
         return await self._ledger.read(rollout.tenant, partial(_describe_one, rollout.id))
 
-    async def list_rollouts(self, caller: Caller, wanted: RolloutFilter) -> RolloutPage:
+    async def list_rollouts(self, caller: APICaller, wanted: RolloutFilter) -> RolloutPage:
         """List the rollouts that still have agents, with their progress."""
         tenant = caller.tenant_for(wanted.tenant)
         self._ledger.check_shared()
@@ -162,15 +162,15 @@ class Updating:
         found = await self._ledger.read(tenant, select) if self._ledger.is_used else []
         return RolloutPage(found[: wanted.limit], found[-2].id if len(found) > wanted.limit else None)
 
-    async def pause_rollout(self, caller: Caller, named: RolloutID) -> Rollout:
+    async def pause_rollout(self, caller: APICaller, named: RolloutID) -> Rollout:
         """Ask no more agents, and withdraw the requests of those that have not begun their trial."""
         return await self._steer(caller, named.id, "paused")
 
-    async def resume_rollout(self, caller: Caller, named: RolloutID) -> Rollout:
+    async def resume_rollout(self, caller: APICaller, named: RolloutID) -> Rollout:
         """Continue a rollout that was paused or has stopped. Only a new rollout asks agents that have failed again."""
         return await self._steer(caller, named.id, "running")
 
-    async def _steer(self, caller: Caller, rollout_id: int, state: RolloutState) -> Rollout:
+    async def _steer(self, caller: APICaller, rollout_id: int, state: RolloutState) -> Rollout:
         def steer(transaction: Transaction) -> None:
             rollout = _get(transaction, caller, rollout_id)
             if state == "running" and rollout.state in ("undone", "choosing"):
@@ -184,7 +184,7 @@ class Updating:
         await self._ledger.change(caller.tenant, steer)
         return await self._ledger.read(caller.tenant, partial(_describe_one, rollout_id))
 
-    async def undo_rollout(self, caller: Caller, named: RolloutID) -> Rollout:
+    async def undo_rollout(self, caller: APICaller, named: RolloutID) -> Rollout:
         """End a rollout, and start another that sends its agents back to their previous versions."""
 
         def undo(transaction: Transaction) -> tuple[RolloutRecord, bool]:
@@ -215,7 +215,7 @@ _TOUCHED: Final = f"rollout = ? AND former <> '' AND state NOT IN ('{FAILED}', '
 
 
 def _add(
-    transaction: Transaction, caller: Caller, tenant: str, version: str, size: int, settle: int, *, back: bool
+    transaction: Transaction, caller: APICaller, tenant: str, version: str, size: int, settle: int, *, back: bool
 ) -> RolloutRecord:
     scope = str(to_column(list(caller.endpoints.names) if isinstance(caller.endpoints, Endpoints) else ["*"]))
     number, now = transaction.count_change(), transaction.now
@@ -224,7 +224,7 @@ def _add(
     return rollout
 
 
-def _get(transaction: Transaction, caller: Caller, rollout_id: int) -> RolloutRecord:
+def _get(transaction: Transaction, caller: APICaller, rollout_id: int) -> RolloutRecord:
     for rollout in select_rollouts(transaction, "id = ?", rollout_id):
         caller.check(transaction.decode(rollout.scope, list[str], f"the rollout {rollout_id}") or ["*"], ports=False)
         return rollout
@@ -232,7 +232,7 @@ def _get(transaction: Transaction, caller: Caller, rollout_id: int) -> RolloutRe
 
 
 def _choose(
-    caller: Caller,
+    caller: APICaller,
     wanted: RolloutRequest,
     named: Sequence[str],
     rollout: RolloutRecord,
@@ -282,7 +282,7 @@ def latest_rollouts(transaction: Transaction, limit: int, before: int = 0) -> li
 
 
 def _describe_one(rollout_id: int, transaction: Transaction) -> Rollout:
-    return _describe(transaction, _get(transaction, Caller(), rollout_id))
+    return _describe(transaction, _get(transaction, APICaller(), rollout_id))
 
 
 def _describe(transaction: Transaction, rollout: RolloutRecord) -> Rollout:

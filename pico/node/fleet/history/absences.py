@@ -32,7 +32,7 @@ _JITTER: Final = 0.5
 _MAX_DOWN: Final = 100
 
 
-class Visit(NamedTuple):
+class ConnectedPeriod(NamedTuple):
     """A period in which a node had tunnels of an agent. ``closed`` is ``None`` while it lasts."""
 
     opened: float
@@ -106,7 +106,7 @@ class AgentState(msgspec.Struct, omit_defaults=True):
     due: float | None = None
     failing: list[str] = []
 
-    def judge(self, visits: Iterable[Visit], times: Times) -> list[Change]:
+    def judge(self, visits: Iterable[ConnectedPeriod], times: Times) -> list[Change]:
         """Update the state. Afterwards, the visits that closed by ``seen`` are no longer needed."""
         changes: list[Change] = []
         self.due = None
@@ -133,7 +133,7 @@ class AgentState(msgspec.Struct, omit_defaults=True):
             self.due = None if self.reported else self.absences.next_time
         return changes
 
-    def needs(self, visit: Visit) -> bool:
+    def needs(self, visit: ConnectedPeriod) -> bool:
         """Return whether a later judgement still needs a visit."""
         return visit.closed is None or visit.closed > self.seen + (0.0 if self.online else _JITTER)
 

@@ -18,7 +18,7 @@ import msgspec
 
 from pico.base.names import MAX_NAME
 from pico.node.fleet.database.transaction import Transaction
-from pico.node.fleet.history.outbox import Outbox, Table
+from pico.node.fleet.history.outbox import Outbox, OutboxTable
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.interfaces import PrivateObserver, PrivateUse
 
@@ -62,7 +62,7 @@ class ConnectionRow(msgspec.Struct, array_like=True):
     bytes_out: int = 0
 
 
-TABLE: Final = Table("client_connections", ConnectionRow, ("id",), "fleet/connections")
+TABLE: Final = OutboxTable("client_connections", ConnectionRow, ("id",), "fleet/connections")
 
 
 class ConnectionRecorder(PrivateObserver):

@@ -27,7 +27,7 @@ from pico.net.waiters import background
 from pico.net.web_client import Document, WebClient
 from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
 from pico.node.fleet.history.events import Event, last_event, select_events
-from pico.node.fleet.history.messages import Destination
+from pico.node.fleet.history.messages import CheckedReceiver
 from pico.node.fleet.membership.ledger import Ledger
 
 _log: Final = Logger(namespace="fleet")
@@ -64,7 +64,7 @@ class _Claim(NamedTuple):
     attempts: int
 
 
-class Attempt(NamedTuple):
+class DeliveryAttempt(NamedTuple):
     """The result of sending an event.
 
     :ivar problem: what went wrong; empty if the receiver has accepted the event.
@@ -85,7 +85,7 @@ class Courier:
 
     def __init__(
         self,
-        destination: Destination,
+        destination: CheckedReceiver,
         ledger: Ledger,
         reactor: IReactorTCP,
         clock: IReactorTime,
@@ -119,19 +119,21 @@ class Courier:
                 await self._ledger.record(partial(_resume, self.destination.id))
         return problem
 
-    async def _send(self, event: Event) -> Attempt:
+    async def _send(self, event: Event) -> DeliveryAttempt:
         headers, body = self.destination.request(event, self._time_of_day())
         lines = Headers({name: [value] for name, value in {**headers, "User-Agent": f"pico/{__version__}"}.items()})
         request = Deferred.fromCoroutine(self._client.request("POST", self.destination.target, lines, body))
         try:
             response = await request.addTimeout(TIMEOUT, self._clock)
         except TimedOut:
-            return Attempt(f"no response within {TIMEOUT:g}s", 0)
+            return DeliveryAttempt(f"no response within {TIMEOUT:g}s", 0)
         except PicoError as error:
-            return Attempt(str(error) or "the request failed", 0)
+            return DeliveryAttempt(str(error) or "the request failed", 0)
         if 200 <= response.status < 300:
-            return Attempt()
-        return Attempt(f"status {response.status}", _pause_after(response, self.destination, self._time_of_day()))
+            return DeliveryAttempt()
+        return DeliveryAttempt(
+            f"status {response.status}", _pause_after(response, self.destination, self._time_of_day())
+        )
 
     async def _deliver(self) -> None:
         try:
@@ -170,8 +172,8 @@ class Courier:
         self.problem = problem or self.problem
 
 
-def _pause_after(response: Document, receiver: Destination, now: float) -> float | None:
-    """Return :attr:`Attempt.pause` for a response that is not a success."""
+def _pause_after(response: Document, receiver: CheckedReceiver, now: float) -> float | None:
+    """Return :attr:`DeliveryAttempt.pause` for a response that is not a success."""
     # A chat's URL is its credential, so these statuses mean that it was deleted. A webhook may be in a deployment.
     if response.status == 410 or (receiver.format != "webhook" and response.status in (401, 403, 404)):
         return GONE_PAUSE
@@ -188,7 +190,7 @@ def _has_failed(receiver: str, transaction: Transaction) -> bool:
     return bool(transaction.execute("SELECT 1 FROM deliveries WHERE receiver = ? AND attempts > 0 LIMIT 1", receiver))
 
 
-def _claim(receiver: Destination, age: float, transaction: Transaction) -> list[_Claim]:
+def _claim(receiver: CheckedReceiver, age: float, transaction: Transaction) -> list[_Claim]:
     """Add new events to a receiver's outbox, and claim some deliveries. If there are none, nothing is written.
 
     :param age: the seconds since this node was configured with the receiver.
@@ -212,7 +214,7 @@ def _claim(receiver: Destination, age: float, transaction: Transaction) -> list[
     ]
 
 
-def _queue(transaction: Transaction, receiver: Destination, configured: float) -> None:
+def _queue(transaction: Transaction, receiver: CheckedReceiver, configured: float) -> None:
     """Queue deliveries of the new events that a receiver has subscribed to, except those from before its setup."""
     now, newest = transaction.now, last_event(transaction)
     known = transaction.execute("SELECT last_event FROM receivers WHERE id = ?", receiver.id) or transaction.execute(
@@ -238,7 +240,7 @@ def _backoff(failures: int) -> float:
     return min(FIRST_RETRY * (1 << min(failures, 10)), MAX_RETRY)
 
 
-def _settle(receiver: str, results: Sequence[tuple[_Claim, Attempt]], transaction: Transaction) -> None:
+def _settle(receiver: str, results: Sequence[tuple[_Claim, DeliveryAttempt]], transaction: Transaction) -> None:
     for claim, attempt in results:
         key = (receiver, claim.event.cursor)
         if attempt.problem:

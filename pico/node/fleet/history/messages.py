@@ -61,7 +61,7 @@ _FORMATS: Final[Mapping[str, Callable[[Event], tuple[Mapping[str, str], bytes]]]
 
 
 @attrs.frozen
-class Destination:
+class CheckedReceiver:
     """A receiver whose settings have been checked.
 
     :ivar name: describes the receiver in logs. It lacks the URL's path, which is often a secret.
@@ -96,12 +96,12 @@ class Destination:
         return {**headers, "webhook-signature": b" ".join(signatures).decode()} if signatures else headers, body
 
 
-def make_destinations(receivers: Sequence[Receiver]) -> list[Destination]:
+def make_destinations(receivers: Sequence[Receiver]) -> list[CheckedReceiver]:
     """Check the setting ``notify``.
 
     :raises ConfigError: a receiver cannot be used. The message contains neither its URL nor its secret.
     """
-    found: dict[str, Destination] = {}
+    found: dict[str, CheckedReceiver] = {}
     for number, receiver in enumerate(receivers):
         setting, url = f"notify[{number}]", receiver.url.strip()
         host = _host_of(url, setting)
@@ -113,7 +113,9 @@ def make_destinations(receivers: Sequence[Receiver]) -> list[Destination]:
         if kind not in _FORMATS:
             raise ConfigError(f"{setting}.format: {kind!r} is not valid; must be webhook, slack, discord or ntfy")
         _check_secrets(receiver.secret, setting)
-        found[url] = Destination(f"{setting} ({host})", kind, _types(receiver.events, setting), url, receiver.secret)
+        found[url] = CheckedReceiver(
+            f"{setting} ({host})", kind, _types(receiver.events, setting), url, receiver.secret
+        )
     return list(found.values())
 
 

@@ -24,7 +24,7 @@ _Row = TypeVar("_Row", bound=msgspec.Struct)
 _MAX_ROWS: Final = 5000
 
 
-class Table(NamedTuple, Generic[_Row]):
+class OutboxTable(NamedTuple, Generic[_Row]):
     """A table that an outbox writes.
 
     :ivar row: the type whose fields are named after the columns. One of them is ``revision``.
@@ -44,7 +44,9 @@ class Outbox(Generic[_Row]):
     :ivar unwritten: the newest revision of each row that the database does not have yet.
     """
 
-    def __init__(self, table: Table[_Row], ledger: Ledger, state_dir: str, time_of_day: Callable[[], float]) -> None:
+    def __init__(
+        self, table: OutboxTable[_Row], ledger: Ledger, state_dir: str, time_of_day: Callable[[], float]
+    ) -> None:
         self.unwritten: dict[Hashable, _Row] = {}
         self._table = table
         self._ledger = ledger

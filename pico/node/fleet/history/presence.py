@@ -21,7 +21,7 @@ from twisted.internet.interfaces import IReactorTime
 
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.database.transaction import Transaction
-from pico.node.fleet.history.absences import AgentState, Change, Times, Visit
+from pico.node.fleet.history.absences import AgentState, Change, ConnectedPeriod, Times
 from pico.node.fleet.history.events import agent_event, record_events
 from pico.node.fleet.history.sightings import Sighting, Sightings, TunnelDetails
 from pico.node.fleet.membership.ledger import Ledger
@@ -224,7 +224,7 @@ def _check_reporters(transaction: Transaction, report: _Report, offset: float) -
 
 class _StoredVisit(NamedTuple):
     key: tuple[str, int]
-    times: Visit
+    times: ConnectedPeriod
     tunnels: list[TunnelDetails]
 
 
@@ -243,7 +243,7 @@ def _judge(transaction: Transaction, times: Times) -> bool:
         times.horizon,
     ):
         details = _decode_tunnels(transaction, agent, tunnels)
-        visits[agent].append(_StoredVisit((reporter, number), Visit(opened, closed), details))
+        visits[agent].append(_StoredVisit((reporter, number), ConnectedPeriod(opened, closed), details))
     batch = _Judgement(times)
     for agent, state in rows:
         decoded = transaction.decode(state, AgentState, f"the presence of the agent {agent}")

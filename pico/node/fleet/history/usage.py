@@ -14,7 +14,7 @@ from typing import Annotated, Final
 import msgspec
 
 from pico.node.fleet.database.transaction import Transaction
-from pico.node.fleet.history.outbox import Outbox, Table
+from pico.node.fleet.history.outbox import Outbox, OutboxTable
 from pico.node.fleet.membership.ledger import Ledger
 
 #: Seconds between two collections. A crash loses at most two of these intervals.
@@ -44,7 +44,7 @@ class Totals(msgspec.Struct, frozen=True, array_like=True):
     bytes_out: int = 0
 
 
-_TABLE: Final = Table("daily_usage", Totals, ("day", "tenant", "endpoint", "writer"), SPOOL)
+_TABLE: Final = OutboxTable("daily_usage", Totals, ("day", "tenant", "endpoint", "writer"), SPOOL)
 
 
 class Usage(msgspec.Struct):

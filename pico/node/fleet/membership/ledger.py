@@ -62,7 +62,7 @@ _UNKNOWN: Final = "?"
 _SET_URL: Final = "set database.url on every node to the same PostgreSQL database"
 
 
-class Health(enum.Enum):
+class DatabaseHealth(enum.Enum):
     """What a node has last found out about its database. A `failing` database responds, but some work keeps
     failing.
     """
@@ -85,7 +85,7 @@ class Distrusted(DatabaseProblem):
         super().__init__(503, "database restored", detail)
 
 
-class Accepted(NamedTuple):
+class AcceptedRestore(NamedTuple):
     """What accepting a restored database has done."""
 
     lost_changes: int
@@ -119,7 +119,7 @@ class Ledger:
         :raises pico.errors.PicoError: the address cannot be used, or the state directory cannot be read.
         """
         self.address = address
-        self.health = Health.UNUSED
+        self.health = DatabaseHealth.UNUSED
         self.problem = ""
         self.observers: list[Observer] = []
         self.chores: list[Callable[[Transaction], object]] = []
@@ -225,12 +225,12 @@ class Ledger:
         self._removals.recorded(facts)
         return result
 
-    async def accept(self) -> Accepted:
+    async def accept(self) -> AcceptedRestore:
         """Trust the database as it is. Open invitations are withdrawn, known removals and restrictions are applied
         again, and all agents have to get a new token.
         """
 
-        def accept(transaction: Transaction, known: Mark) -> Accepted:
+        def accept(transaction: Transaction, known: Mark) -> AcceptedRestore:
             lost = known.lost_changes(transaction)
             if not lost:
                 detail = "the database has all changes that the nodes remember"
@@ -240,11 +240,13 @@ class Ledger:
             if known.changes and transaction.id != known.id:
                 transaction.execute("UPDATE fleet SET replaces = ?", known.id)
             withdrawn = withdraw_invitations(transaction, "1 = 1")
-            return Accepted(lost, len(withdrawn), *record_facts(transaction, facts, self._time_of_day(), self.notify))
+            return AcceptedRestore(
+                lost, len(withdrawn), *record_facts(transaction, facts, self._time_of_day(), self.notify)
+            )
 
         facts = self._removals.all()
         result = await self._change(_name_of(accept), accept, 3 * TIMEOUT, create=True)
-        self._report(Health.OK)
+        self._report(DatabaseHealth.OK)
         return result
 
     async def _change(self, name: str, work: Callable[[Transaction, Mark], _T], timeout: float, create: bool) -> _T:
@@ -315,7 +317,7 @@ class Ledger:
         advice = advice if is_expected else "correct the record, or restore a backup"
         detail = f"cannot use the database {self.address!r}: {reason}; {advice}"
         # While the periodic check fails, its message stands for all other failures.
-        is_own = self._is_running and self.health is not Health.UNREACHABLE and name != _name_of(_probe)
+        is_own = self._is_running and self.health is not DatabaseHealth.UNREACHABLE and name != _name_of(_probe)
         if is_own and self._failures.failed(name, detail, self._clock.seconds()) and not is_expected:
             _log.failure("{work} failed", Failure(error), work=name)
         return DatabaseProblem(503, "database unavailable", detail)
@@ -346,14 +348,17 @@ class Ledger:
             self._failures.clear()
             if self._is_running:
                 self._removals.prolong()
-                self._report(Health.RESTORED if isinstance(error, Distrusted) else Health.UNREACHABLE, error.detail)
+                self._report(
+                    DatabaseHealth.RESTORED if isinstance(error, Distrusted) else DatabaseHealth.UNREACHABLE,
+                    error.detail,
+                )
         else:
             if tidies or self._next_tidy == inf:
                 self._next_tidy = now + TIDY_INTERVAL
             if tidies:
                 await self._tidy()
             problem = self._failures.lasting(now)
-            self._report(Health.FAILING if problem else Health.OK, problem)
+            self._report(DatabaseHealth.FAILING if problem else DatabaseHealth.OK, problem)
         if self._is_running:
             self._timer.set(CHECK_INTERVAL)
 
@@ -363,8 +368,8 @@ class Ledger:
         except RemoteProtocolError:
             self._next_tidy = self._clock.seconds()
 
-    def _report(self, health: Health, problem: str = "") -> None:
-        if problem and health not in (self.health, Health.FAILING):
+    def _report(self, health: DatabaseHealth, problem: str = "") -> None:
+        if problem and health not in (self.health, DatabaseHealth.FAILING):
             _log.warn("{problem}; until then, agents cannot join or renew their tokens", problem=problem)
         elif self.problem and not problem:
             _log.info("the database can be used again")
@@ -393,7 +398,7 @@ class Ledger:
             ids = {reached, self._reached} - {_UNKNOWN}
             if NOTHING in ids or len(ids) > 1:
                 detail = f"this node and node {node} do not share a database; {_SET_URL}"
-                if self.health is Health.RESTORED:
+                if self.health is DatabaseHealth.RESTORED:
                     raise Distrusted(self.problem)
                 raise RemoteProtocolError(409, "no shared database", detail)
 

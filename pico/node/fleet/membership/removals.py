@@ -41,7 +41,7 @@ from pico.node.tokens.verify import Endpoints
 
 _KINDS: Final = (FactKind.REMOVED_AGENT, FactKind.RESTRICTED_AGENT)
 
-#: The fact that outdates the tokens of all agents. No agent has such an ID.
+#: The fact that outdates the tokens of all agents. Its name cannot be the ID of a real agent.
 _ALL_AGENTS: Final = FactKey(FactKind.RESTRICTED_AGENT, "", "all agents")
 
 #: Seconds for which a fact lasts at least. This allows for clocks that differ by days.
@@ -174,7 +174,7 @@ def fact_of(agent: AgentRecord) -> tuple[FactKey, Period]:
 
 
 def _closing_key(tenant: str, agent_id: str, endpoint: str) -> FactKey:
-    """No agent has such an ID, so the fact restricts no token."""
+    """Return the key of the fact that closes an endpoint. Its name is not an agent's ID, so it restricts no token."""
     return FactKey(FactKind.RESTRICTED_AGENT, tenant, f"closed:{agent_id}:{endpoint}")
 
 

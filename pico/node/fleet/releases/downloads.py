@@ -29,7 +29,7 @@ from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
 from pico.node.fleet.membership.invitations import select_invitations
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.tokens import MemberTokens
-from pico.node.fleet.releases.store import Release, Store
+from pico.node.fleet.releases.store import Release, ReleaseStore
 from pico.node.tokens.audit import log_refusal
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import Header
@@ -63,7 +63,7 @@ class Downloads:
     :ivar bandwidth: the bytes per second that all downloads share; 0 for no limit.
     """
 
-    def __init__(self, store: Store, ledger: Ledger, tokens: MemberTokens, clock: IReactorTime) -> None:
+    def __init__(self, store: ReleaseStore, ledger: Ledger, tokens: MemberTokens, clock: IReactorTime) -> None:
         self.bandwidth = 0
         self._store = store
         self._ledger = ledger

@@ -30,7 +30,7 @@ _SUDO: Final = (
 
 
 @attrs.frozen
-class Installation:
+class LineContents:
     """What a line installs.
 
     :ivar url: the address of the nodes' port for agents.

@@ -215,7 +215,7 @@ def _next_states(state: str) -> Sequence[str]:
 
 
 def advance_all(transaction: Transaction) -> None:
-    """Take the steps that are due, up to a limit."""
+    """Advance the rollouts that are in progress, by at most :data:`_MAX_STEPS` steps in total."""
     budget = _MAX_STEPS
     for (rollout_id,) in transaction.execute(
         f"SELECT id FROM rollouts WHERE busy = 1 ORDER BY random() LIMIT {_MAX_ROLLOUTS}"

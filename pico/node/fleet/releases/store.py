@@ -46,7 +46,7 @@ def check_location(location: str) -> str:
     return location.rstrip("/") or location
 
 
-class Store:
+class ReleaseStore:
     """The releases that a node can forward. Methods raise :class:`RemoteProtocolError` with status 404 for a missing
     file, 409 for a damaged release, and 503 if the files cannot be read. No message names the location, because tenants
     and agents see them.
