@@ -67,12 +67,15 @@ def eventually(condition: Callable[[], T], what: str, *, timeout: float = DEADLI
 #: Ports that :func:`free_port` has returned, which may not be bound yet.
 _given: set[int] = set()
 
+#: The ports that a node in the manual assigns to agents.
+_MANUAL_RANGE = range(20_000, 20_100)
+
 
 def free_port() -> int:
     """Return a free port of the loopback interface, outside the range for outgoing connections."""
     while True:
         port = random.randrange(12_000, 32_000)
-        if port in _given:
+        if port in _given or port in _MANUAL_RANGE:
             continue
         with socket.socket() as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

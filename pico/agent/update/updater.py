@@ -116,7 +116,7 @@ class Tools:
 
 
 class Updater:
-    """The :class:`~pico.agent.connect.check_in.InstructionHandler` for :attr:`~pico.wire.check_in.Instructions.update`."""
+    """The :class:`~pico.agent.connect.check_in.InstructionHandler` for updates."""
 
     def __init__(
         self, version: str, limits: UpdateLimits, briefing: LauncherBriefing, check_in: CheckIn, tools: Tools

@@ -172,7 +172,7 @@ class AgentMaker:
         secret: bytes,
         deadlines: Deadlines,
     ) -> None:
-        """:param dial: given an SSH client's address, returns an endpoint for the node, such as :class:`OwnNodeEndpoint`.
+        """:param dial: returns an endpoint for the node, such as :class:`OwnNodeEndpoint`, for an SSH client's address.
         :param secret: a secret that all nodes share, so that visitors' passwords and sessions survive a reconnect.
         """
         self._reactor = reactor
