@@ -28,7 +28,7 @@ class SeenToken:
 
 
 @attrs.frozen
-class Member:
+class JoinedAgentClaims:
     """What the token of an agent that has joined the fleet says about it. The token's subject is the agent's ID.
 
     :ivar has_former_key: whether the key that signed the token is being replaced.
@@ -64,7 +64,7 @@ class Identity:
     id: str = ""
     ports: bool = True
     token: SeenToken | None = attrs.field(default=None, eq=False, repr=False)
-    member: Member | None = None
+    member: JoinedAgentClaims | None = None
     caller: Caller = attrs.field(
         init=False, eq=False, repr=False, default=attrs.Factory(lambda self: Caller(self.subject, self.id), True)
     )

@@ -1,11 +1,11 @@
-"""Follows the instructions of an agent's fleet: stores them, passes them to the parts that carry them out, and reports.
+"""Follows the instructions of an agent's fleet: stores them, passes them to their handlers, and reports.
 
 A check-in is a renewal of the token; see :mod:`pico.wire.check_in`.
 
 Invariants:
 
 - Of the processes that share an identity, only the holder of a lock follows instructions, and its successor.
-- Instructions are stored before a part sees them, and belong to one agent ID.
+- Instructions are stored before a handler sees them, and belong to one agent ID.
 - A revision is never replaced by a lower revision.
 - Whatever nodes send, the number of check-ins stays below what a node allows.
 """
@@ -37,7 +37,7 @@ from pico.wire.fleet import Grant
 
 _log = Logger(namespace="client")
 
-#: Seconds for which changes are gathered before they are reported, and for which the parts may work on new
+#: Seconds for which changes are gathered before they are reported, and for which the handlers may work on new
 #: instructions before the first report about them.
 _GATHER: Final = 0.05
 _SETTLE: Final = 0.5
@@ -62,7 +62,7 @@ class InstructionHandler(Protocol):
         """Called with the stored instructions when the process begins to follow them, and after every check-in."""
 
     def add_to(self, report: Report) -> Report:
-        """Return the report with this part's fields. They must not change by themselves, as the time does."""
+        """Return the report with this handler's fields. They must not change by themselves, as the time does."""
 
     def stop(self) -> None:
         """Called when the agent stops."""
@@ -85,7 +85,7 @@ def instructions_file(identity: str) -> StateFile[StoredInstructions]:
 
 
 class CheckIn(Service):
-    """The check-ins of one process. It follows no instructions until it has a part.
+    """The check-ins of one process. It follows no instructions until it has a handler.
 
     :ivar is_following: whether this process holds the lock.
     :ivar has_checked_in: whether a check-in has succeeded since it got the lock.
@@ -107,7 +107,7 @@ class CheckIn(Service):
         self._clock = clock
         self._time_of_day = time_of_day
         self._file = instructions_file(token.member.connect.identity)
-        self._parts: list[InstructionHandler] = []
+        self._handlers: list[InstructionHandler] = []
         self._stored = StoredInstructions(agent="")
         #: What has to be added to the monotonic clock to get the time on the nodes' clocks.
         self._offset = time_of_day() - clock.seconds()
@@ -137,13 +137,13 @@ class CheckIn(Service):
         """Return the seconds by which this machine's clock is ahead of the nodes' clocks."""
         return self._time_of_day() - self.node_time()
 
-    def add(self, part: InstructionHandler) -> None:
-        """Add a part, before or after the start."""
-        self._parts.append(part)
+    def add(self, handler: InstructionHandler) -> None:
+        """Add a handler, before or after the start."""
+        self._handlers.append(handler)
         if self.is_following:
-            self._tell(part)
+            self._tell(handler)
             self.changed()
-        elif self.running and len(self._parts) == 1:
+        elif self.running and len(self._handlers) == 1:
             self.resume()
 
     def changed(self, *, settling: bool = False) -> None:
@@ -156,14 +156,14 @@ class CheckIn(Service):
 
     def startService(self) -> None:
         Service.startService(self)
-        if self._parts:
+        if self._handlers:
             self.resume()
 
     def stopService(self) -> Deferred[None]:
         Service.stopService(self)
         stopped = self.pause()
-        for part in self._parts:
-            part.stop()
+        for handler in self._handlers:
+            handler.stop()
         return stopped
 
     # The lock
@@ -210,7 +210,7 @@ class CheckIn(Service):
             return None
 
     def pause(self) -> Deferred[None]:
-        """Let another process follow the instructions, until :meth:`resume`. The parts continue with what they have.
+        """Let another process follow the instructions, until :meth:`resume`. The handlers continue with what they have.
 
         :return: fires when the control tunnel has closed.
         """
@@ -243,8 +243,8 @@ class CheckIn(Service):
             if any(CHECK_IN not in tunnel.capabilities for tunnel in listener.tunnels):
                 listener.replace()
         self.token.watch(self.tunnels_changed)
-        for part in self._parts:
-            self._tell(part)
+        for handler in self._handlers:
+            self._tell(handler)
         self.tunnels_changed()
         self.changed(settling=True)
 
@@ -283,8 +283,8 @@ class CheckIn(Service):
 
     def _build(self) -> Report:
         report = Report(revision=self.instructions.revision, update=self.token.member.update)
-        for part in self._parts:
-            report = part.add_to(report)
+        for handler in self._handlers:
+            report = handler.add_to(report)
         return report
 
     def granted(self, grant: Grant) -> None:
@@ -298,8 +298,8 @@ class CheckIn(Service):
         self._save()
         self._is_delivered, self.has_checked_in, self._due = True, self._sent is not None, inf
         self.changed(settling=True)
-        for part in self._parts:
-            self._tell(part)
+        for handler in self._handlers:
+            self._tell(handler)
 
     def _save(self) -> None:
         if self._lock is not None:
@@ -317,9 +317,9 @@ class CheckIn(Service):
             self._warning = ""
         return not self._warning
 
-    def _tell(self, part: InstructionHandler) -> None:
+    def _tell(self, handler: InstructionHandler) -> None:
         with _log.failuresHandled("following the fleet's instructions failed"):
-            part.follow(self.instructions)
+            handler.follow(self.instructions)
 
     # The control tunnel
 

@@ -15,7 +15,7 @@ from pico.agent.endpoints.status import EndpointStatus
 from pico.agent.http.headers import route_request_lines, with_prefix
 from pico.agent.http.listener import ListenerSettings
 from pico.agent.inspector.api import EndpointState
-from pico.agent.inspector.replay import Target
+from pico.agent.inspector.replay import ReplayTarget
 from pico.agent.inspector.service import Inspector, socket_in
 from pico.agent.local.health import TIMEOUT, probe
 from pico.base.names import MAX_PASSED, PASSED
@@ -41,7 +41,7 @@ def make_target(
     backend: Backend,
     strip: Callable[[bytes], bytes] | None = None,
     prefix: bytes = b"",
-) -> Target:
+) -> ReplayTarget:
     """Return the description of an endpoint's service that the inspector needs in order to send requests to it.
 
     :param strip: for a route that removes its prefix, returns the service's request target for a public target.
@@ -53,7 +53,7 @@ def make_target(
         lines = route_request_lines(head, settings.rewriter)
         return target, with_prefix(lines, prefix, trusted=False) if prefix else lines
 
-    return Target(
+    return ReplayTarget(
         endpoint=config.endpoint_id,
         service=f"{service.scheme}://{service.authority}" if service.is_on_network else _NO_URL,
         backend=backend,

@@ -17,7 +17,7 @@ from pico.agent.inspector.compare import compare
 from pico.agent.inspector.exports import FORMS, export
 from pico.agent.inspector.har import make_har_entry, write_har
 from pico.agent.inspector.refusals import Refusal, explain_refusal
-from pico.agent.inspector.replay import CannotReplay, Edit, Replayer, Target
+from pico.agent.inspector.replay import CannotReplay, Edit, Replayer, ReplayTarget
 from pico.agent.inspector.search import Search
 from pico.agent.inspector.store import Entry, Store
 from pico.agent.inspector.views import (
@@ -88,7 +88,7 @@ class Api:
     def __init__(
         self,
         store: Store,
-        targets: Mapping[str, Target],
+        targets: Mapping[str, ReplayTarget],
         state: Callable[[], AgentView],
         run: str,
         *,

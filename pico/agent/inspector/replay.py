@@ -48,7 +48,7 @@ class Edit(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @attrs.frozen
-class Target:
+class ReplayTarget:
     """A service whose requests are recorded and can be replayed.
 
     :ivar service: the service's URL without a path.
@@ -84,7 +84,7 @@ class _Request:
     body: bytes
 
 
-def _make_request(entry: Entry, target: Target, edit: Edit, now: float) -> _Request:
+def _make_request(entry: Entry, target: ReplayTarget, edit: Edit, now: float) -> _Request:
     """Apply an edit to a stored request.
 
     :raises CannotReplay: the request was not recorded completely, or the edit is not valid.
@@ -152,7 +152,7 @@ class Replayer:
         self._store = store
         self._time_of_day = time_of_day
 
-    def replay(self, entry: Entry, target: Target, edit: Edit) -> tuple[Entry, Deferred[Entry]]:
+    def replay(self, entry: Entry, target: ReplayTarget, edit: Edit) -> tuple[Entry, Deferred[Entry]]:
         """Send a recorded request again, with the changes in ``edit``.
 
         :return: the new entry, and a Deferred that fires with that entry when the response has ended. The Deferred

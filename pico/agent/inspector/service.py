@@ -22,7 +22,7 @@ from twisted.logger import Logger
 
 from pico.agent.inspector.api import AgentView, Api, EndpointState
 from pico.agent.inspector.local import AGENTS
-from pico.agent.inspector.replay import Target
+from pico.agent.inspector.replay import ReplayTarget
 from pico.agent.inspector.store import Store
 from pico.agent.inspector.tap import Tap
 from pico.base.state_files import write_private
@@ -121,9 +121,9 @@ class Inspector:
         # An open tab sends the key to whichever program listens on the port next, so the key must end with this run.
         self._key = token_hex(KEY_DIGITS // 2)
         self._store = Store(config.max_memory, config.max_body)
-        self._targets: dict[str, Target] = {}
+        self._targets: dict[str, ReplayTarget] = {}
         #: All registered services, the oldest first. Several may serve one endpoint.
-        self._watched: list[Target] = []
+        self._watched: list[ReplayTarget] = []
         self._time_of_day = time_of_day
         self._ports: list[IListeningPort] = []
         self.check_address: Callable[[str], Deferred[str]] = lambda url: succeed("")
@@ -145,13 +145,13 @@ class Inspector:
         ]
         self.link = ""
 
-    def watch(self, target: Target) -> Tap:
+    def watch(self, target: ReplayTarget) -> Tap:
         """Register a service, and return the :class:`Tap` through which its listener records requests."""
         self._targets[target.endpoint + target.route] = target  # A reload may have replaced the earlier service.
         self._watched.append(target)
         return Tap(self._store, target.endpoint, self._clock.seconds, self._time_of_day, target.route)
 
-    def keep(self, is_current: Callable[[Target], bool]) -> None:
+    def keep(self, is_current: Callable[[ReplayTarget], bool]) -> None:
         """Unregister the services for which ``is_current`` is false, so that no recorded request is replayed to an
         address that may have a new owner.
         """

@@ -74,7 +74,7 @@ class AgentPages:
     """Reads the database, and renders the pages."""
 
     def __init__(self, ledger: Ledger, prepare: Callable[[], Awaitable[None]]) -> None:
-        """:param prepare: see :class:`pico.node.fleet.api.listing.Listing`."""
+        """:param prepare: see :class:`pico.node.fleet.api.listing.AgentListing`."""
         self._ledger = ledger
         self._prepare = prepare
 

@@ -24,7 +24,7 @@ from pico.net.pages.site import EventStream, PageRequest, file_response
 from pico.net.waiters import background
 from pico.node.admin import page
 from pico.node.admin.forward import ARGUMENT
-from pico.node.admin.overview import Overview, Problem, Report, attention, combine
+from pico.node.admin.overview import NodeOverview, Overview, Problem, attention, combine
 from pico.node.admin.page import Frame, Selection
 from pico.node.admin.sessions import EVENTS, PAGE, DashboardSessions, cookies_of, detail_of, html_page, redirect
 from pico.node.interfaces import IGossipView, INodeView
@@ -77,7 +77,7 @@ class Dashboard:
         gossip: IGossipView | None,
         sessions: DashboardSessions,
         *,
-        report: Callable[[str], Report],
+        report: Callable[[str], NodeOverview],
         url_of: Callable[[str, str], str],
         forward: Forward,
         clock: IReactorTime,
@@ -222,7 +222,7 @@ class Dashboard:
         shared.loaded = self._clock.seconds()
         return shared.overview
 
-    def _ask(self, request: PageRequest, node: str) -> Deferred[Report | str]:
+    def _ask(self, request: PageRequest, node: str) -> Deferred[NodeOverview | str]:
         """Fetch the report of another node. The Deferred fires with the report, or with the reason why it is
         unavailable.
         """
@@ -230,13 +230,13 @@ class Dashboard:
         asked = attrs.evolve(request, arguments={ARGUMENT: node}, target=REPORT.encode("ascii"), accept="")
         answer = self._forward(asked)
 
-        def read(answer: Response) -> Report | str:
+        def read(answer: Response) -> NodeOverview | str:
             if answer.status == HTTPStatus.NOT_FOUND:
                 return "it has an earlier version of Pico, without a dashboard; upgrade it"
             if answer.status != HTTPStatus.OK:
                 return detail_of(answer)
             try:
-                return msgspec.json.decode(answer.body, type=Report)
+                return msgspec.json.decode(answer.body, type=NodeOverview)
             except msgspec.MsgspecError:
                 return "its answer cannot be read; upgrade all nodes to the same version"
 

@@ -77,7 +77,7 @@ def slowest(speeds: Iterable[TunnelSpeed]) -> list[TunnelSpeed]:
     return sorted(speeds, key=lambda speed: -speed.rtt_ms)[:_MAX_SPEEDS]
 
 
-class Report(msgspec.Struct, frozen=True):
+class NodeOverview(msgspec.Struct, frozen=True):
     """A node's report about itself (``GET /status/overview``). A tenant sees only its own endpoints and errors.
 
     :ivar now: when the report was created, in seconds since the epoch.
@@ -290,7 +290,7 @@ def share(requests: int, errors: int) -> float:
 
 def combine(
     nodes: Sequence[NodeStatus],
-    reports: Mapping[str, Report | str],
+    reports: Mapping[str, NodeOverview | str],
     silent: Mapping[str, float],
     *,
     now: float,
@@ -305,7 +305,7 @@ def combine(
     :param tenant: the tenant to whose endpoints the overview is restricted; empty for the whole cluster.
     """
     own = nodes[0].id
-    found = {node: report for node, report in reports.items() if isinstance(report, Report)}
+    found = {node: report for node, report in reports.items() if isinstance(report, NodeOverview)}
     requests, errors = (sums([getattr(each, name) for each in found.values()]) for name in ("requests", "errors"))
     last_errors = sorted(
         (each for report in found.values() for each in report.last_errors), key=lambda each: -each.time
@@ -344,7 +344,7 @@ def sums(series: Sequence[Sequence[int]]) -> Sequence[int]:
     return [sum(each[n] for each in series if len(each) >= -n) for n in range(-length, 0)]
 
 
-def _node(node: NodeStatus, report: Report | str, silent: float | None, now: float) -> NodeRow:
+def _node(node: NodeStatus, report: NodeOverview | str, silent: float | None, now: float) -> NodeRow:
     if isinstance(report, str):
         return NodeRow(node.id, node.status, silent, None, (), (), report)
     return NodeRow(
@@ -363,7 +363,11 @@ def _minutes(intervals: Sequence[int]) -> Sequence[int]:
 
 
 def _endpoints(
-    nodes: Sequence[NodeStatus], reports: Mapping[str, Report], silent: Mapping[str, float], now: float, prefix: str
+    nodes: Sequence[NodeStatus],
+    reports: Mapping[str, NodeOverview],
+    silent: Mapping[str, float],
+    now: float,
+    prefix: str,
 ) -> tuple[Sequence[EndpointRow], Mapping[str, Mapping[str, int]]]:
     """Return :attr:`Overview.endpoints` and :attr:`Overview.unlisted`."""
     down: dict[str, list[DownService]] = {}
@@ -414,7 +418,7 @@ def _of_tenant(endpoints: Mapping[str, int], prefix: str) -> dict[str, int]:
     return {name: count for name, count in endpoints.items() if name.startswith(prefix)}
 
 
-def _agents(name: str, tunnels: Mapping[str, int], reports: Mapping[str, Report]) -> frozenset[str] | None:
+def _agents(name: str, tunnels: Mapping[str, int], reports: Mapping[str, NodeOverview]) -> frozenset[str] | None:
     """Return the IDs of an endpoint's agents, or ``None`` if some are unknown. An agent may have several tunnels.
 
     :param tunnels: the number of the endpoint's tunnels at each node.
@@ -425,7 +429,7 @@ def _agents(name: str, tunnels: Mapping[str, int], reports: Mapping[str, Report]
     return None
 
 
-def _certificates(reports: Iterable[Report]) -> Sequence[Certificate]:
+def _certificates(reports: Iterable[NodeOverview]) -> Sequence[Certificate]:
     """Merge the certificates of all nodes by name. Certificates with a problem come first, then the soonest to
     expire.
     """

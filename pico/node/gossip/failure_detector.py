@@ -20,7 +20,7 @@ from pico.node.gossip.config import Counters, GossipLimits, Timing, jitter
 from pico.node.gossip.messages import MAX_INCARNATION, Ack, DatagramBuilder, Nack, Ping, PingRequest, StateHash, Suspect
 from pico.node.gossip.sessions import GossipSession
 from pico.node.gossip.state import BecameReachable, BecameUnreachable, Left, MemberList, Peer, Status, Unresponsive
-from pico.node.gossip.sync import Outbox, Synchronizer
+from pico.node.gossip.sync import OutgoingMessages, Synchronizer
 from pico.node.gossip.versioned_map import Change
 
 #: Key of the member's own incarnation (4 bytes).
@@ -339,7 +339,7 @@ class FailureDetector:
         self,
         suspicions: SuspicionTracker,
         synchronizer: Synchronizer,
-        outbox: Outbox,
+        outbox: OutgoingMessages,
         *,
         rng: Random,
         limits: GossipLimits,

@@ -112,7 +112,9 @@ class Member:
         self._authenticator = PacketAuthenticator(
             keyring, token, limits, self.counters, random.randbytes(32), self.peers
         )
-        self._outbox = sync.Outbox(keyring, self.peers, self._authenticator, self.counters, limits.max_packet_size)
+        self._outbox = sync.OutgoingMessages(
+            keyring, self.peers, self._authenticator, self.counters, limits.max_packet_size
+        )
         self._synchronizer = sync.Synchronizer(
             self.peers, self._outbox, rng=random, limits=limits, timing=timing, counters=self.counters
         )

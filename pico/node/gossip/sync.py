@@ -133,7 +133,7 @@ def _add_delta(builder: DatagramBuilder, pending: PendingDelta, limit: int, coun
             return True
 
 
-class Outbox:
+class OutgoingMessages:
     """Collects outgoing messages during one call into the member, and batches the messages for each receiver.
 
     Until two instances have verified each other (see :mod:`pico.node.gossip.sessions`), it also adds a cookie, an echo
@@ -240,7 +240,7 @@ class Synchronizer:
     def __init__(
         self,
         peers: MemberList,
-        outbox: Outbox,
+        outbox: OutgoingMessages,
         *,
         rng: Random,
         limits: GossipLimits,

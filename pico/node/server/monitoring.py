@@ -17,7 +17,7 @@ from pico.errors import RemoteProtocolError
 from pico.net.waiters import background
 from pico.node.admin.agent_pages import AgentPages
 from pico.node.fleet.api.connections import Connections
-from pico.node.fleet.api.listing import Listing
+from pico.node.fleet.api.listing import AgentListing
 from pico.node.fleet.api.reports import ReportRoutes
 from pico.node.fleet.api.services import Services
 from pico.node.fleet.database.runner import MAX_DURATION
@@ -94,7 +94,7 @@ class Monitoring(Part):
         agents.port.observers.append(self._tunnel_changed)
         ledger.observers += [track_membership, record_membership]
         services = Services(ledger, fleet.removals, self._prepare, node.clock)
-        listing = Listing(ledger, self._prepare)
+        listing = AgentListing(ledger, self._prepare)
         reports = ReportRoutes(ledger, self._prepare, self._couriers.values(), node.time_of_day)
         fleet.api.routes += [*listing.routes, *services.routes, *reports.routes]
         fleet.api.routes += Connections(ledger, self._prepare).routes

@@ -17,7 +17,7 @@ from pico.net.pages.routes import Handler
 from pico.node.admin.dashboard import Dashboard
 from pico.node.admin.debug import debug_actions
 from pico.node.admin.forward import AdminForwarder
-from pico.node.admin.overview import DownService, Report, TunnelSpeed, slowest
+from pico.node.admin.overview import DownService, NodeOverview, TunnelSpeed, slowest
 from pico.node.admin.port import AdminAccess, make_admin_site, parse_networks
 from pico.node.admin.problems import METRICS, problems_in
 from pico.node.admin.sessions import DashboardSessions
@@ -201,7 +201,7 @@ class NodeReporter:
     def stop(self) -> None:
         self._deadline.cancel()
 
-    def report(self, tenant: str) -> Report:
+    def report(self, tenant: str) -> NodeOverview:
         """Return this node's data for the dashboard.
 
         :param tenant: the tenant to restrict the report to; empty for the whole node.
@@ -212,7 +212,7 @@ class NodeReporter:
         down = [DownService(each.key.name, each.name or each.address, each.problem) for each in tunnels if each.problem]
         agents, speeds = _agent_ids(tunnels), _speeds(tunnels)
         if tenant:
-            return Report(
+            return NodeOverview(
                 node.id,
                 now,
                 self._since,
@@ -222,7 +222,7 @@ class NodeReporter:
                 agents=agents,
                 speeds=speeds,
             )
-        return Report(
+        return NodeOverview(
             node.id,
             now,
             self._since,

@@ -39,7 +39,7 @@ MAX_AGENT_ID = 32
 
 
 @attrs.frozen
-class Agent:
+class ConnectingAgent:
     """The agent at the other end of a tunnel.
 
     :ivar version: the value of ``x-pico-version``; empty for a Piko agent.
@@ -119,7 +119,7 @@ def endpoint_of(head: RequestHead) -> str:
     return endpoint
 
 
-def read_agent(head: RequestHead, address: str, identity: Identity, known: frozenset[str]) -> Agent:
+def read_agent(head: RequestHead, address: str, identity: Identity, known: frozenset[str]) -> ConnectingAgent:
     """Describe an agent from the headers of its request for a tunnel and from its token.
 
     :param known: the capabilities that this node supports.
@@ -131,7 +131,7 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
     sticky_id = header_value(head.headers, REPLICA_HEADER) if STICKY in offered else b""
     version = header_value(head.headers, b"x-pico-version")[:MAX_VERSION].decode("latin-1")
     machine = header_value(head.headers, b"x-pico-machine")
-    return Agent(
+    return ConnectingAgent(
         address,
         "".join(char for char in version if char.isprintable()),
         # Gossip carries it as one word.

@@ -72,7 +72,7 @@ class EndpointAccount:
     unused_since: float = 0.0
 
 
-class Traffic:
+class TunnelTraffic:
     def __init__(
         self,
         metrics: Metrics,

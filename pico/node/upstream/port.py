@@ -60,7 +60,7 @@ from pico.node.interfaces import Identity, ITunnels, IVerifier, TunnelStatus
 from pico.node.tokens.audit import log_connection, log_disconnection, log_refusal
 from pico.node.tokens.authorized_connections import AuthorizedConnections
 from pico.node.upstream.admission import (
-    Agent,
+    ConnectingAgent,
     TenantTunnels,
     TunnelLimits,
     endpoint_of,
@@ -70,7 +70,7 @@ from pico.node.upstream.admission import (
     read_agent,
 )
 from pico.node.upstream.managed import ManagedTunnels
-from pico.node.upstream.metrics import Traffic
+from pico.node.upstream.metrics import TunnelTraffic
 from pico.node.upstream.rebalancer import Rebalancer, close_idle
 from pico.node.upstream.registry import Registry
 from pico.node.upstream.status import status_of
@@ -233,7 +233,7 @@ class UpstreamPort(Application):
         self.access_lines: Callable[[EndpointKey], Sequence[bytes]] = lambda key: ()
         self.bandwidth_of: Callable[[TenantId], Bandwidth | None] = lambda tenant: None
         self.port_for: Callable[[TunnelUpstream], int] = lambda tunnel: 0
-        self.check_without_rules: Callable[[EndpointKey, Agent], None] = lambda key, agent: None
+        self.check_without_rules: Callable[[EndpointKey, ConnectingAgent], None] = lambda key, agent: None
         self.client_of: Callable[[str, Sequence[Header]], str] = lambda peer, headers: peer
         self.on_grant: Callable[[TunnelUpstream], None] = lambda tunnel: None
         self.observers: list[Callable[[TunnelUpstream], None]] = []
@@ -268,7 +268,7 @@ class UpstreamPort(Application):
             "Agents that keep a tunnel open only to report that their service is down.",
             lambda: sum(registry.down.values()),
         )
-        self.traffic = Traffic(metrics, self._upstreams.keys(), clock, settings.traffic, self.max_endpoints)
+        self.traffic = TunnelTraffic(metrics, self._upstreams.keys(), clock, settings.traffic, self.max_endpoints)
 
     def configure(self, settings: UpstreamPortSettings) -> None:
         """Use these settings for new tunnels."""
@@ -515,7 +515,7 @@ class UpstreamPort(Application):
     def _accept(
         self,
         server: HTTPServerProtocol,
-        agent: Agent,
+        agent: ConnectingAgent,
         key: EndpointKey,
         lines: Sequence[bytes],
         access: Sequence[bytes],

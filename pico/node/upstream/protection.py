@@ -24,7 +24,7 @@ from pico.node.cluster.member_table import EndpointChanges, Members
 from pico.node.cluster.replicas import STANDBY_MARK
 from pico.node.facts import CATCH_ALL, MAX_FACTS, FactKey, FactKind, Facts
 from pico.node.fair_table import FairTable
-from pico.node.upstream.admission import Agent
+from pico.node.upstream.admission import ConnectingAgent
 from pico.node.upstream.known_endpoints import KnownEndpoints
 from pico.node.upstream.registry import Registry
 
@@ -89,7 +89,7 @@ class Protection:
         for hold in self._holds.values():
             hold.deadline.cancel()
 
-    def check_agent_without_rules(self, key: EndpointKey, agent: Agent) -> None:
+    def check_agent_without_rules(self, key: EndpointKey, agent: ConnectingAgent) -> None:
         """Refuse an agent without access rules if the node cannot tell whether its endpoint is protected, or if
         it is a standby for agents with rules.
 

@@ -9,7 +9,7 @@ from pico.errors import TunnelBusy, TunnelError
 from pico.net.deadlines import Deadlines
 from pico.net.http.client import FailureKind, HTTPClientProtocol
 from pico.net.websocket import WebSocketTransport
-from pico.node.upstream.admission import Agent
+from pico.node.upstream.admission import ConnectingAgent
 from pico.tunnel.session import MIN_STREAM_IDS, TunnelSession
 from pico.tunnel.stream import TunnelStream
 from pico.tunnel.stream_pool import StreamClient, StreamPool, StreamPoolSettings, offer_requests
@@ -65,7 +65,7 @@ class TunnelUpstream(StreamPool):
     def __init__(
         self,
         key: EndpointKey,
-        agent: Agent,
+        agent: ConnectingAgent,
         *,
         cache: HeaderCache,
         deadlines: Deadlines,

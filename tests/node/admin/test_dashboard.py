@@ -9,7 +9,7 @@ from pico.base.names import DEFAULT_TENANT, NodeId, TenantId
 from pico.errors import RemoteProtocolError
 from pico.node.admin.dashboard import INTERVAL, MAX_OF_CLIENT, Dashboard
 from pico.node.admin.forward import AdminForwarder
-from pico.node.admin.overview import Overview, Report
+from pico.node.admin.overview import NodeOverview, Overview
 from pico.node.admin.page import Frame, Selection, parts
 from pico.node.admin.port import AdminAccess, make_admin_site
 from pico.node.admin.sessions import DashboardSessions
@@ -39,8 +39,8 @@ class DashboardTests(SynchronousTestCase):
         sessions = DashboardSessions(access.check, "c", secrets=[b"x" * 32], secure=False)
         forward = AdminForwarder(node, host, host)
 
-        def report(tenant: str) -> Report:
-            return Report(name, self.network.clock.seconds(), 0, requests=[] if tenant else [120])
+        def report(tenant: str) -> NodeOverview:
+            return NodeOverview(name, self.network.clock.seconds(), 0, requests=[] if tenant else [120])
 
         dashboard = Dashboard(
             node, node, sessions, report=report, url_of=lambda name, local: "", forward=forward, clock=host

@@ -7,8 +7,8 @@ from pico.node.admin.overview import (
     MAX_ROWS,
     Certificate,
     DownService,
+    NodeOverview,
     Overview,
-    Report,
     TunnelSpeed,
     attention,
     combine,
@@ -29,7 +29,7 @@ def error(endpoint: str, time: float = 0.0) -> FailedRequest:
 
 
 class OverviewTests(SynchronousTestCase):
-    def combine(self, *reports: Report, nodes: list[NodeStatus] = NODES, tenant: str = "") -> Overview:
+    def combine(self, *reports: NodeOverview, nodes: list[NodeStatus] = NODES, tenant: str = "") -> Overview:
         return combine(nodes, {each.id: each for each in reports}, {"b": 40.0}, now=1000.0, ready=True, tenant=tenant)
 
     def test_agent_with_several_tunnels_counts_once(self) -> None:
@@ -39,8 +39,8 @@ class OverviewTests(SynchronousTestCase):
             ([], "<td>3 tunnels", "Tunnels</dt><dd>4<"),
         ]:
             overview = self.combine(
-                Report("a", 1000, 0, agents={"shop": ["one", "one"], "acme/x": ["one"]}),
-                Report("b", 1000, 0, agents={"shop": at_b}),
+                NodeOverview("a", 1000, 0, agents={"shop": ["one", "one"], "acme/x": ["one"]}),
+                NodeOverview("b", 1000, 0, agents={"shop": at_b}),
             )
             made = parts(overview, Frame("c", lambda name: ""), Selection())
             self.assertIn(shown, made["list"])
@@ -48,8 +48,8 @@ class OverviewTests(SynchronousTestCase):
 
     def test_tunnels_of_all_nodes_are_shown_with_their_speed_and_the_slowest_first(self):
         overview = self.combine(
-            Report("a", 1000, 0, speeds={"shop": [TunnelSpeed("10.0.0.1:1", 3.2, 0, 12_500)]}),
-            Report("b", 1000, 0, speeds={"shop": [TunnelSpeed("<b>", 41.0, 1_200_000, 500)]}),
+            NodeOverview("a", 1000, 0, speeds={"shop": [TunnelSpeed("10.0.0.1:1", 3.2, 0, 12_500)]}),
+            NodeOverview("b", 1000, 0, speeds={"shop": [TunnelSpeed("<b>", 41.0, 1_200_000, 500)]}),
         )
         shown = parts(overview, Frame("c", lambda name: ""), Selection())["list"]
         self.assertRegex(shown, r"&lt;b&gt;: 9.6 Mbit/s from the agent.*>41 ms, 9.6 Mbit/s<.*>3.2 ms, 100 kbit/s<")
@@ -60,7 +60,7 @@ class OverviewTests(SynchronousTestCase):
             NodeStatus(NodeId("a"), "active", "", "", many),
             NodeStatus(NodeId("b"), "active", "", "", {"last": 2}),
         ]
-        busy = Report("b", 1000.0, 0.0, endpoints={f"device-{MAX_ROWS + 9}": EndpointTraffic(1.0, [60])})
+        busy = NodeOverview("b", 1000.0, 0.0, endpoints={f"device-{MAX_ROWS + 9}": EndpointTraffic(1.0, [60])})
         overview, frame = self.combine(busy, nodes=nodes), Frame("", lambda name: "")
         self.assertEqual(len(overview.endpoints), MAX_ROWS)
         shown = parts(overview, frame, Selection())
@@ -75,8 +75,8 @@ class OverviewTests(SynchronousTestCase):
 
     def test_endpoints_have_the_traffic_of_all_nodes(self) -> None:
         overview = self.combine(
-            Report("a", 1000, 400, requests=[12], endpoints={"shop": EndpointTraffic(1.0, [1, 2], [1, 0])}),
-            Report(
+            NodeOverview("a", 1000, 400, requests=[12], endpoints={"shop": EndpointTraffic(1.0, [1, 2], [1, 0])}),
+            NodeOverview(
                 "b",
                 1000,
                 900,
@@ -93,12 +93,12 @@ class OverviewTests(SynchronousTestCase):
 
     def test_endpoints_of_a_silent_node_are_offline_unless_another_one_has_them(self) -> None:
         nodes = [NODES[0], NodeStatus(NodeId("b"), "unreachable", "", "", {"shop": 1, "docs": 1})]
-        rows = self.combine(Report("a", 1000, 0), nodes=nodes).endpoints
+        rows = self.combine(NodeOverview("a", 1000, 0), nodes=nodes).endpoints
         self.assertEqual({row.name: row.offline for row in rows}, {"shop": None, "acme/x": None, "docs": 40.0})
 
     def test_problems_have_a_next_step_and_the_urgent_ones_come_first(self) -> None:
         failing = EndpointTraffic(0, [3, 4], [0, 3])
-        report = Report(
+        report = NodeOverview(
             "a",
             1000,
             0,
@@ -125,7 +125,7 @@ class OverviewTests(SynchronousTestCase):
         )
 
     def test_tenant_sees_only_its_part(self) -> None:
-        overview = self.combine(Report("a", 1000, 0), tenant="acme")
+        overview = self.combine(NodeOverview("a", 1000, 0), tenant="acme")
         self.assertEqual([row.name for row in overview.endpoints], ["acme/x"])
         self.assertEqual((overview.nodes, overview.problems), ([], []))
         html = "".join(parts(overview, Frame("c", lambda name: ""), Selection()).values())
@@ -137,7 +137,7 @@ class PageTests(SynchronousTestCase):
     def test_texts_from_outside_are_escaped(self) -> None:
         name = "<script>\"'"
         nodes = [NodeStatus(NodeId("a"), "active", "", "", {name: 1})]
-        report = Report("a", 1000, 0, last_errors=[error(name)], problems=[f"{name}; {name}"])
+        report = NodeOverview("a", 1000, 0, last_errors=[error(name)], problems=[f"{name}; {name}"])
         overview = combine(nodes, {"a": report}, {}, now=1000.0, ready=True)
         html = "".join(parts(overview, Frame(name, lambda name: f"http://{name}"), Selection(name)).values())
         self.assertNotIn("<script>", html)

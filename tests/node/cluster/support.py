@@ -18,7 +18,7 @@ from pico.node.cluster.link_client import LinkSettings
 from pico.node.cluster.link_server import LinkServer
 from pico.node.cluster.member_table import EndpointLocation
 from pico.node.proxy.headers import header_rule
-from pico.node.upstream.admission import Agent
+from pico.node.upstream.admission import ConnectingAgent
 from pico.node.upstream.registry import Registry
 from pico.node.upstream.tunnel import TunnelUpstream
 from pico.testing import MemoryHost, MemoryNetwork, MemoryTransport, RecordingProtocol, StaticMembers
@@ -197,7 +197,7 @@ class LinkFixture:
         """
         upstream = TunnelUpstream(
             key,
-            Agent("192.0.2.1:1"),
+            ConnectingAgent("192.0.2.1:1"),
             cache=HeaderCache(header_rule),
             deadlines=self.deadlines,
             settings=StreamPoolSettings(),

@@ -19,7 +19,7 @@ from pico.config.agent import AgentConfig, Connect, ListenerConfig
 from pico.config.proxy import ClientPort, Proxy, TLSPassthrough
 from pico.config.tenants import Tenant
 from pico.node.cluster.published import Served, read_served, write_served
-from pico.node.interfaces import Identity, IVerifier, Member, PrivateObserver, PrivateUse
+from pico.node.interfaces import Identity, IVerifier, JoinedAgentClaims, PrivateObserver, PrivateUse
 from pico.node.upstream.protection import HOLD
 from tests.node.fleet.support import FleetTestCase
 from tests.node.server.clusters import LinkedNodes
@@ -85,7 +85,9 @@ ENTRY_POINTS = {
 @implementer(IVerifier)
 class PrivateAgents:
     def verify(self, header: object) -> Identity:
-        return Identity(TenantId(""), authorization=b"x", subject="a1", member=Member("hq", False, private=True))
+        return Identity(
+            TenantId(""), authorization=b"x", subject="a1", member=JoinedAgentClaims("hq", False, private=True)
+        )
 
 
 class Uses(PrivateObserver):

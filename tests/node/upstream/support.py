@@ -8,7 +8,7 @@ from pico.base.names import DEFAULT_TENANT, EndpointKey, TenantId
 from pico.net.deadlines import Deadlines
 from pico.net.http.client import FailureKind
 from pico.node.proxy.headers import header_rule
-from pico.node.upstream.admission import Agent
+from pico.node.upstream.admission import ConnectingAgent
 from pico.node.upstream.tunnel import TunnelUpstream
 from pico.tunnel.session import TunnelSession
 from pico.tunnel.stream_pool import StreamPoolSettings
@@ -45,7 +45,7 @@ def make_upstream(
     clock = clock or Clock()
     upstream = TunnelUpstream(
         EndpointKey(tenant, endpoint),
-        Agent(address, capabilities=capabilities),
+        ConnectingAgent(address, capabilities=capabilities),
         cache=HeaderCache(header_rule),
         deadlines=Deadlines(clock),
         settings=StreamPoolSettings(max_waiting=max_waiting),

@@ -19,7 +19,7 @@ from pico.net.deadlines import Deadlines
 from pico.net.http.server import ServerSettings
 from pico.node.cluster.remote import RemoteUpstream
 from pico.node.server.tokens import AllowAll
-from pico.node.upstream.metrics import Traffic, end_of
+from pico.node.upstream.metrics import TunnelTraffic, end_of
 from pico.node.upstream.port import UpstreamPort, UpstreamPortSettings
 from pico.node.upstream.registry import Registry
 from pico.node.upstream.tunnel import TunnelUpstream
@@ -70,7 +70,7 @@ class TrafficTests(SynchronousTestCase):
         self.clock.advance(1000)
         self.metrics = Metrics()
         self.tunnels: dict[TunnelUpstream, None] = {}
-        self.traffic = Traffic(
+        self.traffic = TunnelTraffic(
             self.metrics, self.tunnels.keys(), self.clock, AdminMetrics(max_endpoints=3, retention=60.0)
         )
 

@@ -10,7 +10,7 @@ from pico.errors import RemoteProtocolError
 from pico.net.deadlines import Deadlines
 from pico.node.cluster.member_table import EndpointChanges
 from pico.node.facts import MAX_FACTS, Facts
-from pico.node.upstream.admission import Agent
+from pico.node.upstream.admission import ConnectingAgent
 from pico.node.upstream.protection import HOLD, Protection
 from pico.node.upstream.registry import Registry
 from pico.testing import StaticMembers
@@ -48,8 +48,10 @@ class ProtectionTests(SynchronousTestCase):
         for key in theirs:
             self.lose(key)
         self.assertEqual(self.registry.protected, {*ours, *theirs[1:]})
-        self.assertRaises(RemoteProtocolError, self.protection.check_agent_without_rules, theirs[0], Agent(""))
-        self.protection.check_agent_without_rules(ours[0], Agent(""))
+        self.assertRaises(
+            RemoteProtocolError, self.protection.check_agent_without_rules, theirs[0], ConnectingAgent("")
+        )
+        self.protection.check_agent_without_rules(ours[0], ConnectingAgent(""))
 
     def test_endpoints_without_rules_are_not_remembered(self) -> None:
         self.protection.update(EndpointChanges(served=keys("", 2), lost=keys("", 2)))

@@ -98,7 +98,7 @@ class Connections:
     """Handles the API route that lists connections."""
 
     def __init__(self, ledger: Ledger, prepare: Callable[[], Awaitable[None]]) -> None:
-        """:param prepare: see :class:`pico.node.fleet.api.listing.Listing`."""
+        """:param prepare: see :class:`pico.node.fleet.api.listing.AgentListing`."""
         self._ledger = ledger
         self._prepare = prepare
         self.routes = [Route("GET", "/fleet/connections", self.list_connections, ConnectionPage, ConnectionFilter)]

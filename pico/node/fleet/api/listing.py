@@ -314,7 +314,7 @@ def summarize(transaction: Transaction) -> Summary:
     return Summary(offline[0][2] if offline else 0, names, tuple(full_name(*each) for each in copied))
 
 
-class Listing:
+class AgentListing:
     """Handles the API routes that list and show the fleet's agents."""
 
     def __init__(self, ledger: Ledger, prepare: Callable[[], Awaitable[None]]) -> None:

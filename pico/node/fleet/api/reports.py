@@ -78,7 +78,7 @@ class ReportRoutes:
         couriers: Collection[Courier],
         time_of_day: Callable[[], float],
     ) -> None:
-        """:param prepare: see :class:`pico.node.fleet.api.listing.Listing`.
+        """:param prepare: see :class:`pico.node.fleet.api.listing.AgentListing`.
         :param couriers: a live view of the node's receivers.
         """
         self._ledger = ledger

@@ -41,7 +41,7 @@ class TunnelDetails(msgspec.Struct, frozen=True, omit_defaults=True):
 
     :ivar endpoint: empty for a control tunnel.
     :ivar address: the agent's IP address.
-    :ivar boot: tells machines apart; see :class:`pico.node.upstream.admission.Agent`.
+    :ivar boot: tells machines apart; see :class:`pico.node.upstream.admission.ConnectingAgent`.
     :ivar problem: why the service is down; empty if it is not, and ``None`` if the tunnel is too new to tell.
     :ivar seen: what the agent has last seen of the service. With ``failure``, the problem does not come from a health
         check, so the tunnel still gets requests. It is empty for an agent that never says.

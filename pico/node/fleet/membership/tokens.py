@@ -23,7 +23,7 @@ from pico.base.state_files import StateFile
 from pico.errors import RemoteProtocolError, TokenExpired, TokenOutdated
 from pico.node.fleet.membership.records import TOKEN_LIFETIME, AgentRecord
 from pico.node.fleet.membership.removals import Removals
-from pico.node.interfaces import Identity, IVerifier, Member, SeenToken
+from pico.node.interfaces import Identity, IVerifier, JoinedAgentClaims, SeenToken
 from pico.node.tokens.revocations import Revocations, Subject
 from pico.node.tokens.seen import SeenTokens
 from pico.node.tokens.verify import MAX_TOKEN, Endpoints
@@ -197,7 +197,7 @@ class MemberTokens:
             claims.sub,
             ports=claims.ports,
             token=seen,
-            member=Member(claims.name, claims.ephemeral, has_former_key=signer > 0, private=claims.private),
+            member=JoinedAgentClaims(claims.name, claims.ephemeral, has_former_key=signer > 0, private=claims.private),
         )
 
 
