@@ -20,7 +20,7 @@ import yaml
 from pico.access.page import MARK
 from pico.base.names import LOGOUT_PATH
 from tests.node.server.support import ADMIN, GOSSIP, PROXY, UPGRADE, UPSTREAM
-from tests.released.recording_fleet import record_fleet
+from tests.released.recording_fleet import record_fleet, record_managed_agent
 from tests.released.samples import AUTHORITY_PORT, DOMAIN, Observed, Probe
 from tests.soak.connections import Reply, Request
 from tests.soak.login import log_in
@@ -44,6 +44,8 @@ def record_samples(folder: Path) -> None:
         _record_public_node(testbed, folder / "public")
     with _testbed() as testbed:
         record_fleet(testbed, folder / "fleet", _SERVICE_PORT)
+    with _testbed() as testbed:
+        record_managed_agent(testbed, folder / "managed", _SERVICE_PORT)
 
 
 @contextmanager

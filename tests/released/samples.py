@@ -14,13 +14,22 @@
 - ``postgresql.sql``, the same database as pg_dump writes it;
 - ``kept.json`` and ``removed.json``, the identities of two agents of the tenant ``acme``;
 - ``observed.json``, which is an :class:`ObservedFleet`.
+
+``managed``, from version 0.3.0 on, is a node whose agent has a private managed service. It contains:
+
+- ``node``, the node's state directory, with one connection in the database, and another one that the database lacks;
+- ``plant.json`` and ``plant.json.instructions``, the agent's identity and its services;
+- ``observed.json``, which is an :class:`ObservedFleet` without an invitation and a former token.
 """
 
 from __future__ import annotations
 
 from pathlib import Path
 
+import jwt
 import msgspec
+
+from tests.node.tokens.support import SECRET
 
 SAMPLES = Path(__file__).with_name("samples")
 
@@ -35,6 +44,11 @@ AUTHORITY = f"https://127.0.0.1:{AUTHORITY_PORT}/dir"
 
 #: The receiver of the fleet's events, which does not exist while they are recorded.
 RECEIVER = "http://127.0.0.1:4999/"
+
+
+def client_token(subject: str) -> str:
+    """Return a token for the private endpoint of the sample ``managed``."""
+    return jwt.encode({"sub": subject, "piko": {"endpoints": ["web"]}}, SECRET)
 
 
 class Probe(msgspec.Struct, frozen=True):
@@ -71,5 +85,5 @@ class ObservedFleet(msgspec.Struct, frozen=True):
 
     time: float
     records: dict[str, list[dict[str, object]]]
-    invitation: str
-    former_token: str
+    invitation: str = ""
+    former_token: str = ""

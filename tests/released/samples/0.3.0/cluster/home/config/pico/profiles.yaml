@@ -1,0 +1,4 @@
+default:
+  connect:
+    url: 127.0.0.1:8001
+    token: eyJhbGciOiJFUzI1NiIsInR5cCI6IkpXVCJ9.eyJzdWIiOiJhZ2VudCIsImp0aSI6IjBiNGE3YmEyOWYzMjUxYWYiLCJpYXQiOjE3OTg0ODE4NTIsInBpY28iOnsiZW5kcG9pbnRzIjpbIioiXX19.O29qDKDvBOAog24dVnFCFaTcq20ycXuu8q2hOuc_BC4uIku7Puvp84b8a7taR-PUiK5cMzPE6k6LiIE3pkpsFw

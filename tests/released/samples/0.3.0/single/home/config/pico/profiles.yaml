@@ -1,0 +1,4 @@
+default:
+  connect:
+    url: 127.0.0.1:8001
+    token: eyJhbGciOiJFUzI1NiIsInR5cCI6IkpXVCJ9.eyJzdWIiOiJhZ2VudCIsImp0aSI6IjA5ZWZmYWQ0NTBiMjE0NDciLCJpYXQiOjE3OTg0ODE4NDYsInBpY28iOnsiZW5kcG9pbnRzIjpbIioiXX19.Q5OhCfKZm6fKAOAnFjBVZlilmtYuS2yKhAZ4X933RVPhRNAyudmZ14fnpRwQdDauhwmrmwbOikXaQlxNxWaqZQ
