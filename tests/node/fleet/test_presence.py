@@ -87,6 +87,22 @@ class PresenceTests(HistoryTestCase):
         fleet.advance(40)
         self.assertEqual(fleet.receiver.types("x"), [JOINED, OFFLINE])
 
+    def test_failed_report_is_repeated_without_the_visits_that_have_not_changed(self):
+        fleet = self.start()
+        _, returning = fleet.device("x"), fleet.device("y")
+        returning.switch_off()
+        fleet.advance(60)
+        # A complete report would overwrite this mark.
+        fleet.store.execute("UPDATE visits SET tunnels = tunnels || ' ' WHERE closed IS NULL")
+        fleet.disconnect_database("a")
+        returning.switch_on()
+        fleet.advance(60)
+        fleet.connect_database("a")
+        fleet.advance(15)
+        self.assertEqual(fleet.states(), [("x", "online"), ("y", "online")])
+        visits = fleet.store.execute("SELECT tunnels FROM visits WHERE closed IS NULL ORDER BY opened")
+        self.assertEqual([text[-1] for (text,) in visits], [" ", "]"])
+
     def test_idle_agents_cause_no_writes_even_if_they_renew_their_tokens(self):
         fleet = self.start()
         for name in "xy":

@@ -36,8 +36,8 @@ DEAD_AFTER: Final = 3 * HEARTBEAT
 #: Seconds for which no agent is declared offline while a running node does not report, and may hold its tunnels.
 MAX_HOLD: Final = 300.0
 
-#: The maximum number of agents that one transaction judges.
-_MAX_JUDGED: Final = 2500
+#: The maximum number of agents that one transaction judges. All other nodes wait for its lock meanwhile.
+_MAX_JUDGED: Final = 1000
 
 #: The maximum number of an agent's failing services that the list of agents names.
 _MAX_FAILING: Final = 10
@@ -107,13 +107,14 @@ class Presence:
         :raises RemoteProtocolError: the database cannot be used. Nothing is lost.
         """
         report = self._make_report(is_last)
-        self._reports = 0
         try:
             has_more = await self._ledger.record(partial(_write, report, self._clock.seconds), timeout=_TIMEOUT)
         except RemoteProtocolError:
             self._connected = None
             raise
         if has_more is None:
+            # Only now is a complete report needed. After each failure, it would add to the load of a busy database.
+            self._reports = 0
             return True
         self._sightings.written(list(report.sightings))
         self._reports, self._connected = report.previous + 1, report.connected
@@ -146,7 +147,8 @@ class Presence:
 def _write(report: _Report, own_clock: Callable[[], float], transaction: Transaction) -> bool | None:
     """Store a report, and judge agents.
 
-    :return: whether more agents are due; ``None`` if the database lacks earlier reports, so that nothing was stored.
+    :return: whether more agents are due; ``None`` if nothing was stored, because the database lacks earlier reports, or
+        has one that the process considers failed.
     """
     offset = transaction.now - own_clock()
     known = transaction.execute("SELECT reports FROM reporters WHERE id = ?", report.reporter)

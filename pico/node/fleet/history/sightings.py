@@ -98,12 +98,14 @@ class Sightings(Generic[_Tunnel]):
         self._changed: set[Who] = set()
         #: The visits that have ended, until the database has them.
         self._ended: dict[Who, deque[Sighting]] = {}
+        #: The agents whose open visits were in the last report, until the database has committed it.
+        self._unconfirmed: set[Who] = set()
         self._count = 0
 
     @property
     def has_news(self) -> bool:
         """Whether the next report may contain a visit."""
-        return bool(self._changed or self._ended)
+        return bool(self._changed or self._ended or self._unconfirmed)
 
     def tunnel_changed(self, tunnel: _Tunnel, who: Who, now: float) -> None:
         """Record a tunnel that has opened, or whose description has changed."""
@@ -138,15 +140,17 @@ class Sightings(Generic[_Tunnel]):
             self.tunnel_closed(tunnel, now)
 
     def report(self, now: float, *, complete: bool) -> list[Sighting]:
-        """Return the visits to write to the database. If that fails, the next report must be complete.
+        """Return the visits to write to the database. They are reported again until :meth:`written` is called.
 
         :param complete: whether to include the visits that have not changed since the last report.
         """
         found = [each for ended in self._ended.values() for each in ended]
-        for who in list(self._visits if complete else self._changed):
+        repeated, self._unconfirmed = {who for who in self._unconfirmed if who in self._visits}, set()
+        for who in self._visits if complete else self._changed | repeated:
             visit = self._visits[who]
             tunnels, is_final = self._describe_visit(visit, now)
-            if complete or tunnels != visit.sent:
+            if complete or who in repeated or tunnels != visit.sent:
+                self._unconfirmed.add(who)
                 found.append(Sighting(who, visit.number, visit.opened, None, tunnels))
             visit.sent = tunnels
             if is_final:
@@ -154,7 +158,8 @@ class Sightings(Generic[_Tunnel]):
         return found
 
     def written(self, report: list[Sighting]) -> None:
-        """Forget the ended visits of a report that the database has committed."""
+        """Note that the database has committed the last report, and forget its ended visits."""
+        self._unconfirmed.clear()
         for each in report:
             ended = self._ended.get(each.who)
             if ended is not None and each in ended:
