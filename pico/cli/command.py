@@ -70,6 +70,15 @@ def read_duration(ctx: click.Context, param: click.Parameter, value: str) -> flo
         raise click.BadParameter(str(error), ctx, param) from None
 
 
+def refuse_empty(ctx: click.Context, param: click.Parameter, value: str | None) -> str:
+    """Refuse an empty value for a flag that narrows a choice, because an unset variable in a script would otherwise
+    choose everything. This is a click callback, which returns an empty text if the flag is not given.
+    """
+    if value == "":
+        raise click.BadParameter("is empty; give a value, or leave the flag out", ctx, param)
+    return value or ""
+
+
 def option(*declarations: str, **attributes: Any) -> Callable[[Decorated], Decorated]:
     """Add a flag; see :func:`click.option` and :class:`Option`."""
     return click.option(*declarations, cls=Option, **attributes)

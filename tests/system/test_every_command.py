@@ -327,6 +327,7 @@ CASES: Mapping[str, Sequence[Use]] = {
     "fleet update": (
         Use(f"9.0.0 x {_ADMIN}", 1, "", "^pico: no such (agent|release): "),
         wrong("9.0.0", "choose agents"),
+        wrong("9.0.0 --percent=100 --tenant=", "Invalid value for '--tenant'"),
     ),
     "fleet updates": (Use(_ADMIN, out="^no rollouts; "), wrong("-o xml", "Invalid value for '-o'")),
     "fleet events": (Use(_ADMIN, out="^no events\n$"), wrong("--after=x", "Invalid value for '--after'")),

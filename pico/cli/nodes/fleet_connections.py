@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 import click
 
-from pico.cli.command import option, output_flag
+from pico.cli.command import option, output_flag, refuse_empty
 from pico.cli.nodes.admin import AdminURL, route
 from pico.cli.nodes.fleet_client import PAGE, FleetCommand, as_csv, call, print_json, split_name, table
 from pico.cli.options import warn
@@ -35,7 +35,12 @@ def _read_time(ctx: click.Context, param: click.Parameter, text: str | None) -> 
 
 
 @click.command("connections", cls=FleetCommand)
-@option("--tenant", metavar="NAME", default="", help="Show only this tenant's connections. [default: all tenants]")
+@option(
+    "--tenant",
+    metavar="NAME",
+    callback=refuse_empty,
+    help="Show only this tenant's connections. [default: all tenants]",
+)
 @option(
     "--agent", metavar="AGENT", help="Show only the connections to this agent, as NAME or TENANT/NAME. [default: all]"
 )

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 import click
 import msgspec
 
-from pico.cli.command import Decorated, argument, option, output_flag, read_duration
+from pico.cli.command import Decorated, argument, option, output_flag, read_duration, refuse_empty
 from pico.cli.nodes.admin import AdminURL, route
 from pico.cli.nodes.fleet_client import FleetCommand, call, print_json, split_name, table
 from pico.cli.nodes.fleet_list import fetch_agents
@@ -30,7 +30,12 @@ _CLOCK_TOLERANCE = 2.0
 
 def _selection_flags(command: Decorated) -> Decorated:
     flags = (
-        option("--tenant", metavar="NAME", default="", help="Tenant of the agents. [default: the token's tenant]"),
+        option(
+            "--tenant",
+            metavar="NAME",
+            callback=refuse_empty,
+            help="Tenant of the agents. [default: the token's tenant]",
+        ),
         option(
             "--label",
             "labels",

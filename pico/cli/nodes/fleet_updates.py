@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import click
 
-from pico.cli.command import argument, option, output_flag, read_duration
+from pico.cli.command import argument, option, output_flag, read_duration, refuse_empty
 from pico.cli.nodes.admin import AdminURL, route
 from pico.cli.nodes.fleet_client import FleetCommand, call, print_json
 from pico.errors import PicoError
@@ -21,7 +21,7 @@ _TIMEOUT = 600.0
 @click.command("update", cls=FleetCommand)
 @argument("version", explanation="A signed release in fleet.releases. With --pause, --resume or --back, also an ID.")
 @argument("agents", nargs=-1, explanation="The agents to update, as NAME or TENANT/NAME.")
-@option("--tenant", metavar="NAME", default="", help="Only this tenant's agents. [default: all tenants]")
+@option("--tenant", metavar="NAME", callback=refuse_empty, help="Only this tenant's agents. [default: all tenants]")
 @option(
     "--label",
     "labels",
@@ -104,7 +104,9 @@ def _steer(url: AdminURL, name: str, tenant: str, action: str) -> list[Rollout]:
 
 
 @click.command("updates", cls=FleetCommand)
-@option("--tenant", metavar="NAME", default="", help="List only this tenant's rollouts. [default: all rollouts]")
+@option(
+    "--tenant", metavar="NAME", callback=refuse_empty, help="List only this tenant's rollouts. [default: all rollouts]"
+)
 @output_flag(["text", "json"], "Output format.")
 def updates(tenant: str, url: AdminURL, output: str) -> None:
     """Show the progress of the rollouts, the newest first.
@@ -137,6 +139,8 @@ def _print(rollouts: Sequence[Rollout], output: str) -> None:
             f"  rollout {each.id}{owner}, started {each.created:%Y-%m-%dT%H:%M:%SZ}{state}",
             *(f"  {problem.agent}: {problem.problem}" for problem in each.problems),
         ]
+        if each.agents.get("unable"):
+            lines.append("  'pico fleet show AGENT' says why an agent cannot update")
         click.echo("\n".join(map(printable, lines)))
     if not rollouts:
         click.echo("no rollouts; start one with 'pico fleet update'")

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+from click.core import ParameterSource
 
 from pico.base.state_files import create_private
 from pico.cli.command import Command, Group, argument, option, output_flag, print_result, read_duration
@@ -166,6 +167,8 @@ def issue(
     except ValueError as error:
         raise PicoError(f"{path}: {error}") from None
     print_result(output, signed, {"token": signed, "claims": claims})
+    if not tenant and click.get_current_context().get_parameter_source("tenant") is ParameterSource.COMMANDLINE:
+        warn(["--tenant is empty, so the token is not limited to a tenant"])
     config = _local_config()
     if subject and subject in config.revoked_tokens:
         warn([f"revoked_tokens lists {subject!r}, so nodes refuse this token; remove the entry, or change --subject"])

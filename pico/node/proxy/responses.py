@@ -90,9 +90,9 @@ FAILURES: Final = {
 
 
 #: Added to the detail of ``NO_BACKEND`` for every token that names a tenant, so that it reveals no private endpoint.
+#: Clients show 200 characters of an error and its detail.
 TENANT_ADVICE: Final = (
-    "; pico fleet list (GET /fleet/agents) shows whether the tenant's agents are offline, and the node's log whether "
-    "it has refused the token"
+    "; pico fleet list shows whether the tenant's agents are offline, and the node's log whether the token is refused"
 )
 
 

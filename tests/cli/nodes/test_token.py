@@ -84,6 +84,12 @@ class TokenTests(SynchronousTestCase):
         self.assertEqual(claims, {"sub": "s", "iss": "i", "aud": "a", "pico": pico})
         self.assertEqual(verdict, "valid without expiry; rights: serve; endpoints: a, b-*; tenant: t")
 
+    def test_empty_tenant_is_pointed_out(self) -> None:
+        invoke("keys", self.name)
+        issue = ["issue", f"--key={self.name}.key", "--endpoint=a"]
+        self.assertIn("not limited to a tenant", invoke(*issue, "--tenant=").stderr)
+        self.assertEqual(invoke(*issue).stderr, "")
+
     def test_refusal_is_explained(self) -> None:
         invoke("keys", self.name)
         token = self.issue("--endpoint=a")

@@ -96,6 +96,8 @@ class InstallRequest(Arguments, frozen=True):
     def flags(self) -> list[str]:
         try:
             targets = split_targets(",".join(self.targets or ["localhost"]))
+            if not targets:
+                raise ValueError("a target is empty; name a host, an address or a network")
             keys = [ReleaseKey.parse(each).format() for each in self.update_keys]
         except ValueError as error:
             raise RemoteProtocolError(409, "invalid target or key", str(error)) from None
