@@ -26,7 +26,7 @@ from dev.benchmark.history import measure_history, measure_instructions
 from dev.benchmark.lines import make_lines_table, measure_lines
 from dev.benchmark.managed import measure_managed
 from dev.benchmark.programs import Bench, start_inspected, start_tls
-from dev.benchmark.scale import measure_cluster, measure_idle, measure_overload
+from dev.benchmark.scale import measure_cluster, measure_idle, measure_overload, measure_sizes
 from dev.benchmark.streams import measure_passthrough, measure_tcp, start_streams
 from pico.errors import PicoError
 from pico.tools.bench.comparison import (
@@ -139,6 +139,7 @@ MEASUREMENTS = {
     "fleet": measure_fleet,
     "fleet-overload": measure_overload,
     "fleet-idle": measure_idle,
+    "fleet-sizes": measure_sizes,
     "fleet-cluster": measure_cluster,
 }
 

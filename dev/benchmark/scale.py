@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
+from tempfile import mkdtemp
 from typing import cast
 from urllib.request import urlopen
 
@@ -89,6 +90,17 @@ def measure_idle(bench: Bench) -> None:
                 adder(bench, name)(f"{agents:,} idle agents", f"{kind}, % of a core", _load([node], seconds))
 
 
+def measure_sizes(bench: Bench) -> None:
+    """Measure what three nodes need for smaller fleets."""
+    sizes, seconds = ((30,), 1) if bench.seconds == QUICK[0] else ((1_000, 10_000), 15)
+    for name, program in _builds(bench)[:1]:
+        for agents in sizes:
+            with ExitStack() as stack:
+                cluster = _Cluster(bench, stack, program, partial(adder(bench, name), f"{agents:,} joined agents"))
+                cluster.fill(3, math.ceil(agents / 3))
+                cluster.idle(seconds)
+
+
 def measure_cluster(bench: Bench) -> None:
     """Fill the nodes of a cluster one after the other. Then an operator looks, a node joins, and a node is killed."""
     agents = min(100_000, _AGENTS_PER_CPU * len(os.sched_getaffinity(0)))
@@ -97,12 +109,7 @@ def measure_cluster(bench: Bench) -> None:
         with ExitStack() as stack:
             cluster = _Cluster(bench, stack, program, partial(adder(bench, name), f"{count * each:,} joined agents"))
             cluster.fill(count, each)
-            with cluster.phase("idle"):
-                time.sleep(seconds)
-                cluster.add("CPU time of all nodes, % of a core", _load(cluster.nodes, seconds))
-                cluster.add(
-                    "memory of the largest node, MiB", max(resident_bytes(n.program) for n in cluster.nodes) >> 20
-                )
+            cluster.idle(seconds)
             cluster.look()
             with cluster.phase("a node joins"):
                 cluster.add_node()
@@ -119,10 +126,11 @@ class _Cluster:
         self._bench, self._stack, self._program = bench, stack, program
         self._database = bench.testbed.run(PostgreSQL()).url
         self._agents: list[subprocess.Popen[bytes]] = []
+        self._directory = Path(mkdtemp(dir=bench.testbed.directory))
 
     def add_node(self) -> None:
         name = f"node-{len(self.nodes)}"
-        flags = [f"--cluster.node-id={name}", f"--state-dir={self._bench.testbed.directory}/{name}"]
+        flags = [f"--cluster.node-id={name}", f"--state-dir={self._directory / name}"]
         flags += [f"--cluster.secret-keys={_SECRET}", f"--upstream.auth.hmac-secret-key={_SECRET}"]
         flags += [f"--database.url={self._database}", *(f"--cluster.join=127.0.0.1:{n.gossip}" for n in self.nodes[:1])]
         token = jwt.encode({"piko": {"endpoints": [name]}}, _SECRET)
@@ -135,7 +143,7 @@ class _Cluster:
         wait_for(self.nodes[0].proxy, endpoint="node-1")
         with self.phase("all connect"):
             for number, node in enumerate(self.nodes):
-                tokens = self._bench.testbed.directory / f"tokens-{number}"
+                tokens = self._directory / f"tokens-{number}"
                 tokens.write_text("\n".join(lines[number * each :][:each]))
                 # The last node will be killed, and its agents then move to the node that has joined.
                 spare = [f"@{tokens}.next"] if node is self.nodes[-1] else []
@@ -159,6 +167,12 @@ class _Cluster:
         tokens.use_cluster_keys(cluster_keys([_SECRET], ""))
         return [f"{each.name} {tokens.issue(each)}" for each in records]
 
+    def idle(self, seconds: float) -> None:
+        with self.phase("idle"):
+            time.sleep(seconds)
+            self.add("CPU time of all nodes, % of a core", _load(self.nodes, seconds))
+            self.add("memory of the largest node, MiB", max(resident_bytes(n.program) for n in self.nodes) >> 20)
+
     def look(self) -> None:
         admin = self.nodes[0].admin
         for words in (
@@ -177,9 +191,7 @@ class _Cluster:
 
     def lose_node(self) -> None:
         *_, lost, spare = self.nodes
-        Path(f"{self._bench.testbed.directory}/tokens-{len(self._agents) - 1}.next").write_text(
-            f"127.0.0.1:{spare.upstream}"
-        )
+        (self._directory / f"tokens-{len(self._agents) - 1}.next").write_text(f"127.0.0.1:{spare.upstream}")
         with self.phase("a node is killed, and its agents move"):
             lost.program.kill()
             next_report(self._agents[-1])
