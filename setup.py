@@ -13,6 +13,7 @@ from configparser import RawConfigParser
 from pathlib import Path
 
 from setuptools import Extension, setup
+from setuptools.command.build_py import build_py
 
 if sys.version_info < (3, 11):  # noqa: UP036 - pip checks the packages that Pico needs first, and names one of them
     sys.exit(f"Pico needs Python 3.11 or newer, and this is {sys.version.split()[0]}: use python3.11 -m pip")
@@ -164,4 +165,19 @@ def _description() -> str:
     return re.sub(r"\]\((?!#|\w+:)([^)\s]+)\)", absolute, text) if base else text
 
 
-setup(long_description=_description(), ext_modules=_extensions(), setup_requires=_requirements())
+class _BuildModules(build_py):
+    """Deletes the files of earlier builds that the source no longer has, which setuptools would put into the wheel."""
+
+    def run(self) -> None:
+        for path in list(Path(self.build_lib, "pico").rglob("*")):
+            if path.is_file() and not (Path(__file__).parent / path.relative_to(self.build_lib)).exists():
+                path.unlink()
+        super().run()
+
+
+setup(
+    long_description=_description(),
+    ext_modules=_extensions(),
+    setup_requires=_requirements(),
+    cmdclass={"build_py": _BuildModules},
+)

@@ -21,6 +21,8 @@ _PREPARE = """
 apt-get update -qq && apt-get install -y -qq --no-install-recommends git >/dev/null
 python3 -m venv /opt/tools && /opt/tools/bin/pip install -q uv pipx
 git clone -q --bare /src/pico /src/pico.git
+# An earlier build has left a module that this version no longer has.
+mkdir -p /src/pico/build/lib/pico/node/proxy && echo 'raise ImportError' > /src/pico/build/lib/pico/node/proxy/moved.py
 /opt/tools/bin/pip wheel -q --no-deps --wheel-dir /src/dist /src/pico
 """
 
