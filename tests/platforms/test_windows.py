@@ -39,7 +39,9 @@ def wine_root() -> Root:
     root = Root.unpacked(FILES / "wine.tar", directory / "root")
     root.inside("/etc/hosts").write_text("127.0.0.1 localhost\n")
     root.variables.update(HOME="/root", WINEPREFIX="/new", WINEDEBUG="-all", LANG="C.UTF-8", XDG_RUNTIME_DIR="/tmp")
-    root.run(["sh", "-c", f"{_WINE}/wine64 wineboot --init; {_WINE}/wineserver --wait"])
+    # Windows gives a service 30 seconds to start, and Wine only 10.
+    timeout = r"reg add 'HKLM\SYSTEM\CurrentControlSet\Control' /v ServicesPipeTimeout /d 30000 /f"
+    root.run(["sh", "-c", f"{_WINE}/wine64 wineboot --init; {_WINE}/wine64 {timeout}; {_WINE}/wineserver --wait"])
     with zipfile.ZipFile(STANDALONE / "pico-windows-amd64.zip") as archive:
         archive.extractall(root.inside("/new/drive_c/Program Files"))
     return root

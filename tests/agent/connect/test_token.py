@@ -6,6 +6,7 @@ import contextlib
 import json
 import socket
 import sys
+import time
 from base64 import urlsafe_b64encode
 from functools import partial
 
@@ -192,9 +193,10 @@ class TokenCommandTests(SynchronousTestCase):
         return Deferred.fromCoroutine(TokenCommand(command, partial(deferLater, self.clock)).run())
 
     def finish(self, running: Deferred[str]) -> None:
-        """Let the process run until it ends."""
+        """Let the process run until it ends. The clock keeps pace with it, so that no timeout comes early."""
+        began = time.monotonic() - self.clock.seconds()
         while not running.called:
-            self.clock.advance(0.0001)
+            self.clock.advance(max(time.monotonic() - began - self.clock.seconds(), 0))
 
     def test_output_is_the_token(self) -> None:
         background = 'subprocess.Popen([sys.executable, "-c", "import time; time.sleep(30)"])'
