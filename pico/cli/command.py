@@ -71,8 +71,9 @@ def read_duration(ctx: click.Context, param: click.Parameter, value: str) -> flo
 
 
 def refuse_empty(ctx: click.Context, param: click.Parameter, value: str | None) -> str:
-    """Refuse an empty value for a flag that narrows a choice, because an unset variable in a script would otherwise
-    choose everything. This is a click callback, which returns an empty text if the flag is not given.
+    """Refuse an empty filter, so that ``--tenant "$UNSET"`` in a script does not select all tenants.
+
+    This is a click callback. It returns an empty string if the flag is not given.
     """
     if value == "":
         raise click.BadParameter("is empty; give a value, or leave the flag out", ctx, param)

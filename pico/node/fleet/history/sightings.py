@@ -140,7 +140,7 @@ class Sightings(Generic[_Tunnel]):
             self.tunnel_closed(tunnel, now)
 
     def report(self, now: float, *, complete: bool) -> list[Sighting]:
-        """Return the visits to write to the database. They are reported again until :meth:`written` is called.
+        """Return the visits to write to the database. If that write fails, the next call returns them again.
 
         :param complete: whether to include the visits that have not changed since the last report.
         """
@@ -158,7 +158,7 @@ class Sightings(Generic[_Tunnel]):
         return found
 
     def written(self, report: list[Sighting]) -> None:
-        """Note that the database has committed the last report, and forget its ended visits."""
+        """Call this after the database has committed the last report, so that its visits are not sent again."""
         self._unconfirmed.clear()
         for each in report:
             ended = self._ended.get(each.who)
