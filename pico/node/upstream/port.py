@@ -35,7 +35,6 @@ from pico.base.names import (
     GO_AWAY,
     OWNER_DIGITS,
     PROTOCOLS,
-    SERVICE_DOWN,
     STANDBY,
     STICKY,
     TLS,
@@ -69,6 +68,7 @@ from pico.node.upstream.admission import (
     offered_by,
     read_agent,
 )
+from pico.node.upstream.agent_notices import AgentNotices
 from pico.node.upstream.managed import ManagedTunnels
 from pico.node.upstream.metrics import TunnelTraffic
 from pico.node.upstream.rebalancer import Rebalancer, close_idle
@@ -77,11 +77,10 @@ from pico.node.upstream.status import status_of
 from pico.node.upstream.tunnel import StallCheck, TunnelUpstream
 from pico.tunnel.bandwidth import Bandwidth
 from pico.tunnel.errors import describe_disconnect
-from pico.tunnel.handshake import shown
 from pico.tunnel.session import STALL_CHECK_INTERVAL, TunnelSession, TunnelSettings
 from pico.tunnel.stream_pool import StreamPoolSettings
-from pico.wire.check_in import CHECK_IN, PRIVATE, SERVICE_FAILS, SERVICE_STATE, SERVICE_WORKS
-from pico.wire.fleet import AGENT_PATHS, MAX_SIZE, NEW_TOKEN, RENEW, RENEW_NOW, TOKEN_PART, WAIT
+from pico.wire.check_in import CHECK_IN, PRIVATE, SERVICE_STATE
+from pico.wire.fleet import AGENT_PATHS, RENEW, RENEW_NOW, WAIT
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import Header, HeaderCache
 from pico.wire.websocket.connection import ByteStream, Side
@@ -97,9 +96,6 @@ CAPABILITIES = frozenset(
 #: The capabilities of a control tunnel, and the maximum number of one agent's control tunnels at a node.
 _OF_CONTROL = frozenset({GO_AWAY, RENEW, CHECK_IN, WAIT})
 MAX_CONTROLS = 4
-
-#: A notice from an agent is truncated to this many bytes.
-MAX_NOTICE = 300
 
 #: Stands for the endpoint of a control tunnel in logs.
 _CONTROL = "(control)"
@@ -223,8 +219,7 @@ class UpstreamPort(Application):
         self._controls: set[TunnelUpstream] = set()
         self._control_counts: Counter[str] = Counter()
         self.managed = ManagedTunnels(self._service_ended, deadlines, time_of_day)
-        #: The beginning of the new token that each agent is sending.
-        self._new_tokens: dict[TunnelUpstream, bytes] = {}
+        self._notices = AgentNotices(registry, self._renew, self._tell_observers)
         self.fleet: Application | None = None
         self.proxy_port = 0
         self.proxy_secure = False
@@ -569,7 +564,7 @@ class UpstreamPort(Application):
             reset_on_exit(server.transport)
         else:
             upstream.carrier = carrier
-            carrier.on_notice = partial(self._noticed, upstream)
+            carrier.on_notice = partial(self._notices.received, upstream)
         leftover = server.switch(carrier)
         if leftover:
             carrier.dataReceived(leftover)
@@ -660,37 +655,6 @@ class UpstreamPort(Application):
                     peer=upstream.address,
                 )
 
-    def _noticed(self, upstream: TunnelUpstream, text: bytes) -> None:
-        """Handle a text message that an agent has sent over its tunnel. It has an effect only if it is a part of a new
-        token, or says how the agent's service is.
-        """
-        if text.startswith((TOKEN_PART.encode(), NEW_TOKEN.encode())):
-            token = (self._new_tokens.pop(upstream, b"") + text.partition(b": ")[2])[:MAX_SIZE]
-            if text.startswith(NEW_TOKEN.encode()):
-                self._renew(upstream, b"Bearer " + token)
-            elif upstream.session is not None:
-                self._new_tokens[upstream] = token
-            return
-        notice = shown(text[:MAX_NOTICE].decode("utf-8", "replace"))
-        if upstream not in self._upstreams:
-            return
-        if notice.startswith((SERVICE_WORKS, SERVICE_FAILS.strip())):
-            former = upstream.failure
-            upstream.failure = "" if notice == SERVICE_WORKS else notice[len(SERVICE_FAILS) :] or "no reason given"
-            if upstream.failure != former:
-                self._tell_observers(upstream)
-        if not notice.startswith(SERVICE_DOWN) or upstream.problem:
-            return
-        upstream.problem = notice.removeprefix(SERVICE_DOWN) or "no reason given"
-        self._registry.count_down(upstream.key, 1)
-        self._tell_observers(upstream)
-        _log.warn(
-            "service down: {endpoint} from {peer}: {reason}",
-            endpoint=upstream.key.name,
-            peer=upstream.address,
-            reason=upstream.problem,
-        )
-
     def _renew(self, upstream: TunnelUpstream, authorization: bytes) -> None:
         """Apply what the new token of a joined agent grants to the agent's open tunnel."""
         identity, former = self._authorized.renew(upstream, authorization), upstream.agent
@@ -728,7 +692,7 @@ class UpstreamPort(Application):
             self._tenants.remove(upstream.key)
         self.managed.remove(upstream)
         self._authorized.remove(upstream)
-        self._new_tokens.pop(upstream, None)
+        self._notices.closed(upstream)
         upstream.stop()
         self.on_grant(upstream)
         self._tell_observers(upstream)
