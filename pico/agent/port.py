@@ -18,8 +18,9 @@ from pico.agent.raw.udp import UDPListener
 from pico.base.exposition import Description, Kind, Samples
 from pico.base.metrics import Metrics
 from pico.config.addresses import Address
+from pico.config.text import format_time
 from pico.net.addresses import port_of
-from pico.net.pages.routes import health_page, make_site, metrics_handler, ready_page, timestamp
+from pico.net.pages.routes import health_page, make_site, metrics_handler, ready_page
 from pico.net.pages.site import Site
 from pico.net.ports import listen_tcp
 
@@ -78,12 +79,12 @@ def describe(status: EndpointStatus) -> dict[str, object]:
     return {
         "endpoint": status.endpoint,
         "connected": bool(status.tunnels),
-        "since": timestamp(status.since),
+        "since": format_time(status.since),
         "connections": status.wanted,
-        "tunnels": [{"node": held.tunnel.node or None, "since": timestamp(held.since)} for held in status.tunnels],
+        "tunnels": [{"node": held.tunnel.node or None, "since": format_time(held.since)} for held in status.tunnels],
         **({} if status.service_up is None else {"service": status.service_problem or "up"}),
         "last_error": status.last_error or None,
-        "last_error_at": timestamp(status.last_error_at) if status.last_error else None,
+        "last_error_at": format_time(status.last_error_at) if status.last_error else None,
     }
 
 

@@ -32,7 +32,7 @@ class AgentService(Service):
         self.other_ports: Sequence[int] = ()
         #: Changes the listeners while the agent runs. It is started after the endpoints, and stopped before them.
         self.source: Service | None = None
-        #: Follows the fleet's instructions once it has a part; ``None`` for an agent without an identity.
+        #: Follows the fleet's instructions once it has a handler; ``None`` for an agent without an identity.
         self.check_in: CheckIn | None = None
         #: The services of the fleet's operator; ``None`` while the agent has never had targets.
         self.managed: ManagedServices | None = None

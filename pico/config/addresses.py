@@ -81,6 +81,16 @@ class Address:
     host: str
     port: int
 
+    @property
+    def is_everywhere(self) -> bool:
+        """Whether a port with this address listens on all interfaces."""
+        return self.host in ("", "0.0.0.0", "::")
+
+    @property
+    def local_host(self) -> str:
+        """The host at which programs on this machine reach a port with this address."""
+        return "localhost" if self.is_everywhere else self.host
+
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 

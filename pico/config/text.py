@@ -1,4 +1,4 @@
-"""Values as text: durations and sizes, and what people save around a text by accident.
+"""Values as text: durations, times and sizes, and what people save around a text by accident.
 
 That can be a byte order mark, line ends, spaces, quotes or typographic characters.
 
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import codecs
 import re
+from datetime import UTC, datetime
 
 #: Decimal places of numbers, which are computed exactly, as whole billionths.
 _PLACES = 9
@@ -88,6 +89,11 @@ def format_duration(seconds: float) -> str:
     if left:
         out.append(_decimal(left, 10**9) + "s")
     return "".join(out)
+
+
+def format_time(moment: datetime | float) -> str:
+    """Format a time in UTC, or seconds since the epoch, as in RFC 3339."""
+    return f"{moment if isinstance(moment, datetime) else datetime.fromtimestamp(moment, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 def parse_size(text: str) -> int:

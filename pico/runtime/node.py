@@ -98,8 +98,7 @@ def dashboard_hint(config: ServerConfig) -> str:
     address = parse_address(with_addresses(config).admin.bind_addr)
     if not address.port:
         return ""
-    anywhere = address.host in ("", "0.0.0.0", "::") or is_local(address.host)
-    shown = Address("localhost" if anywhere else address.host, address.port)
+    shown = Address("localhost" if is_local(address.host) else address.local_host, address.port)
     return f"Dashboard: {'https' if config.admin.tls.enabled else 'http'}://{shown}\n"
 
 

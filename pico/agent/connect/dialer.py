@@ -224,6 +224,7 @@ class Dialer:
         :param node: a node in this process to connect to instead of the node at the URL.
         """
         self._settings = settings
+        self._fleet = settings.token if isinstance(settings.token, FleetToken) else None
         self._report: Callable[[str, str], object] = node.on_notice if node is not None else _log_notice
         self._client = NodeClient(
             settings,
@@ -285,8 +286,8 @@ class Dialer:
         return () if isinstance(token, str) else (token,)
 
     async def _dial(self, endpoint: str, user: TunnelUser) -> Tunnel:
-        token = self._settings.token
-        if isinstance(token, FleetToken) and token.waiting is not None and endpoint in token.refused:
+        fleet = self._fleet
+        if fleet is not None and fleet.waiting is not None and endpoint in fleet.refused:
             raise DialError(_NOT_PERMITTED, 401)
         first, other = self._paths
         try:
@@ -312,14 +313,14 @@ class Dialer:
         def start(accepted: Accepted, stream: ByteStream) -> tuple[Tunnel, WebSocketTransport]:
             return self._start_session(accepted, stream, endpoint, user)
 
-        offered, token = self._offered, self._settings.token
+        offered, fleet = self._offered, self._fleet
         target = path + quote(endpoint, safe="") + self._suffix
-        if isinstance(token, FleetToken):
-            offered |= {WAIT} if token.can_wait and endpoint else set()
-            offered |= {CHECK_IN} if token.follower is not None else set()
+        if fleet is not None:
+            offered |= {WAIT} if fleet.can_wait and endpoint else set()
+            offered |= {CHECK_IN} if fleet.follower is not None else set()
         tunnel = await self._client.request(target, offered, start, lines=self._lines)
-        if WAIT in tunnel.capabilities and isinstance(token, FleetToken):
-            token.wait(endpoint, tunnel.session)
+        if WAIT in tunnel.capabilities and fleet is not None:
+            fleet.wait(endpoint, tunnel.session)
             raise DialError(_NOT_PERMITTED, 401)
         if STANDBY in offered - tunnel.capabilities:
             tunnel.session.close()
@@ -338,8 +339,8 @@ class Dialer:
         self, accepted: Accepted, stream: ByteStream, endpoint: str, user: TunnelUser
     ) -> tuple[Tunnel, WebSocketTransport]:
         def waiting_ended(reason: Failure) -> None:
-            if isinstance(self._settings.token, FleetToken):
-                self._settings.token.waiting_ended(session)
+            if self._fleet is not None:
+                self._fleet.waiting_ended(session)
 
         def stop_waiting() -> None:
             self.clock.callLater(0, session.close)
@@ -366,14 +367,14 @@ class Dialer:
         )
 
         def report_notice(text: bytes) -> None:
-            notice, token = text.decode("utf-8", "replace"), self._settings.token
+            notice, fleet = text.decode("utf-8", "replace"), self._fleet
             if notice.startswith(NO_REQUESTS) and isinstance(user, ProtectionObserver):
                 user.endpoint_protected()
-            elif notice == RENEW_NOW and isinstance(token, FleetToken):
-                token.renew_now()
+            elif notice == RENEW_NOW and fleet is not None:
+                fleet.renew_now()
             elif revision := _REVISION.fullmatch(notice):
-                if isinstance(token, FleetToken) and token.follower is not None:
-                    token.follower.revision_announced(int(revision[1]))
+                if fleet is not None and fleet.follower is not None:
+                    fleet.follower.revision_announced(int(revision[1]))
             elif self._notices.is_new(endpoint, notice):
                 self._report(endpoint, shown(notice))
 

@@ -49,6 +49,7 @@ class ServiceState:
         self.worked_at: dict[str, float] = {}
         self._clock = clock
         self._problems: dict[str, str] = {}
+        self._is_closed = False
         self._notice = ""
         self._told_at = -inf
         self._timer: IDelayedCall | None = None
@@ -60,7 +61,7 @@ class ServiceState:
             self.worked_at[route] = self._clock.seconds()
         if self._problems.get(route) != problem:
             self._problems[route] = problem
-            if self._timer is None and self.tunnels is not tuple:
+            if self._timer is None and not self._is_closed:
                 delay = max(0.0, self._told_at + DAMPING - self._clock.seconds())
                 self._timer = self._clock.callLater(delay, self._tell_all)
 
@@ -71,7 +72,7 @@ class ServiceState:
 
     def close(self) -> None:
         """Send no more notices."""
-        self.tunnels = tuple
+        self.tunnels, self._is_closed = tuple, True
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -100,7 +100,7 @@ class ManagedServices:
                     self._close(entry)
             self.reconcile()
 
-    # Part
+    # InstructionHandler
 
     def follow(self, instructions: Instructions) -> None:
         unused, entries = list(self._entries), []

@@ -179,7 +179,7 @@ class Updater:
             state = WAITING if self._interruptions < _MAX_INTERRUPTIONS else FAILED
             self._report(attempt, state, f"the agent was restarted during {self._interruptions} of the trials")
 
-    # Part
+    # InstructionHandler
 
     def follow(self, instructions: Instructions) -> None:
         # Stored instructions may have been withdrawn long ago.
@@ -249,12 +249,10 @@ class Updater:
 
     async def _carry_out(self, request: UpdateRequest) -> None:
         attempt = self._attempt
+        is_same = (attempt.version, attempt.attempt) == (request.version, request.attempt)
         if request.version == self._version:
             self._report(request, APPLIED)
-        elif (attempt.version, attempt.attempt) != (request.version, request.attempt) or attempt.state not in (
-            REFUSED,
-            FAILED,
-        ):
+        elif not (is_same and attempt.state in (REFUSED, FAILED)):
             try:
                 await self._update(request)
             except BadRelease as error:

@@ -97,9 +97,8 @@ class _AgentGroup(TreeGroup):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name, *rest = args
-        kinds = [
-            each for each in self.list_commands(ctx) if each not in ("docker", "managed", "start")
-        ]  # which take no address
+        without_address = ("docker", "managed", "start")
+        kinds = [each for each in self.list_commands(ctx) if each not in without_address]
         if _is_address(name):
             args = ["http", *args]
         elif (

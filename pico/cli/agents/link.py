@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from pico.base.names import DEVICE_KEY_LENGTH, MAX_LABEL, OWN_NAME, device_host, is_host
 from pico.cli.command import Command, argument, option, output_flag, print_result, read_duration
+from pico.config.text import format_time
 from pico.errors import PicoError
 
 if TYPE_CHECKING:
@@ -221,8 +222,5 @@ def _list_devices(store: AccessStore, record: EndpointRecord, output: str) -> No
         f"{device}: {time.strftime('last used %Y-%m-%d %H:%M', time.localtime(used)) if used else 'not used yet'}"
         for device, used in uses.items()
     ]
-    data = [
-        {"device": device, "last_used": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(used)) if used else None}
-        for device, used in uses.items()
-    ]
+    data = [{"device": device, "last_used": format_time(used) if used else None} for device, used in uses.items()]
     print_result(output, "\n".join(lines) or f"{record.endpoint} has no devices", data)

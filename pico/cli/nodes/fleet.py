@@ -15,7 +15,7 @@ from pico.cli.nodes.fleet_reports import events, notify, usage
 from pico.cli.nodes.fleet_services import as_url, check, expose, unexpose
 from pico.cli.nodes.fleet_updates import update, updates
 from pico.cli.options import warn
-from pico.config.text import format_duration
+from pico.config.text import format_duration, format_time
 from pico.node.fleet.api.inviting import CreatedInvitation, Invitation, InvitationPage
 from pico.node.fleet.api.listing import Agent
 from pico.node.fleet.api.management import Removal
@@ -241,7 +241,7 @@ def invitations(tenant: str, everything: bool, url: AdminURL, output: str) -> No
 def _invitation_row(each: Invitation) -> list[str]:
     name = each.name if each.name and each.uses == 1 else f"{each.name or 'HOST'}-*"
     labels = ", ".join(f"{label}={value}" for label, value in each.labels.items())
-    used, expires = f"{each.used} of {each.uses}", f"{each.expires:%Y-%m-%dT%H:%M:%SZ}"
+    used, expires = f"{each.used} of {each.uses}", format_time(each.expires)
     return [each.id, full_name(each.tenant, name), each.state, used, expires, _endpoints(each), labels]
 
 

@@ -41,8 +41,8 @@ class FleetCommand(AdminCommand):
         if path := ctx.params.pop("node_file"):
             admin = load_config(ServerConfig, {"config.path": path}).config.admin
             address = parse_address(admin.bind_addr)
-            host = "localhost" if address.host in ("", "0.0.0.0", "::") else address.host
-            ctx.obj = {"server.url": str(AdminURL(admin.tls.enabled, host, address.port, "")), **(ctx.obj or {})}
+            url = AdminURL(admin.tls.enabled, address.local_host, address.port, "")
+            ctx.obj = {"server.url": str(url), **(ctx.obj or {})}
         return super().invoke(ctx)
 
 

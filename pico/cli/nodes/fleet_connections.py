@@ -11,7 +11,7 @@ from pico.cli.command import option, output_flag, refuse_empty
 from pico.cli.nodes.admin import AdminURL, route
 from pico.cli.nodes.fleet_client import PAGE, FleetCommand, as_csv, call, print_json, split_name, table
 from pico.cli.options import warn
-from pico.config.text import parse_duration
+from pico.config.text import format_time, parse_duration
 from pico.node.fleet.api.connections import ClientConnection, ConnectionPage
 from pico.node.fleet.history.sentences import describe_duration, format_bytes
 from pico.node.fleet.membership.records import full_name
@@ -95,4 +95,4 @@ def connections(tenant: str, agent: str | None, url: AdminURL, output: str, **wa
 def _row(each: ClientConnection) -> list[str]:
     lasted = describe_duration(each.started, each.ended, each.state, each.requests, time.time())
     who = (each.subject, each.client, each.endpoint, full_name(each.tenant, each.agent or "-"))
-    return [f"{each.started:%Y-%m-%dT%H:%M:%SZ}", *who, lasted, *map(format_bytes, (each.bytes_in, each.bytes_out))]
+    return [format_time(each.started), *who, lasted, *map(format_bytes, (each.bytes_in, each.bytes_out))]

@@ -12,6 +12,7 @@ import msgspec
 from pico.cli.command import argument, option, output_flag
 from pico.cli.nodes.admin import AdminURL, route
 from pico.cli.nodes.fleet_client import PAGE, FleetCommand, call, print_json, split_name, table
+from pico.config.text import format_time
 from pico.node.fleet.api.listing import AgentDetails, AgentPage, ListedAgent, Tunnel
 from pico.node.fleet.history.events import Event
 from pico.node.fleet.history.sentences import SERVICE_COLUMNS, describe_event, describe_service, describe_state
@@ -120,7 +121,7 @@ def show(agent: str, tenant: str, url: AdminURL, output: str) -> None:
         "system": found.system,
         "version": found.version,
         "update": found.update.describe() if found.update else "",
-        "joined": f"{found.joined:%Y-%m-%dT%H:%M:%SZ}",
+        "joined": format_time(found.joined) if found.joined else "",
         "may serve": ", ".join(found.endpoints) + ", also on public ports" * found.ports,
         "private": "yes, so only clients with a token reach its endpoints" * found.private,
         "targets": ", ".join(found.targets) or "none, so it cannot be managed" * (found.since is not None),
@@ -154,4 +155,4 @@ def _tunnel_row(tunnel: Tunnel) -> list[str]:
 def event_line(event: Event) -> str:
     """Describe an event in one line that is safe for a terminal."""
     sentence = describe_event(event.type, event.timestamp, msgspec.to_builtins(event.data))
-    return printable(f"{event.timestamp:%Y-%m-%dT%H:%M:%SZ}  {event.type:<19} {sentence}")
+    return printable(f"{format_time(event.timestamp)}  {event.type:<19} {sentence}")

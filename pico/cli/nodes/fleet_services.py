@@ -9,10 +9,12 @@ from collections.abc import Sequence
 import click
 import msgspec
 
+from pico.base.names import OWN_NAME
 from pico.cli.command import Decorated, argument, option, output_flag, read_duration, refuse_empty
 from pico.cli.nodes.admin import AdminURL, route
 from pico.cli.nodes.fleet_client import FleetCommand, call, print_json, split_name, table
 from pico.cli.nodes.fleet_list import fetch_agents
+from pico.config.text import format_time
 from pico.errors import PicoError
 from pico.node.fleet.api.services import ServiceOutcome, ServiceOutcomes
 from pico.node.fleet.history.sentences import describe_terms, duration
@@ -201,8 +203,8 @@ def _kind(outcome: ServiceOutcome) -> str:
 def _sentence(outcome: ServiceOutcome, endpoint: str) -> str:
     agent, service, kind = full_name(outcome.tenant, outcome.name), outcome.service, _kind(outcome)
     if service is None:
-        return printable(outcome.detail or outcome.error or f"{endpoint.replace('{name}', outcome.name)} is closed")
-    terms = describe_terms(service.public, f"{service.expires:%Y-%m-%dT%H:%M:%SZ}" if service.expires else "")
+        return printable(outcome.detail or outcome.error or f"{endpoint.replace(OWN_NAME, outcome.name)} is closed")
+    terms = describe_terms(service.public, format_time(service.expires) if service.expires else "")
     *others, last = outcome.targets or ["nothing"]
     allows = f" It allows {', '.join(others)}{' and ' * bool(others)}{last}." * ("does not allow" in service.problem)
     if service.public and not service.address.startswith("http"):

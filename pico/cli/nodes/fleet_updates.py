@@ -9,6 +9,7 @@ import click
 from pico.cli.command import argument, option, output_flag, read_duration, refuse_empty
 from pico.cli.nodes.admin import AdminURL, route
 from pico.cli.nodes.fleet_client import FleetCommand, call, print_json
+from pico.config.text import format_time
 from pico.errors import PicoError
 from pico.node.fleet.api.updating import DEFAULT_GROUP, DEFAULT_SETTLE, Rollout, RolloutPage
 from pico.node.fleet.history.sentences import describe_progress
@@ -136,7 +137,7 @@ def _print(rollouts: Sequence[Rollout], output: str) -> None:
         owner = f" of {each.tenant}" * bool(each.tenant)
         lines = [
             f"{each.title}: {describe_progress(each.agents)}",
-            f"  rollout {each.id}{owner}, started {each.created:%Y-%m-%dT%H:%M:%SZ}{state}",
+            f"  rollout {each.id}{owner}, started {format_time(each.created)}{state}",
             *(f"  {problem.agent}: {problem.problem}" for problem in each.problems),
         ]
         if each.agents.get("unable"):

@@ -6,13 +6,14 @@ import json
 import re
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import partial
 
 import attrs
 import yaml
 
 from pico.cli.nodes.admin import Reply
+from pico.config.text import format_time
 from pico.errors import PicoError
 from pico.node.admin.problems import age
 from pico.runtime.terminal import printable
@@ -295,7 +296,7 @@ def _errors_document(value: object) -> object:
 def _moment(seconds: object) -> str:
     if not isinstance(seconds, int | float):
         raise _unexpected()
-    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return format_time(seconds)
 
 
 def _errors_table(reply: Reply, rates: Rates | None) -> Table:

@@ -15,7 +15,7 @@ from pico.cli.command import argument, option, output_flag
 from pico.cli.nodes.admin import TIMEOUT, AdminCommand, AdminURL, fetch, route
 from pico.cli.nodes.fleet_client import print_json
 from pico.cli.options import warn
-from pico.config.text import format_duration
+from pico.config.text import format_duration, format_time
 from pico.errors import PicoError
 from pico.runtime.terminal import is_terminal, printable
 
@@ -192,7 +192,7 @@ def _warnings(result: _Result) -> Iterator[str]:
     if result.matched_tokens == 0 and not result.similar:
         which = "node that has responded" if result.unconfirmed or result.not_asked else "node"
         yield f"no {which} has seen a token of {result.subject} since it started; check the name with: pico token list"
-    if result.issued_before > time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 1)):
+    if result.issued_before > format_time(time.time() + 1):
         yield f"a token for {result.subject} that you issue on this machine before {result.issued_before} is refused"
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import gzip
 import math
 from collections.abc import Callable, Mapping, Sequence
-from datetime import UTC, datetime
 from difflib import get_close_matches
 from email.utils import formatdate
 from functools import partial
@@ -102,11 +101,6 @@ def metrics_handler(render: Callable[[bool], tuple[bytes, bytes]]) -> Handler:
     :param render: takes whether to use OpenMetrics, and returns the body and its content type.
     """
     return lambda request: make_page(*render(prefers_open_metrics(request.accept)))
-
-
-def timestamp(moment: float) -> str:
-    """Format seconds since the epoch as in RFC 3339, in UTC."""
-    return datetime.fromtimestamp(moment, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def weights(header: str) -> dict[str, float]:

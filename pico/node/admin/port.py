@@ -21,6 +21,7 @@ from twisted.web import http
 
 from pico.base.metrics import Metrics
 from pico.base.names import DEFAULT_TENANT, NodeId, TenantId
+from pico.config.text import format_time
 from pico.errors import ConfigError, PicoError, RemoteProtocolError
 from pico.net.http.responses import Response
 from pico.net.pages.routes import (
@@ -36,7 +37,6 @@ from pico.net.pages.routes import (
     number_argument,
     prefers_open_metrics,
     ready_page,
-    timestamp,
 )
 from pico.net.pages.site import PageRequest, Site
 from pico.node.admin.forward import ARGUMENT, MAX_SHOWN, unknown_node
@@ -350,7 +350,7 @@ def _tunnel(tunnel: TunnelStatus, now: float) -> dict[str, object]:
         "agent_addr": tunnel.address,
         "agent_version": tunnel.version,
         "capabilities": list(tunnel.capabilities),
-        "since": timestamp(now - tunnel.age),
+        "since": format_time(now - tunnel.age),
         "rtt_ms": None if tunnel.rtt is None else round(tunnel.rtt * 1000, 3),
         "streams": tunnel.streams,
         "idle_streams": tunnel.idle_streams,
@@ -370,7 +370,7 @@ def _member_summary(member: GossipStatus, now: float) -> dict[str, object]:
         "version": member.version,
         "left": member.status == "left",
         "unreachable": member.status == "unreachable",
-        "expiry": _NEVER if member.forgotten_in is None else timestamp(now + member.forgotten_in),
+        "expiry": _NEVER if member.forgotten_in is None else format_time(now + member.forgotten_in),
     }
 
 

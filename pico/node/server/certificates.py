@@ -13,9 +13,10 @@ from pico.base.metrics import Metrics
 from pico.base.names import TLS, EndpointKey, NodeId, is_public_host
 from pico.config.addresses import parse_setting
 from pico.config.server import ServerConfig
+from pico.config.text import format_time
 from pico.errors import ConfigError
 from pico.net.http.responses import Response
-from pico.net.pages.routes import json_page, timestamp
+from pico.net.pages.routes import json_page
 from pico.net.pages.site import PageRequest
 from pico.node.acme.account import AccountFiles
 from pico.node.acme.authority import STAGING, directories, make_authorities
@@ -216,8 +217,8 @@ class Certificates(Part):
             listed.append(
                 Certificate(
                     name,
-                    timestamp(certificate.issued.expires.timestamp()) if certificate else "",
-                    timestamp(certificate.renew_at) if certificate else "",
+                    format_time(certificate.issued.expires.timestamp()) if certificate else "",
+                    format_time(certificate.renew_at) if certificate else "",
                     problems[name].reason if name in problems else "",
                 )
             )

@@ -188,7 +188,7 @@ class Fleet(Part):
         config, bound = self._config, self._agents.listener.host
         if config.domain:
             return parse_node_url(f"https://{config.domain}:{parse_public_url(config.proxy.public_url).port}").text
-        is_specific = parse_address(config.upstream.bind_addr).host not in ("", "0.0.0.0", "::")
+        is_specific = not parse_address(config.upstream.bind_addr).is_everywhere
         if bound is None or not (config.upstream.advertise_addr or is_specific):
             return ""
         return f"{'https' if config.upstream.tls.enabled else 'http'}://{self._agents.listener.advertised}"

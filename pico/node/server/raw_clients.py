@@ -111,6 +111,7 @@ class RawClients(Part):
             lambda key: selector.owner(key) or "",
             agents.max_endpoints,
             self._node.saver,
+            which="speak TLS themselves",
         )
 
     def open_ports(self) -> None:

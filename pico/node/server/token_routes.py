@@ -12,8 +12,9 @@ from twisted.internet.task import deferLater
 from twisted.web import http
 
 from pico.base.names import NodeId
+from pico.config.text import format_time
 from pico.net.http.responses import Response
-from pico.net.pages.routes import error_page, json_page, number_argument, timestamp
+from pico.net.pages.routes import error_page, json_page, number_argument
 from pico.net.pages.site import PageRequest
 from pico.node.admin.forward import AdminForwarder
 from pico.node.facts import NEVER, Period
@@ -260,4 +261,4 @@ def _combine(found: Sequence[_Matches]) -> _Matches:
 
 
 def _time(seconds: float | None) -> str | None:
-    return None if seconds is None else timestamp(min(max(seconds, 0), _LATEST))
+    return None if seconds is None else format_time(min(max(seconds, 0), _LATEST))

@@ -31,7 +31,7 @@ class KnownEndpoints:
         limit_of: Callable[[str], int] = lambda owner: 0,
         saver: Saver | None = None,
         *,
-        which: str = "speak TLS themselves",
+        which: str = "it has known",
     ) -> None:
         """:param path: the file; ``None`` to keep the endpoints only in memory.
         :param owner_of: returns the owner of an endpoint, usually its tenant.

@@ -262,8 +262,7 @@ def find_running_node(admin: Address, limit: float) -> str:
 
     :param limit: timeout for each step, in seconds.
     """
-    host = admin.host if admin.host not in ("", "0.0.0.0", "::") else "localhost"
-    with closing(http.client.HTTPConnection(host, admin.port, timeout=limit)) as connection:
+    with closing(http.client.HTTPConnection(admin.local_host, admin.port, timeout=limit)) as connection:
         try:
             connection.request("GET", "/status/cluster/nodes/local", headers={"Connection": "close"})
             response = connection.getresponse()

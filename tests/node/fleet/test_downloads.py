@@ -86,8 +86,8 @@ class DownloadTests(FleetTestCase):
 
     def test_line_that_cannot_be_written_is_an_error_only_if_it_was_requested(self):
         self.assertIsNone(json_of(self.invite())["install"]["windows"])
-        self.assert_refused(self.invite(install={"targets": ["a; b"]}), 409, "invalid target or key")
-        self.assert_refused(self.invite(install={"targets": [""]}), 409, "invalid target or key")
+        for targets in (["a; b"], [""], ["db", ""], ["db:5432", "22"]):
+            self.assert_refused(self.invite(install={"targets": targets}), 409, "invalid target or key")
         self.assert_refused(self.invite(install={"update_keys": ["ssh-rsa AAAA"]}), 409, "invalid target or key")
         self.assert_refused(self.invite(install={"release": "9.0.0"}), 404, "no such release")
         (self.folder / "release.json").unlink()

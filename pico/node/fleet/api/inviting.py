@@ -6,13 +6,14 @@ import hmac
 import secrets
 from collections.abc import Callable, Iterator, Sequence
 from hashlib import sha256
-from itertools import permutations, product
+from itertools import chain, permutations, product
 from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
 from msgspec import UNSET, UnsetType
 
 from pico import __version__
+from pico.base.names import OWN_NAME
 from pico.config.targets import split_targets
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import APICaller
@@ -21,7 +22,6 @@ from pico.node.fleet.api.routes import AgentName, Arguments, Limit, Route, Tenan
 from pico.node.fleet.api.service_types import InvitedService, make_service
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.invitations import (
-    NAME,
     InvitationRecord,
     State,
     add_invitation,
@@ -95,13 +95,13 @@ class InstallRequest(Arguments, frozen=True):
 
     def flags(self) -> list[str]:
         try:
-            targets = split_targets(",".join(self.targets or ["localhost"]))
-            if not targets:
+            targets = [split_targets(each) for each in self.targets or ["localhost"]]
+            if not all(targets):
                 raise ValueError("a target is empty; name a host, an address or a network")
             keys = [ReleaseKey.parse(each).format() for each in self.update_keys]
         except ValueError as error:
             raise RemoteProtocolError(409, "invalid target or key", str(error)) from None
-        pairs = [*product(["--target"], targets), *product(["--update-key"], keys)]
+        pairs = [*product(["--target"], chain(*targets)), *product(["--update-key"], keys)]
         return [word for pair in pairs for word in pair]
 
 
@@ -351,9 +351,9 @@ def _first_services(
         raise RemoteProtocolError(403, "not permitted", "an invitation with services also needs the right expose")
     # No pattern can contain this name, which is as long as any real name.
     name = record.name if record.name and record.uses == 1 else "\N{SECTION SIGN}" + "x" * 62
-    permitted = Endpoints(each.replace(NAME, name) for each in record.endpoints)
+    permitted = Endpoints(each.replace(OWN_NAME, name) for each in record.endpoints)
     services = [make_service(caller, each.endpoint, each, record.private, 0) for each in wanted[: MAX_SERVICES + 1]]
-    named = [msgspec.structs.replace(each, endpoint=each.endpoint.replace(NAME, name)) for each in services]
+    named = [msgspec.structs.replace(each, endpoint=each.endpoint.replace(OWN_NAME, name)) for each in services]
     check_size(named)
     for service, own in zip(services, named, strict=True):
         if own.endpoint not in permitted or sum(each.endpoint == own.endpoint for each in named) > 1:
@@ -370,11 +370,11 @@ def _overlaps(transaction: Transaction, record: InvitationRecord) -> Iterator[st
     """Warn of the agents that have one of a named invitation's endpoints, as ``plant`` has ``plant-api`` if the
     patterns are ``{name}`` and ``{name}-api``.
     """
-    patterns = [each for each in record.endpoints if NAME in each]
+    patterns = [each for each in record.endpoints if OWN_NAME in each]
     for own, other in permutations(patterns, 2):
-        endpoint, (before, _, after) = own.replace(NAME, record.name), other.partition(NAME)
+        endpoint, (before, _, after) = own.replace(OWN_NAME, record.name), other.partition(OWN_NAME)
         name = endpoint.removeprefix(before).removesuffix(after)
-        agent = find_agent(transaction, record.tenant, name) if other.replace(NAME, name) == endpoint else None
+        agent = find_agent(transaction, record.tenant, name) if other.replace(OWN_NAME, name) == endpoint else None
         if agent is not None and name != record.name and endpoint in agent.endpoints:
             yield f"Warning: the agent {agent.full_name} may serve {endpoint} too, so the two would share its clients."
 
@@ -387,7 +387,7 @@ def check_invitation(caller: APICaller, record: InvitationRecord) -> None:
 def _widest(endpoints: Sequence[str], name: str, uses: int) -> list[str]:
     """Return patterns that cover an invitation's endpoints, whichever names its agents get."""
     names = "*" if not name else name if uses == 1 else f"{base_of(name)}-*"
-    return [each.replace(NAME, names) for each in endpoints]
+    return [each.replace(OWN_NAME, names) for each in endpoints]
 
 
 def _describe(record: InvitationRecord, now: float) -> Invitation:

@@ -88,9 +88,8 @@ class AgentUpdate(msgspec.Struct):
     problem: str
 
     def describe(self) -> str:
-        return f"{self.version}: {UPDATE_STATES.get(self.state, self.state)}" + f" ({self.problem})" * bool(
-            self.problem
-        )
+        text = f"{self.version}: {UPDATE_STATES.get(self.state, self.state)}"
+        return f"{text} ({self.problem})" if self.problem else text
 
 
 class ListedAgent(_Described, kw_only=True):

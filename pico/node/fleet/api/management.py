@@ -8,6 +8,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from pico.base.names import OWN_NAME
 from pico.errors import RemoteProtocolError
 from pico.node.facts import FactKey, Period
 from pico.node.fleet.api.callers import APICaller
@@ -16,7 +17,7 @@ from pico.node.fleet.api.listing import Agent, NamedAgent, describe_agent, get_a
 from pico.node.fleet.api.routes import Arguments, Route
 from pico.node.fleet.database.runner import TIMEOUT
 from pico.node.fleet.database.transaction import Transaction
-from pico.node.fleet.membership.invitations import NAME, InvitationRecord, check_pattern, withdraw_name
+from pico.node.fleet.membership.invitations import InvitationRecord, check_pattern, withdraw_name
 from pico.node.fleet.membership.ledger import DatabaseHealth, Ledger
 from pico.node.fleet.membership.records import AgentRecord, find_agent, remove_agent, stored_as, update_agent
 from pico.node.fleet.membership.removals import Removals, fact_of
@@ -100,7 +101,7 @@ class Management:
         if change.endpoints is not UNSET:
             for pattern in change.endpoints:
                 check_pattern(pattern)
-            fields["endpoints"] = [each.replace(NAME, named.name) for each in change.endpoints]
+            fields["endpoints"] = [each.replace(OWN_NAME, named.name) for each in change.endpoints]
         caller.check(fields.get("endpoints", ()), change.ports is True)
         self._check_fleet()
         if fields.keys() - {"labels"}:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
+from pico.base.names import OWN_NAME
 from pico.config.addresses import is_ip, parse_service
 from pico.config.targets import Targets
 from pico.errors import RemoteProtocolError
@@ -34,7 +35,7 @@ from pico.node.fleet.api.service_types import (
 )
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.presence import open_tunnels
-from pico.node.fleet.membership.invitations import NAME, random_text
+from pico.node.fleet.membership.invitations import random_text
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import AgentRecord
 from pico.node.fleet.membership.removals import Removals
@@ -128,7 +129,7 @@ class Services:
     def __init__(
         self, ledger: Ledger, removals: Removals, prepare: Callable[[], Awaitable[None]], clock: IReactorTime
     ) -> None:
-        """:param prepare: see :class:`.Listing`."""
+        """:param prepare: see :class:`pico.node.fleet.api.listing.AgentListing`."""
         self._ledger = ledger
         self._removals = removals
         self._prepare = prepare
@@ -254,7 +255,7 @@ class Services:
 
 
 def _apply(transaction: Transaction, caller: APICaller, agent: AgentRecord, change: ServiceChange) -> _Changed:
-    endpoint = change.endpoint.replace(NAME, agent.name)
+    endpoint = change.endpoint.replace(OWN_NAME, agent.name)
     caller.check([endpoint], ports=False)
     listed, services = list_services(transaction, agent.id), read_instructions(transaction, agent.id).services
     former = next((each for each in services if each.endpoint == endpoint), None)

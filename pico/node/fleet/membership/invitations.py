@@ -16,7 +16,7 @@ from typing import Final, Literal
 import msgspec
 
 from pico.base.bounded import BoundedDict
-from pico.base.names import READABLE, similar_label
+from pico.base.names import OWN_NAME, READABLE, similar_label
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.records import (
@@ -34,9 +34,6 @@ from pico.node.fleet.membership.records import (
 )
 from pico.wire.fleet import Proof
 
-#: Stands for the agent's name in the endpoints of an invitation.
-NAME: Final = "{name}"
-
 #: The maximum numbers of one tenant's invitations and agents in the database.
 MAX_INVITATIONS: Final = 100_000
 MAX_AGENTS: Final = 250_000
@@ -46,7 +43,7 @@ _MAX_BASE: Final = 40
 _SUFFIX: Final = 6
 
 #: The patterns that give each name endpoints of its own. A wildcard may only stand for whole labels before the name.
-_CONFINED: Final = re.compile(rf"(\*\.)?[^*{{}}]*{re.escape(NAME)}[^*{{}}]*|[^{{}}]*")
+_CONFINED: Final = re.compile(rf"(\*\.)?[^*{{}}]*{re.escape(OWN_NAME)}[^*{{}}]*|[^{{}}]*")
 
 _ASK: Final = "ask the fleet's operator for a new invitation"
 
@@ -105,8 +102,8 @@ def check_pattern(pattern: str) -> None:
     """Refuse a pattern of endpoints that does not keep agents with different names apart."""
     if not _CONFINED.fullmatch(pattern):
         detail = (
-            f"with {pattern!r}, two agents could get the same endpoint; use {NAME} once, either without a wildcard, as "
-            f"in {NAME}-api, or as *.{NAME}"
+            f"with {pattern!r}, two agents could get the same endpoint; use {OWN_NAME} once, either without a "
+            f"wildcard, as in {OWN_NAME}-api, or as *.{OWN_NAME}"
         )
         raise RemoteProtocolError(409, "endpoints may overlap", detail)
 
@@ -210,7 +207,7 @@ def join(
         name=name,
         key=stored_as(proof.key, private=invitation.private or (replaced is not None and replaced.private)),
         invitation=invitation.id,
-        endpoints=[each.replace(NAME, name) for each in invitation.endpoints],
+        endpoints=[each.replace(OWN_NAME, name) for each in invitation.endpoints],
         labels=invitation.labels,
         ports=invitation.ports,
         ephemeral=invitation.ephemeral,

@@ -14,11 +14,11 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from pico.base.names import OWN_NAME
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.absences import DAMPING_INTERVAL
 from pico.node.fleet.history.events import record_events
-from pico.node.fleet.membership.invitations import NAME
 from pico.node.fleet.membership.records import AgentRecord
 from pico.node.fleet.membership.removals import Removals
 from pico.node.fleet.remote.instructions import (
@@ -87,7 +87,7 @@ def _give_first_services(transaction: Transaction, agent: AgentRecord) -> None:
     services: Sequence[ManagedService] = [
         replace(
             each,
-            endpoint=each.endpoint.replace(NAME, agent.name),
+            endpoint=each.endpoint.replace(OWN_NAME, agent.name),
             expires=each.expires and int(agent.joined) + each.expires,
         )
         for each in read_invitation_services(transaction, agent.invitation)

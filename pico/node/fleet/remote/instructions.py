@@ -11,10 +11,11 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from pico.config.text import format_time
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.events import EventData, NewEvent, make_id, record_events
-from pico.node.fleet.membership.records import AgentRecord, select_agents, time_of
+from pico.node.fleet.membership.records import AgentRecord, select_agents
 from pico.wire.check_in import MAX_REVISION, MAX_SERVICES, MAX_SERVICES_BYTES, Instructions, ManagedService, Report
 
 #: Bytes that are left for the field ``since`` of new services.
@@ -117,7 +118,7 @@ def service_event(
         endpoint=service.endpoint,
         address=service.address,
         public=service.public,
-        expires=f"{time_of(service.expires):%Y-%m-%dT%H:%M:%SZ}" if service.expires else None,
+        expires=format_time(service.expires) if service.expires else None,
         by=by or None,
         problem=problem or None,
     )
