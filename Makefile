@@ -261,9 +261,10 @@ coverage: $(STAMP)
 
 # BASE is the pico command of another commit, which is measured in the same rounds. Add a second one to compare with the
 # build that is not compiled. FRP is a folder with frps and frpc. ONLY=lines needs root and iproute2.
+# AGENTS is the size of the cluster in ONLY=fleet-cluster.
 bench: $(COMPILED_STAMP)
 	@$(BIN)/python -m dev.benchmark compiled=$(COMPILED)/bin/pico plain=$(BIN)/pico $(if $(PIKO),Piko=$(PIKO)) $(if $(BASE),--base $(BASE)) \
-	  $(if $(FRP),--frp $(FRP)) $(if $(ONLY),--only $(ONLY)) $(if $(QUICK),--quick)
+	  $(if $(FRP),--frp $(FRP)) $(if $(AGENTS),--agents $(AGENTS)) $(if $(ONLY),--only $(ONLY)) $(if $(QUICK),--quick)
 
 # One at a time, because all of them need much CPU time. The image is built only once. On two slow cores, the longest
 # jobs take about half an hour, which is the default limit of a job.

@@ -176,6 +176,7 @@ def main() -> None:
     parser.add_argument("--base", nargs="*", default=[], metavar="PROGRAM", help="compare with these builds, in order")
     parser.add_argument("--only", nargs="*", default=[], choices=MEASUREMENTS, help="measure nothing else")
     parser.add_argument("--frp", type=Path, metavar="FOLDER", help="compare slow lines with its frps and frpc")
+    parser.add_argument("--agents", type=int, help="the size of fleet-cluster (15,000 for each CPU, up to 100,000)")
     parser.add_argument("--rounds", type=int, help="the number of rounds (5, or 3 with --only lines or fleet)")
     parser.add_argument("--quick", action="store_true", help="one short round")
     parser.add_argument("--results", type=Path, default=RESULTS, help="file for all samples (%(default)s)")
@@ -200,6 +201,7 @@ def main() -> None:
     try:
         bench = Bench(testbed, builds, *(QUICK if options.quick else FULL))
         bench.frp = options.frp and options.frp.absolute()
+        bench.agents = options.agents
         rounds = options.rounds or (1 if options.quick else 3 if options.only and _SLOW.issuperset(options.only) else 5)
         run(bench, rounds, [n for n in MEASUREMENTS if not options.only or {n, n.partition("-")[0]} & {*options.only}])
     except (SkipTest, PicoError) as missing:

@@ -25,6 +25,7 @@ class Bench(programs.Bench):
     :ivar embedded: routes to an application in `pico run`, and to the same behind an agent, by build.
     :ivar inspected: routes over an agent without and with its inspector, by build.
     :ivar frp: the folder that contains frps and frpc, if slow lines are compared with frp.
+    :ivar agents: the number of agents in the large cluster, if the user has chosen it.
     :ivar line_samples: the samples of slow lines, which are compared with a direct connection instead of nginx.
     :ivar fleet_samples: the samples of reconnecting agents, which are compared only between builds.
     """
@@ -37,6 +38,7 @@ class Bench(programs.Bench):
     inspected: dict[str, tuple[Route, Route]] = attrs.field(factory=dict)
     access: dict[str, tuple[Route, Route]] = attrs.field(factory=dict)
     frp: Path | None = None
+    agents: int | None = None
     line_samples: Samples = attrs.field(factory=dict)
     fleet_samples: Samples = attrs.field(factory=dict)
 

@@ -45,7 +45,7 @@ from tests.system.processes import Program, eventually
 _SECRET = "0123456789abcdef" * 4
 
 #: With more agents, the nodes and the load generator leave the machine no CPU time for the events that are measured.
-_AGENTS_PER_CPU = 30_000
+_AGENTS_PER_CPU = 15_000
 
 
 def measure_overload(bench: Bench) -> None:
@@ -103,7 +103,7 @@ def measure_sizes(bench: Bench) -> None:
 
 def measure_cluster(bench: Bench) -> None:
     """Fill the nodes of a cluster one after the other. Then an operator looks, a node joins, and a node is killed."""
-    agents = min(100_000, _AGENTS_PER_CPU * len(os.sched_getaffinity(0)))
+    agents = bench.agents or min(100_000, _AGENTS_PER_CPU * len(os.sched_getaffinity(0)))
     count, each, seconds = (3, 100, 1) if bench.seconds == QUICK[0] else (6, math.ceil(agents / 6), 20)
     for name, program in _builds(bench)[:1]:
         with ExitStack() as stack:
