@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
+
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.config.text import decode_config, parse_duration, token_in
+from pico.config.text import decode_config, format_time, parse_duration, token_in
 
 
 class TextTests(SynchronousTestCase):
     def test_units_may_be_capitals_except_for_one_that_could_mean_months(self) -> None:
         self.assertEqual([parse_duration(text) for text in ("5S", "1H30Min", "500MS")], [5, 5400, 0.5])
         self.assertRaises(ValueError, parse_duration, "5M")
+
+    def test_times_are_in_utc_and_have_whole_seconds(self) -> None:
+        for moment in (1e9 + 0.9, datetime(2001, 9, 9, 1, 46, 40, 900, UTC)):
+            self.assertEqual(format_time(moment), "2001-09-09T01:46:40Z")
 
     def test_a_token_is_found_among_comments_and_line_breaks(self) -> None:
         for text, token in [

@@ -9,6 +9,7 @@ from dev.release.checks import require_clean_tree, require_debian_python, requir
 from dev.release.checksums import write_checksums
 from dev.release.steps import Interpreter, ReleaseError, run
 from pico import __version__
+from tests.executables import tool
 from tests.system.processes import ROOT
 
 
@@ -40,7 +41,7 @@ class ConditionTests(SynchronousTestCase):
         self.assert_refused("appVersion is 1.2.2; set it to 1.2.3", require_version, self.root, "1.2.3")
 
     def test_files_that_are_not_committed_are_named(self) -> None:
-        run("git", "init", cwd=self.root)
+        run(tool("git"), "init", cwd=self.root)
         self.assert_refused("CHANGELOG.md", require_clean_tree, self.root)
 
     def test_python_of_the_debian_package_is_required(self) -> None:

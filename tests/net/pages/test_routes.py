@@ -25,7 +25,6 @@ from pico.net.pages.routes import (
     metrics_handler,
     prefers_open_metrics,
     ready_page,
-    timestamp,
     weights,
 )
 from pico.net.pages.site import PageRequest
@@ -109,9 +108,6 @@ class SiteTests(SynchronousTestCase):
         self.network.pump()
         self.assertTrue(client.received.startswith(b"HTTP/1.1 400 "))
         self.assertEqual(client.read_ends, 1)
-
-    def test_timestamp_is_in_utc(self) -> None:
-        self.assertEqual((timestamp(0), timestamp(1e9 + 0.9)), ("1970-01-01T00:00:00Z", "2001-09-09T01:46:40Z"))
 
     def test_status_tells_whether_the_program_is_ready(self) -> None:
         self.assertEqual(self.ask("/health")[::2], (200, b'{"status":"ok"}\n'))
