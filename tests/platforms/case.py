@@ -21,8 +21,8 @@ from tests.system.services import HTTPService
 FILES = ROOT / ".clean-root"
 STANDALONE = FILES / "standalone"
 
-#: Seconds for each step. Emulation is slow.
-TIMEOUT = 60
+#: Seconds for each step. On a busy machine, Wine takes 20 seconds to start Pico, and one step may start it four times.
+TIMEOUT = 180
 
 
 class PlatformTestCase(SystemTestCase):
