@@ -92,7 +92,7 @@ def format_duration(seconds: float) -> str:
 
 
 def format_time(moment: datetime | float) -> str:
-    """Format a time in UTC, or seconds since the epoch, as in RFC 3339."""
+    """Format a UTC ``datetime`` or a Unix time like ``2026-12-03T14:00:00Z``."""
     return f"{moment if isinstance(moment, datetime) else datetime.fromtimestamp(moment, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 

@@ -1,4 +1,4 @@
-"""Joins an agent to the output of its process, and keeps both up to date when the agent's listeners change.
+"""Creates the agent of ``pico agent``, prints and logs its events, and applies changes of its listeners.
 
 Import this module only after the reactor has been installed.
 """
@@ -47,7 +47,7 @@ class ForegroundAgent:
     """The agent of ``pico agent``.
 
     :ivar config: the configuration at the start, with the agent's name in place of ``{name}``.
-    :ivar loops: ends the process with an error.
+    :ivar loops: detects a service address that is the node's own port. Its ``stop`` ends the process with an error.
     """
 
     def __init__(
@@ -197,7 +197,7 @@ def _make_prompts(config: AgentConfig, reactor: IReactorTCP, clock: IReactorTime
 
 
 def _misnamed(event: AgentEvent) -> str:
-    """Return an error message if the event shows that the endpoint's name is a full hostname; else an empty string."""
+    """Return an error message if the user has given a full hostname as the endpoint; otherwise an empty string."""
     problem = explain_whole_host(event.endpoint, event.proxy) if isinstance(event, AgentConnected) else ""
     return f"{event.endpoint}: {problem}; --endpoints NAME/ADDR accepts the name as it is" if problem else ""
 

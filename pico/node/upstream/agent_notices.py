@@ -20,7 +20,7 @@ _log = Logger(namespace="upstream")
 
 
 class AgentNotices:
-    """Handles the notices of all tunnels of a node, and ignores those that it does not know."""
+    """Handles the text messages from all agents of a node. Unknown messages are ignored."""
 
     def __init__(
         self,
