@@ -353,6 +353,8 @@ class RenewalPlan:
 
     def renewed(self, renew_after: float, now: float, jitter: float) -> None:
         """Record that the renewal has succeeded; see :attr:`pico.wire.fleet.Grant.renew_after`."""
+        if not self._follows_refusal:
+            self._backoff.reset()
         self._not_before = now + self._backoff.next_delay(jitter)
         self.deadline = min(self.deadline, now + max(renew_after * (1 + jitter) / 2, _RENEWAL_GAP))
 

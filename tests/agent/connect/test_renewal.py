@@ -47,6 +47,15 @@ class RenewalPlanTests(SynchronousTestCase):
             self.assertFalse(plan.token_refused(now))
         self.assertEqual([b - a for a, b in pairwise(times)], [2, 4, 8, 16, 32, 64, 128, 256, 300, 300, 300])
 
+    def test_successful_check_ins_do_not_prolong_the_delay_after_a_failure(self):
+        plan = renewed_at(0.0)
+        for now in range(60, 900, 60):
+            plan.begin(now)
+            plan.renewed(DAY, now, 1.0)
+        plan.begin(900.0)
+        plan.failed(None, 0.0, 900.0, 1.0)
+        self.assertEqual(plan.deadline, 904.0)
+
     def test_node_can_ask_for_a_delay_and_a_final_refusal_is_checked_once_an_hour(self):
         for status, retry_after, deadline in ((503, 30.0, 30.0), (410, 0.0, 3600.0)):
             plan = RenewalPlan(0.0, 0.0)
