@@ -56,6 +56,25 @@ class RenewalPlanTests(SynchronousTestCase):
         plan.failed(None, 0.0, 900.0, 1.0)
         self.assertEqual(plan.deadline, 904.0)
 
+    def test_refusals_of_new_tokens_back_off_and_a_quiet_period_resets_the_backoff(self):
+        plan, times = renewed_at(0.0), []
+        for now in (*range(1, 1200), *range(2000, 2010)):
+            if plan.token_refused(now):
+                times.append(now)
+                plan.begin(now)
+                plan.renewed(DAY, now, 1.0)
+        self.assertEqual(times, [2, 6, 14, 30, 62, 126, 254, 510, 810, 1110, 2000, 2002, 2006])
+
+    def test_request_from_a_node_resets_the_backoff_of_earlier_failures(self):
+        plan = RenewalPlan(0.0, 0.0)
+        for now in (0.0, 2.0, 6.0, 14.0):
+            plan.begin(now)
+            plan.failed(None, 0.0, now, 1.0)
+        plan.renew_now(19.9)
+        plan.begin(20.0)
+        plan.failed(None, 0.0, 20.0, 1.0)
+        self.assertEqual(plan.deadline, 22.0)
+
     def test_node_can_ask_for_a_delay_and_a_final_refusal_is_checked_once_an_hour(self):
         for status, retry_after, deadline in ((503, 30.0, 30.0), (410, 0.0, 3600.0)):
             plan = RenewalPlan(0.0, 0.0)
