@@ -176,6 +176,21 @@ class RestoreTests(FleetTestCase):
             )
         self.assert_refused(fleet.renew(self.kept), 410, "agent removed")
 
+    def test_agent_that_a_restore_has_lost_does_not_return_after_another_agent_has_taken_its_name(self):
+        fleet = self.fleet
+        (former, token), (untouched, _) = fleet.member("shop"), fleet.member("cabin")
+        newer_backup = fleet.back_up("newer")
+        fleet.restore(self.backup)
+        fleet.api("POST", "/fleet/database/accept")
+        successor, _ = fleet.member("shop")
+        fleet.restart()
+        self.assertEqual(fleet.renew(successor).status, 200)
+        fleet.restore(newer_backup)
+        accepted = json_of(fleet.api("POST", "/fleet/database/accept", node="b"))
+        self.assertEqual(accepted["removed_agents"], ["shop"])
+        self.assert_refused(fleet.renew(former), 410, "agent removed")
+        self.assertEqual((fleet.tunnel(token).status, fleet.renew(untouched).status), (401, 200))
+
     def test_node_that_has_not_heard_of_a_change_notices_that_the_copy_command_has_undone_it(self):
         invitation, backup = self.fleet.invite("unheard"), self.fleet.back_up()
         self.fleet.set_link(works=False)

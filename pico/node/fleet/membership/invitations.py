@@ -201,6 +201,9 @@ def join(
         update_agent(transaction, known, key=None)
     tenant, now = invitation.tenant, transaction.now
     former = "SELECT max(generation) FROM agents WHERE tenant = ? AND name = ? AND removed IS NOT NULL"
+    generation = max(generation_of(tenant, name), transaction.execute(former, tenant, name)[0][0] or 0)
+    if name == invitation.name and replaced is None and transaction.execute("SELECT 1 FROM restores"):
+        generation += 1  # The restore may have lost an agent with this name, which another backup still has.
     agent = AgentRecord(
         id=random_text(20),
         tenant=tenant,
@@ -216,7 +219,7 @@ def join(
         version=proof.version,
         joined=now,
         renewed=now,
-        generation=max(generation_of(tenant, name), transaction.execute(former, tenant, name)[0][0] or 0),
+        generation=generation,
     )
     insert(transaction, "agents", agent)
     transaction.execute("UPDATE invitations SET used = used + 1 WHERE id = ?", invitation.id)

@@ -270,6 +270,8 @@ class Joining:
         agent, is_new, _ = outcome
         if is_new:
             log_joining(agent.full_name, request.client, agent.tenant, agent.id, agent.invitation)
+        if request.proof.secret:
+            self._removals.remember_succession(agent)
         if not request.answer.called:
             request.answer.callback(outcome)
 

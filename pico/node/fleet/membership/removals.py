@@ -5,6 +5,8 @@ Invariants:
 - A removal is recorded under the agent's name, because only the database knows which ID has that name. It refuses the
   tokens whose *generation* is lower than the fact's. An agent that takes the name later starts at that generation. No
   token's time of issue is involved, so a renewal that races with the removal gains nothing.
+- A restore loses agents without removing them, and their names are free again. So in a restored database, an agent that
+  takes a free name starts at the next generation, and a fact removes whichever agent another backup has for that name.
 - When an agent's permissions change, a second kind of fact refuses its tokens with a lower *revision*. After a
   restore, such a fact covers all agents, so that agents which the database no longer has cannot keep their tokens.
 - Beside the revision, the nodes remember the permissions themselves, in the names of further facts. A restored record
@@ -87,13 +89,19 @@ class Removals:
         return self._recorded(_closing_key(tenant, agent_id, endpoint))
 
     def remember_closings(self, closings: Sequence[tuple[AgentRecord, str, int]]) -> None:
-        """Add facts for :meth:`closing_of`, as far as that leaves the room for long-lived removals."""
-        room = max(0, _FEW // 2 - sum(1 for _ in self._facts.items(_KINDS))) if closings else 0
+        """Add facts for :meth:`closing_of`."""
+        self._remember([(_closing_key(agent.tenant, agent.id, name), count) for agent, name, count in closings])
+
+    def remember_succession(self, agent: AgentRecord) -> None:
+        """Add the fact that removes the earlier agents with the name of an agent that has just joined."""
+        if agent.generation > self.generation_of(agent.tenant, agent.name):
+            self._remember([(FactKey(FactKind.REMOVED_AGENT, agent.tenant, agent.name), agent.generation)])
+
+    def _remember(self, facts: Sequence[tuple[FactKey, int]]) -> None:
+        """Add facts that matter only after a restore, as far as that leaves the room for long-lived removals."""
+        room = max(0, _FEW // 2 - sum(1 for _ in self._facts.items(_KINDS))) if facts else 0
         expires = int(self._time_of_day()) + LONG_LIFETIME
-        found = {
-            _closing_key(agent.tenant, agent.id, name): Period(count, expires) for agent, name, count in closings[:room]
-        }
-        self._facts.on_added(self._facts.learn(found))
+        self._facts.on_added(self._facts.learn({key: Period(count, expires) for key, count in facts[:room]}))
 
     def _recorded(self, key: FactKey) -> int:
         period = self._facts.get(key)
@@ -106,8 +114,9 @@ class Removals:
         """
         now = int(self._time_of_day())
         lifetime = LONG_LIFETIME if self.check_room(tenant) < _FEW else LIFETIME
-        # Generations come from earlier facts, which may have expired. The time is higher than those.
-        generation = max(now, self.generation_of(tenant, name) + 1)
+        # Generations come from earlier facts, which may have expired. The time is higher than those. An agent that has
+        # joined after a restore may be one generation ahead of the facts.
+        generation = max(now, self.generation_of(tenant, name) + 2)
         return FactKey(FactKind.REMOVED_AGENT, tenant, name), Period(generation, now + lifetime)
 
     def check_room(self, tenant: str) -> int:
