@@ -375,7 +375,7 @@ $(STANDALONE)/SHA256SUMS: setup.cfg dev/release/standalone.py $(wildcard etc/sta
 	@$(BIN)/python -m dev.release.standalone $(STANDALONE)
 
 # Systems without Python. Debian 13 has Wine 10.
-.clean-root/no-python.tar: ROOT := --variant=minbase --include=systemd-sysv,dbus,curl,ca-certificates bookworm
+.clean-root/no-python.tar: ROOT := --variant=minbase --include=systemd-sysv,dbus,libpam-systemd,sudo,curl,ca-certificates bookworm
 .clean-root/arm64.tar: ROOT := --variant=extract --arch=arm64 --include=libc6,libgcc-s1 bookworm
 .clean-root/wine.tar: ROOT := --variant=apt --include=wine,wine64,ca-certificates trixie
 .clean-root/no-python.tar .clean-root/arm64.tar .clean-root/wine.tar:

@@ -38,6 +38,14 @@ function Save-FromNode($Name) {
 
 function Get-Checksum($Path) { (Get-FileHash -LiteralPath $Path -Algorithm SHA256).Hash }
 
+# Windows refuses to rename or delete a folder while a virus scanner has one of its new files open.
+function Invoke-Patiently([scriptblock]$Step) {
+    foreach ($attempt in 1..60) {
+        try { return & $Step } catch { if ($attempt -eq 60) { throw } }
+        Start-Sleep -Seconds 1
+    }
+}
+
 # Replaces the files of an installed version that are missing or damaged. The other files may be in use.
 function Repair-Runtime($Good, $Installed) {
     foreach ($file in @(Get-ChildItem -LiteralPath $Good -Recurse -File)) {
@@ -82,13 +90,15 @@ try {
 
     $runtime = Get-ChildItem -LiteralPath (Join-Path $scratch 'pico') -Filter 'runtime-*'
     $installed = Join-Path $Directory $runtime.Name
-    if (Test-Path -LiteralPath $installed) { Repair-Runtime $runtime.FullName $installed } else { $runtime | Move-Item -Destination $Directory }
+    if (Test-Path -LiteralPath $installed) { Repair-Runtime $runtime.FullName $installed }
+    # Unlike Move-Item, this never falls back to moving a part of the files.
+    else { Invoke-Patiently { [IO.Directory]::Move($runtime.FullName, $installed) } }
     # A running program cannot be replaced, but it can be renamed.
     $program = Join-Path $Directory 'pico.exe'
-    if (Test-Path -LiteralPath $program) { Rename-Item -LiteralPath $program "former-$([guid]::NewGuid()).exe" }
-    Move-Item -LiteralPath (Join-Path $scratch 'pico/pico.exe') $program
+    if (Test-Path -LiteralPath $program) { Invoke-Patiently { Rename-Item -LiteralPath $program "former-$([guid]::NewGuid()).exe" } }
+    Invoke-Patiently { Move-Item -LiteralPath (Join-Path $scratch 'pico/pico.exe') $program }
 } finally {
-    Remove-Item -LiteralPath $scratch -Recurse -Force
+    Invoke-Patiently { Remove-Item -LiteralPath $scratch -Recurse -Force }
 }
 
 # A program keeps the files of the version with which it started. Windows refuses to delete a program while it runs.

@@ -271,7 +271,8 @@ def settings_in(values: dict[str, object], prefix: str = PREFIX) -> dict[str, st
     for name in [name for name in values if name.startswith(prefix)]:
         value = values.pop(name)
         if isinstance(value, tuple):
-            value = ",".join(value) if value else None
+            # After a comma, a mistyped key would be part of the comment of the key before it.
+            value = ("\n" if name.endswith("update_key") else ",").join(value) if value else None
         elif isinstance(value, bool):
             value = "true" if value else "false"
         if value is not None:

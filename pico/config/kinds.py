@@ -48,7 +48,9 @@ _PORT = re.compile("[0-9]{1,5}")
 _FACTOR = re.compile(r"[0-9]{1,9}(\.[0-9]{0,9})?|\.[0-9]{1,9}")
 _PUBLIC_KEY_HASH = re.compile("sha256//[A-Za-z0-9+/]{43}=")
 _UPDATE_KEY = re.compile(r"(?:sk-)?(?:ssh-ed25519|ecdsa-sha2-nistp256)(?:@openssh\.com)? +AAAA[\w+/]{64,}=*(?: .*)?")
-_HOURS = re.compile("([01]?[0-9]|2[0-3]):([0-5][0-9]) *- *([01]?[0-9]|2[0-3]):([0-5][0-9])")
+#: A comma separates two keys only before a key's type, because a key's comment may have commas.
+_BETWEEN_KEYS = re.compile(r"\n|,(?=\s*(?:sk-|ssh-|ecdsa-))")
+_HOURS = re.compile("([01]?[0-9]|2[0-3]):([0-5][0-9]) *- *([01]?[0-9]|2[0-3]|24(?=:00)):([0-5][0-9])")
 _NAME = re.compile(r"[A-Za-z0-9._~-]*")
 _MAX_NAME = 255
 #: A URL may contain commas, too, but not in its host.
@@ -247,7 +249,13 @@ def parse_hours(text: str) -> tuple[int, int]:
     start, end = (int(found[number]) * 60 + int(found[number + 1]) if found else 0 for number in (1, 3))
     if start == end:
         raise ValueError(f"{quoted(text)} is not a part of the day; write two different times, as in 22:00-04:30")
+    if end - start == 24 * 60:
+        raise ValueError(f"{quoted(text)} is the whole day, which is the default; leave the setting out")
     return start, end
+
+
+def _parse_update_keys(text: str) -> tuple[str, ...]:
+    return tuple(_parse_update_key(key) for each in _BETWEEN_KEYS.split(text) if (key := each.strip(", \t\r")))
 
 
 def _parse_update_key(text: str) -> str:
@@ -255,6 +263,11 @@ def _parse_update_key(text: str) -> str:
         # The text may be a private key.
         raise ValueError(
             'must be the line in the .pub file of an Ed25519 or hardware key, in quotes: "ssh-ed25519 AAAA..."'
+        )
+    if len(re.findall(r"AAAA[\w+/]{20,}", text)) > 1:
+        raise ValueError(
+            "has two keys on one line, so the second would be a comment; repeat the flag for each key, or write a "
+            'list: ["ssh-ed25519 AAAA...", "ssh-ed25519 AAAA..."]'
         )
     return text
 
@@ -540,7 +553,7 @@ class Kind(enum.Enum):
     CHALLENGE = _one_of("auto", "http-01", "tls-alpn-01", "dns-01", "dns-persist-01")
     WORDS = "list", parse_word_list
     PUBLIC_KEY_HASHES = "list of sha256//…", _each(_parse_public_key_hash)
-    UPDATE_KEYS = "list of public SSH keys", _each(_parse_update_key)
+    UPDATE_KEYS = "list of public SSH keys", _parse_update_keys
     HOURS = "hours such as 22:00-04:30", _optional(_as_written(parse_hours))
     NETWORKS = "addresses, networks", _each(_parse_network)
     TARGETS = "hosts, addresses, networks, with or without ports", split_targets

@@ -21,6 +21,9 @@ IP = IPv4Address | IPv6Address
 _NAME: Final = re.compile(r"(?:[\w-]{1,63}\.)*(?!(?:[0-9]+|0x[0-9a-f]*)\.?\Z)[\w-]{1,63}\.?", re.ASCII)
 _PORTS: Final = re.compile("([0-9]{1,5})(?:-([0-9]{1,5}))?")
 
+#: What people write for several addresses, such as ``10.0.5.1-20`` and ``10.0.5.x``. Some of these are valid hostnames.
+_SEVERAL: Final = re.compile(r"(?:[0-9]+\.){3}[0-9]+ *-[ 0-9.]+|[0-9]+(?:\.[0-9x*-]+){2}\.(?![0-9]+\Z)[0-9x*-]+", re.I)
+
 #: The forms of a target with ports: in brackets, a network, and a name or an IPv4 address.
 _WITH_PORTS: Final = re.compile(r"(\[.*\](?:/[0-9]+)?|.*/[0-9]+|[^:]*):([^:/]*)")
 
@@ -83,6 +86,11 @@ def parse_target(text: str) -> Target:
     host, ports = (found[1], [_parse_ports(each, text) for each in found[2].split(",")]) if found else (text, [])
     if len(text) > 255:
         raise ValueError(f"{quoted(text)} is longer than 255 characters; split it into several targets")
+    if _SEVERAL.fullmatch(host):
+        raise ValueError(
+            f"{quoted(text)} is a range of addresses; write a network such as 10.0.5.0/27, or one target for each "
+            "address"
+        )
     if is_host(host) and host.isascii() and not is_ip(host):
         return Target(host.lower(), _LOCALHOST if host.lower() == "localhost" else (), ports)
     try:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import re
 from base64 import b64decode, b64encode
+from codecs import BOM_UTF8
 from collections.abc import Collection
 from typing import Annotated, Final
 
@@ -90,7 +91,7 @@ class Manifest(msgspec.Struct, frozen=True):
         if len(data) > MAX_MANIFEST_BYTES:
             raise BadRelease(f"{MANIFEST} is larger than {MAX_MANIFEST_BYTES} bytes")
         try:
-            manifest = msgspec.json.decode(data, type=cls)
+            manifest = msgspec.json.decode(data.removeprefix(BOM_UTF8), type=cls)
         except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
             raise BadRelease(f"{MANIFEST} is damaged: {error}") from None
         version_key(manifest.version)
@@ -130,14 +131,16 @@ class ReleaseKey:
         """
         try:
             [only] = line.strip().splitlines()
-            kind, encoded, *_ = only.split()
+            kind, encoded, *comment = only.split()
+            if any(re.search(r"AAAA[\w+/]{20,}", word) for word in comment):
+                raise ValueError("a second key")
             key = cls(b64decode(encoded, validate=True))
             if key._parts()[0].decode() == kind:
                 return key
         except ValueError:
             pass
         raise ValueError(
-            "an update key is the line in the .pub file of an SSH key of type ed25519, ed25519-sk, ecdsa (256 bits) or "
+            "an update key is the line in the .pub file of one SSH key of type ed25519, ed25519-sk, ecdsa (256 bits) or "
             "ecdsa-sk, such as \"ssh-ed25519 AAAA...\"; create a key with 'ssh-keygen -t ed25519 -f release-key'"
         )
 

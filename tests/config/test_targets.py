@@ -46,3 +46,9 @@ class TargetTests(SynchronousTestCase):
         rows = {"localhost": False, "localhost:4000-5000": False, "127.0.0.0/8:4040": False, "localhost:22,4040": True}
         for target, expected in rows.items():
             self.assertIs(Targets([target]).permits("localhost", "127.0.0.1", 4040, is_own_port=True), expected, target)
+
+    def test_range_of_addresses_is_an_error_that_shows_the_right_form(self):
+        for text in ("10.0.5.1-20", "10.0.5.1-20:22", "10.0.5.1 - 10.0.5.20", "10.0.5.x", "10.0.*.*", "10.0.5-6.x"):
+            self.assertIn("such as 10.0.5.0/27", str(self.assertRaises(ValueError, Targets, [text])), text)
+        for name in ("10-0-5-1", "10.0.5.1.nip.io", "10.0.5.1-db.lan"):
+            self.assertTrue(Targets([name]).names(name, 22), name)

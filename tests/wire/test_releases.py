@@ -109,6 +109,9 @@ class ManifestTests(SynchronousTestCase):
     def test_unknown_fields_are_ignored(self):
         self.assertEqual(Manifest.parse(json.dumps({**json.loads(DATA), "new": 1}).encode()), RELEASE)
 
+    def test_byte_order_mark_is_accepted(self):
+        self.assertEqual(Manifest.parse(b"\xef\xbb\xbf" + DATA), RELEASE)
+
     def test_damaged_manifests_are_refused(self):
         changes = ((b"0.3.1", b".."), (b"pico-", b"../"), (b" 5", b" -5"), (b"aa", b"A"), (b"\n", b" " * 20_000))
         for old, new in (*changes, (DATA, b"\xff")):
