@@ -140,8 +140,9 @@ class ReleaseKey:
         except ValueError:
             pass
         raise ValueError(
-            "an update key is the line in the .pub file of one SSH key of type ed25519, ed25519-sk, ecdsa (256 bits) or "
-            "ecdsa-sk, such as \"ssh-ed25519 AAAA...\"; create a key with 'ssh-keygen -t ed25519 -f release-key'"
+            "an update key is the one line in the .pub file of an SSH key of type ed25519, ed25519-sk, ecdsa (256 "
+            'bits) or ecdsa-sk, such as "ssh-ed25519 AAAA..."; create a key with \'ssh-keygen -t ed25519 -f '
+            "release-key'"
         )
 
     def format(self) -> str:
