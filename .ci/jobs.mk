@@ -16,7 +16,8 @@ sequential: $(addprefix ci/,$(SYSTEM_ALONE))
 $(addprefix ci/,$(COMPILED_JOBS)): ci/compiled
 
 # The other simulations take minutes.
-ci/simulation: SIMULATIONS := tests.simulation.test_rebalance.TenNodesTests.test_new_node_gets_its_share \
+ci/simulation: SIMULATIONS := tests.simulation.test_rebalance.TenNodesTests.test_new_node_gets_its_share_with_seed_0 \
+  $(addprefix tests.simulation.test_rebalance.TenNodesTests.test_new_node_gets_its_share_with_seed_,1 2) \
   tests.simulation.test_years
 
 # Each job runs its own make, without the flags of this one, so that it does not take part in this job server.

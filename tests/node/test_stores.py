@@ -34,6 +34,7 @@ from pico.node.upstream.known_endpoints import KnownEndpoints
 from tests.base.faulty_disk import FaultyDisk, Killed
 from tests.log_events import keep_log_events
 from tests.node.acme.test_store import issue
+from tests.seeds import seeded
 
 NOW = 1_800_000_000
 NAMES = "abcdef"
@@ -219,10 +220,11 @@ class FaultTests(SynchronousTestCase):
                 self.assertGreater(step, 0)
                 return
 
-    def test_random_failures_lose_nothing_and_deny_nothing_else(self):
+    @seeded(0)
+    def test_random_failures_lose_nothing_and_deny_nothing_else(self, seed):
         for store in STORES:
-            for seed in range(25):
-                self.run_with_failures(store, seed)
+            for number in range(25):
+                self.run_with_failures(store, 25 * seed + number)
         self.assertGreater(self.disk.failures, 1000)
 
     def run_with_failures(self, store, seed):

@@ -9,11 +9,12 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.node.gossip.state import Joined, Status
 from pico.testing import MemoryGroup, PropagationMeasurement
 from tests.node.gossip.support import all_agree, all_alive, all_see
+from tests.seeds import seeded
 
 
 class DisseminationTests(SynchronousTestCase):
-    def check_propagation(self, count: int, keys: int, rate: float, seconds: float) -> None:
-        group = MemoryGroup()
+    def check_propagation(self, seed: int, count: int, keys: int, rate: float, seconds: float) -> None:
+        group = MemoryGroup(seed=seed)
         members = group.start_many(count)
         measurement = PropagationMeasurement(group, members, keys=keys)
         measurement.fill()
@@ -30,20 +31,24 @@ class DisseminationTests(SynchronousTestCase):
         self.assertLess(report.cpu, 0.25)
         self.assertEqual(sum(member.core.counters.deaths for member in members), 0)
 
-    def test_20_members_with_many_keys(self) -> None:
-        self.check_propagation(20, 10_000, 1000, 5)
+    @seeded(0)
+    def test_20_members_with_many_keys(self, seed: int) -> None:
+        self.check_propagation(seed, 20, 10_000, 1000, 5)
 
-    def test_100_members_with_many_changes(self) -> None:
-        self.check_propagation(100, 1000, 5000, 10)
+    @seeded(0)
+    def test_100_members_with_many_changes(self, seed: int) -> None:
+        self.check_propagation(seed, 100, 1000, 5000, 10)
 
-    def test_200_members(self) -> None:
-        self.check_propagation(200, 50, 2000, 3)
+    @seeded(0)
+    def test_200_members(self, seed: int) -> None:
+        self.check_propagation(seed, 200, 50, 2000, 3)
 
 
 class FailureDetectionTests(SynchronousTestCase):
-    def test_failed_member_is_detected_within_three_seconds_in_clusters_of_any_size(self) -> None:
+    @seeded(0)
+    def test_failed_member_is_detected_within_three_seconds_in_clusters_of_any_size(self, seed: int) -> None:
         for count, victims in ((2, 1), (3, 2), (10, 5), (50, 8), (100, 5), (200, 2)):
-            group = MemoryGroup()
+            group = MemoryGroup(seed=seed)
             members = group.start_many(count)
             times = []
             for number in range(victims):
@@ -55,9 +60,10 @@ class FailureDetectionTests(SynchronousTestCase):
             print(f"\n{count} members: detected by all after {min(times):.2f} to {max(times):.2f} s")
             self.assertEqual(sum(member.core.counters.deaths for member in members), victims * len(members))
 
-    def test_packet_loss_causes_no_false_positives_in_clusters_of_any_size(self) -> None:
+    @seeded(0)
+    def test_packet_loss_causes_no_false_positives_in_clusters_of_any_size(self, seed: int) -> None:
         for count, seconds in ((3, 300), (20, 300), (60, 60)):
-            group = MemoryGroup(loss=0.2, seed=count)
+            group = MemoryGroup(loss=0.2, seed=seed + count)
             members = group.start_many(count, warm_up=10)
             group.advance(seconds)
             events = [event for member in members for _, event in member.events if not isinstance(event, Joined)]
@@ -66,8 +72,9 @@ class FailureDetectionTests(SynchronousTestCase):
             victim.kill()
             group.until(partial(all_see, members, victim, Status.UNREACHABLE), within=3)
 
-    def test_changes_reach_all_members_despite_packet_loss(self) -> None:
-        group = MemoryGroup(loss=0.2)
+    @seeded(0)
+    def test_changes_reach_all_members_despite_packet_loss(self, seed: int) -> None:
+        group = MemoryGroup(loss=0.2, seed=seed)
         members = group.start_many(20)
         measurement = PropagationMeasurement(group, members, keys=200)
         measurement.fill()
@@ -77,8 +84,9 @@ class FailureDetectionTests(SynchronousTestCase):
         self.assertLess(report.quantile(1), 1.5)
         self.assertEqual(sum(member.core.counters.deaths for member in members), 0)
 
-    def test_members_know_each_other_after_a_rolling_restart(self) -> None:
-        group = MemoryGroup()
+    @seeded(0)
+    def test_members_know_each_other_after_a_rolling_restart(self, seed: int) -> None:
+        group = MemoryGroup(seed=seed)
         members = group.start_many(50)
         for number in range(50):
             member = members[number]

@@ -7,6 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.config.server import Rebalance
 from pico.node.upstream.rebalancer import ATTEMPTS
 from tests.node.upstream.simulation import SimulatedCluster
+from tests.seeds import seeded
 
 SETTINGS = Rebalance(threshold=0.1)
 SEEDS = range(10)
@@ -27,70 +28,70 @@ class TenNodesTests(SynchronousTestCase):
         cluster.run(600)
         self.assertEqual(cluster.moves, before)
 
-    def test_cluster_is_even_a_minute_after_one_node_restarts(self) -> None:
-        for seed in SEEDS:
-            cluster = SimulatedCluster(SETTINGS, [1111] * 9 + [1], seed)
-            cluster.run(60)
-            print(f"\nseed {seed}: {cluster.moves / 10_000:.2f} moves a tunnel, off by {cluster.off:.3f}")
-            self.assert_settled(cluster)
+    @seeded(*SEEDS)
+    def test_cluster_is_even_a_minute_after_one_node_restarts(self, seed: int) -> None:
+        cluster = SimulatedCluster(SETTINGS, [1111] * 9 + [1], seed)
+        cluster.run(60)
+        print(f"\nseed {seed}: {cluster.moves / 10_000:.2f} moves a tunnel, off by {cluster.off:.3f}")
+        self.assert_settled(cluster)
 
-    def test_pikos_default_rate_takes_four_minutes(self) -> None:
-        for seed in SEEDS:
-            cluster = SimulatedCluster(Rebalance(threshold=0.1, shed_rate=0.005), [1111] * 9 + [1], seed)
-            cluster.run(240)
-            self.assert_settled(cluster)
+    @seeded(*SEEDS)
+    def test_pikos_default_rate_takes_four_minutes(self, seed: int) -> None:
+        cluster = SimulatedCluster(Rebalance(threshold=0.1, shed_rate=0.005), [1111] * 9 + [1], seed)
+        cluster.run(240)
+        self.assert_settled(cluster)
 
     def test_nothing_moves_within_the_threshold(self) -> None:
         for counts in ([1000] * 10, [1050, 950] * 5, [1000] * 9 + [901]):
             self.assert_settled(SimulatedCluster(SETTINGS, counts, 1), moves=0)
 
-    def test_new_node_gets_its_share(self) -> None:
-        for seed in SEEDS:
-            cluster = SimulatedCluster(SETTINGS, [1000] * 10, seed)
-            cluster.run(5)
-            cluster.add()
-            cluster.run(90)
-            self.assert_settled(cluster)
+    @seeded(*SEEDS)
+    def test_new_node_gets_its_share(self, seed: int) -> None:
+        cluster = SimulatedCluster(SETTINGS, [1000] * 10, seed)
+        cluster.run(5)
+        cluster.add()
+        cluster.run(90)
+        self.assert_settled(cluster)
 
-    def test_nothing_moves_after_a_node_dies(self) -> None:
-        for seed in SEEDS:
-            cluster = SimulatedCluster(SETTINGS, [1000] * 10, seed)
-            cluster.run(5)
-            cluster.remove(cluster.nodes[3])
-            cluster.run(60)
-            self.assert_settled(cluster, moves=0)
+    @seeded(*SEEDS)
+    def test_nothing_moves_after_a_node_dies(self, seed: int) -> None:
+        cluster = SimulatedCluster(SETTINGS, [1000] * 10, seed)
+        cluster.run(5)
+        cluster.remove(cluster.nodes[3])
+        cluster.run(60)
+        self.assert_settled(cluster, moves=0)
 
-    def test_node_with_all_tunnels_spreads_them(self) -> None:
-        for seed in SEEDS:
-            cluster = SimulatedCluster(SETTINGS, [10_000] + [0] * 9, seed)
-            cluster.run(600)
-            self.assert_settled(cluster)
+    @seeded(*SEEDS)
+    def test_node_with_all_tunnels_spreads_them(self, seed: int) -> None:
+        cluster = SimulatedCluster(SETTINGS, [10_000] + [0] * 9, seed)
+        cluster.run(600)
+        self.assert_settled(cluster)
 
-    def test_nodes_pause_if_the_emptiest_accepts_no_tunnels(self) -> None:
-        for seed in range(3):
-            cluster = SimulatedCluster(SETTINGS, [1111] * 9 + [1], seed)
-            cluster.nodes[-1].accepts = False
-            cluster.run(600)
-            self.assertLessEqual(cluster.moves, 1.1 * ATTEMPTS * 10_000)
-            paused = cluster.moves
-            cluster.run(2400)
-            self.assertEqual(cluster.moves, paused)
-            cluster.add()
-            cluster.nodes[-2].accepts = True
-            cluster.run(120)
-            self.assertLessEqual(cluster.off, 0.1)
+    @seeded(0, 1, 2)
+    def test_nodes_pause_if_the_emptiest_accepts_no_tunnels(self, seed: int) -> None:
+        cluster = SimulatedCluster(SETTINGS, [1111] * 9 + [1], seed)
+        cluster.nodes[-1].accepts = False
+        cluster.run(600)
+        self.assertLessEqual(cluster.moves, 1.1 * ATTEMPTS * 10_000)
+        paused = cluster.moves
+        cluster.run(2400)
+        self.assertEqual(cluster.moves, paused)
+        cluster.add()
+        cluster.nodes[-2].accepts = True
+        cluster.run(120)
+        self.assertLessEqual(cluster.off, 0.1)
 
 
 class OtherSizesTests(SynchronousTestCase):
-    def test_node_is_filled_after_a_restart(self) -> None:
+    @seeded(0, 1, 2)
+    def test_node_is_filled_after_a_restart(self, seed: int) -> None:
         for nodes, tunnels in ((2, 100), (2, 4000), (3, 300), (5, 2000), (50, 5000), (100, 10_000)):
-            for seed in range(3):
-                cluster = SimulatedCluster(SETTINGS, [tunnels // (nodes - 1)] * (nodes - 1) + [0], seed)
+            cluster = SimulatedCluster(SETTINGS, [tunnels // (nodes - 1)] * (nodes - 1) + [0], seed)
+            cluster.run(600)
+            print(f"\n{nodes} nodes: {cluster.moves / tunnels:.2f} moves a tunnel, off by {cluster.off:.3f}")
+            with self.subTest(nodes=nodes, tunnels=tunnels):
+                self.assertGreater(cluster.nodes[-1].count, 0.9 * len(cluster.tunnels) / nodes)
+                self.assertLessEqual(cluster.moves, 1.2 * tunnels)
+                before = cluster.moves
                 cluster.run(600)
-                print(f"\n{nodes} nodes: {cluster.moves / tunnels:.2f} moves a tunnel, off by {cluster.off:.3f}")
-                with self.subTest(nodes=nodes, tunnels=tunnels, seed=seed):
-                    self.assertGreater(cluster.nodes[-1].count, 0.9 * len(cluster.tunnels) / nodes)
-                    self.assertLessEqual(cluster.moves, 1.2 * tunnels)
-                    before = cluster.moves
-                    cluster.run(600)
-                    self.assertEqual(cluster.moves, before)
+                self.assertEqual(cluster.moves, before)

@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.base.names import DEFAULT_TENANT, EndpointKey
 from pico.node.cluster.port_claims import KEPT, PortClaims
 from tests.node.cluster.members import E, key_of
+from tests.seeds import seeded
 
 PORTS = range(20_000, 20_010)
 
@@ -195,13 +196,14 @@ class ClaimTests(SynchronousTestCase):
         self.assertEqual(self.claims.use_ports([]), {E: 0})
         self.assertEqual(self.claims.use_ports([9]), {E: 9})
 
-    def test_nodes_agree_whatever_the_order_in_which_they_hear_of_claims(self) -> None:
+    @seeded(0)
+    def test_nodes_agree_whatever_the_order_in_which_they_hear_of_claims(self, seed: int) -> None:
         keys = [key_of(str(number)) for number in range(8)]
-        for seed in range(200):
-            cluster = Cluster(random.Random(seed), keys)
+        for number in range(200):
+            cluster = Cluster(random.Random(200 * seed + number), keys)
             while cluster.tell():
                 pass
             ports = {key: {node.port_of(key) for node in cluster.nodes} - {0} for key in keys}
-            self.assertTrue(all(len(each) < 2 for each in ports.values()), (seed, ports))
+            self.assertTrue(all(len(each) < 2 for each in ports.values()), (number, ports))
             claimed = [port for each in ports.values() for port in each]
-            self.assertEqual(len(claimed), len(set(claimed)), (seed, ports))
+            self.assertEqual(len(claimed), len(set(claimed)), (number, ports))

@@ -1,14 +1,11 @@
-"""Random failures of agents, nodes, the network, the database and the receiver, which overlap in time.
-
-``HISTORY_SEEDS=100`` runs more seeds.
-"""
+"""Random failures of agents, nodes, the network, the database and the receiver, which overlap in time."""
 
 from __future__ import annotations
 
-import os
 from functools import partial
 
 from tests.node.fleet.history import JOINED, OFFLINE, ONLINE, HistoryTestCase
+from tests.seeds import seeded
 
 NODES = "abc"
 
@@ -101,7 +98,8 @@ class Round:
 
 
 class SimulationTests(HistoryTestCase):
-    def check(self, seed):
+    @seeded(0, 1, 2)
+    def test_each_absence_causes_two_events_and_nothing_else_causes_any(self, seed):
         fleet = self.start(NODES, seed=seed)
         devices = {name: fleet.device(name) for name in ("w", "x", "y", "z")}
         expected = {name: [JOINED] for name in devices}
@@ -118,11 +116,3 @@ class SimulationTests(HistoryTestCase):
         self.assertEqual(sorted(fleet.receiver.events, key=lambda event: event["cursor"]), recorded)
         for node in NODES:
             self.assertEqual(fleet.states(node=node), [(name, "online") for name in devices])
-
-
-for _seed in range(int(os.environ.get("HISTORY_SEEDS", "3"))):
-    setattr(
-        SimulationTests,
-        f"test_each_absence_causes_two_events_and_nothing_else_causes_any_with_seed_{_seed}",
-        lambda self, seed=_seed: self.check(seed),
-    )

@@ -1,12 +1,8 @@
-"""Joins, changes, removals, restores and interruptions in a random order, while transactions take time and overlap.
-
-``FLEET_SEEDS=100`` runs more seeds.
-"""
+"""Joins, changes, removals, restores and interruptions in a random order, while transactions take time and overlap."""
 
 from __future__ import annotations
 
 import json
-import os
 import random
 from collections import defaultdict
 from functools import partial
@@ -17,11 +13,15 @@ from pico.wire.fleet import JOIN_PATH, TOKEN_PATH
 from tests.node.fleet import test_joining, test_presence, test_removal
 from tests.node.fleet.support import OPERATOR, Device, FleetTestCase, json_of
 from tests.node.server.support import ADMIN, UPSTREAM, request_bytes
+from tests.seeds import seeded
 
 NODES = "ab"
 NAMES = ("north", "south", "east")
 ENDPOINTS = ("web", "api", "billing")
 ROUNDS, STEPS = 4, 25
+
+#: With 12 and 68, a second restore has an agent that the first restore has lost.
+SEEDS = (0, 1, 12, 68)
 
 
 class Story:
@@ -126,12 +126,8 @@ class Story:
 class StoryTests(FleetTestCase):
     interleaves = True
 
-    def test_no_access_returns_and_every_valid_token_belongs_to_a_listed_agent(self):
-        stories = [self.run_story(seed) for seed in range(int(os.environ.get("FLEET_SEEDS", "2")))]
-        for happened in ("admitted", "gone", "taken", "restores"):
-            self.assertTrue(any(getattr(story, happened) for story in stories), happened)
-
-    def run_story(self, seed):
+    @seeded(*SEEDS)
+    def test_no_access_returns_and_every_valid_token_belongs_to_a_listed_agent(self, seed):
         fleet = self.make_fleet(NODES, seed=seed)
         fleet.interleaving.max_seconds = 0.02
         story = Story(fleet, random.Random(seed))
@@ -139,19 +135,21 @@ class StoryTests(FleetTestCase):
             story.prepare()
             for _ in range(STEPS):
                 story.step()
-            self.check(story, seed)
-        return story
+            self.check(story)
+        if seed in SEEDS:
+            for happened in ("admitted", "gone", "taken", "restores"):
+                self.assertTrue(getattr(story, happened), happened)
 
-    def check(self, story, seed):
+    def check(self, story):
         fleet = story.fleet
         story.wait(3 * CHECK_INTERVAL)
         fleet.api("POST", "/fleet/database/accept")
         story.wait(3 * CHECK_INTERVAL)
-        self.assertEqual([ids for ids in story.admitted.values() if len(ids) > 1], [], f"seed {seed}")
+        self.assertEqual([ids for ids in story.admitted.values() if len(ids) > 1], [])
         listed = {each["id"] for each in json_of(fleet.api("GET", "/fleet/agents"))["agents"]}
         for agent, device in story.devices.items():
             renewal = fleet.renew(device)
-            self.assertEqual(renewal.status, 200 if agent in listed else 410, f"seed {seed}")
+            self.assertEqual(renewal.status, 200 if agent in listed else 410)
             tokens = story.tokens[agent] + ([json_of(renewal)["token"]] if agent in listed else [])
             serves = {
                 endpoint
@@ -161,7 +159,7 @@ class StoryTests(FleetTestCase):
                 if fleet.tunnel(token, endpoint, node=node).status == 101
             }
             allowed = set(ENDPOINTS) - story.taken[agent] if agent in listed - story.gone else set()
-            self.assertEqual(serves - allowed, set(), f"seed {seed}")
+            self.assertEqual(serves - allowed, set())
 
 
 class InvitationTests(test_joining.InvitationTests):

@@ -24,6 +24,7 @@ from pico.node.gossip.state import (
 from pico.node.gossip.versioned_map import MIN_TOMBSTONES
 from pico.testing import MemoryGroup, MemoryMember
 from tests.node.gossip.support import OLD, SHORT_EXPIRY, all_agree, all_alive, all_see
+from tests.seeds import seeded
 
 
 class JoiningTests(SynchronousTestCase):
@@ -381,22 +382,22 @@ class RestartTests(SynchronousTestCase):
         raised = [event.generation for _, event in last.events if isinstance(event, GenerationRaised)]
         self.assertEqual(raised, [last.core.local.generation])
 
-    def test_member_cannot_join_with_the_id_of_a_live_one(self) -> None:
-        for seed in range(3):
-            group = MemoryGroup(seed=seed)
-            members = group.start_many(4)
-            for generation in (99, 1):
-                later = group.start("m3", seeds=members[seed:], host=f"10.0.9.{generation}", generation=generation)
-                # Another member may also find it first.
-                members[0].core.join([later.address], group.now)
-                members[0].fire_timer()
-                group.advance(1)
-                event = later.events[-1][1]
-                assert isinstance(event, IdTaken)
-                self.assertEqual(event.address, members[3].address)
-                group.advance(5)
-                self.assertTrue(all_agree(members) and all_alive(members))
-                self.assertEqual(members[0].history("m3"), ["Joined"])
+    @seeded(*range(3))
+    def test_member_cannot_join_with_the_id_of_a_live_one(self, seed: int) -> None:
+        group = MemoryGroup(seed=seed)
+        members = group.start_many(4)
+        for generation in (99, 1):
+            later = group.start("m3", seeds=members[seed % 3 :], host=f"10.0.9.{generation}", generation=generation)
+            # Another member may also find it first.
+            members[0].core.join([later.address], group.now)
+            members[0].fire_timer()
+            group.advance(1)
+            event = later.events[-1][1]
+            assert isinstance(event, IdTaken)
+            self.assertEqual(event.address, members[3].address)
+            group.advance(5)
+            self.assertTrue(all_agree(members) and all_alive(members))
+            self.assertEqual(members[0].history("m3"), ["Joined"])
 
     def test_member_that_an_older_one_with_its_id_contacts_first_stops(self) -> None:
         for alone, secrets in product((True, False), ([], [OLD])):
@@ -412,17 +413,17 @@ class RestartTests(SynchronousTestCase):
             self.assertFalse(holder.core.is_stopped)
             self.assertTrue(all_alive([*members, holder]))
 
-    def test_member_keeps_its_id_if_others_join_at_the_same_time_as_a_newer_instance(self) -> None:
-        for seed in range(5):
-            group = MemoryGroup(seed=seed, timing=SHORT_EXPIRY)
-            members = group.start_many(4)
-            group.advance(11)
-            seeds = [*(member.address for member in members), ("10.0.9.1", 8003), ("10.0.9.2", 8003)]
-            new = group.start("new", seeds=seeds, host="10.0.9.1")
-            twin = group.start("m3", seeds=seeds, host="10.0.9.2")
-            group.advance(10)
-            self.assertEqual([member.core.is_stopped for member in (members[3], twin)], [False, True])
-            self.assertTrue(all_alive([*members, new]))
+    @seeded(*range(5))
+    def test_member_keeps_its_id_if_others_join_at_the_same_time_as_a_newer_instance(self, seed: int) -> None:
+        group = MemoryGroup(seed=seed, timing=SHORT_EXPIRY)
+        members = group.start_many(4)
+        group.advance(11)
+        seeds = [*(member.address for member in members), ("10.0.9.1", 8003), ("10.0.9.2", 8003)]
+        new = group.start("new", seeds=seeds, host="10.0.9.1")
+        twin = group.start("m3", seeds=seeds, host="10.0.9.2")
+        group.advance(10)
+        self.assertEqual([member.core.is_stopped for member in (members[3], twin)], [False, True])
+        self.assertTrue(all_alive([*members, new]))
 
     def test_member_can_move_to_another_address_after_a_crash(self) -> None:
         group = MemoryGroup()

@@ -24,6 +24,7 @@ from tests.node.server.clusters import KEY
 from tests.node.server.machines import Machine
 from tests.node.server.support import GET, GOSSIP, PROXY, Network, Service
 from tests.node.ssh import support as ssh
+from tests.seeds import seeded
 
 #: The seconds for which the manual promises protection after the last agent with rules, and when it has surely ended.
 HOLD, LONGEST_HOLD = 300, 420
@@ -205,15 +206,13 @@ class Scenario:
 
 
 class ProtectionEventTests(SynchronousTestCase):
-    def test_anonymous_request_never_reaches_a_protected_service(self) -> None:
-        served = 0
-        for seed in range(5):
-            with self.subTest(seed=seed):
-                scenario, rng = Scenario(self.mktemp()), random.Random(seed)
-                for _ in range(20):
-                    scenario.run_random_event(rng)
-                served += scenario.served
-        self.assertGreater(served, 0)
+    @seeded(*range(5))
+    def test_anonymous_request_never_reaches_a_protected_service(self, seed: int) -> None:
+        scenario, rng = Scenario(self.mktemp()), random.Random(seed)
+        for _ in range(20):
+            scenario.run_random_event(rng)
+        if seed == 0:
+            self.assertGreater(scenario.served, 0)
 
     def test_ssh_client_without_rules_stays_connected_and_serves_nothing(self) -> None:
         """If it were disconnected, a script would connect it again until the hold has ended."""
