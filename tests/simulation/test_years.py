@@ -74,7 +74,10 @@ class Years:
         """Expose a service of "shop", or close it if it is exposed."""
         terms = None if endpoint in self.exposed else {"address": "http://localhost:4000", "public": True}
         path = f"/fleet/agents/shop/services/{endpoint}"
-        assert self.fleet.api("PUT" if terms else "DELETE", path, terms, node=self.rng.choice("ab")).status == 200
+        response = self.fleet.api("PUT" if terms else "DELETE", path, terms, node=self.rng.choice("ab"))
+        # A restore drops a request that the agent has never received, and then there is nothing to close.
+        is_dropped = response.status == 404 and not terms and endpoint in self._unheard
+        assert response.status == 200 or is_dropped, (response.body, self.now / DAY)
         self.exposed ^= {endpoint}
         if "shop" not in self.running:
             self._unheard.add(endpoint)
