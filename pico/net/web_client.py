@@ -6,8 +6,9 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
+from string import punctuation
 from typing import Final, cast
-from urllib.parse import urljoin, urlsplit
+from urllib.parse import quote, urljoin, urlsplit
 
 import attrs
 from treq.client import HTTPClient
@@ -18,7 +19,7 @@ from twisted.python.failure import Failure
 from twisted.web.client import URI, Agent, HTTPConnectionPool, ResponseDone
 from twisted.web.http import PotentialDataLoss
 from twisted.web.http_headers import Headers
-from twisted.web.iweb import IAgentEndpointFactory, IBodyProducer
+from twisted.web.iweb import IAgentEndpointFactory, IBodyProducer, IResponse
 from zope.interface import implementer
 
 from pico.config.addresses import NodeURL
@@ -65,6 +66,7 @@ class WebClient:
         idle_timeout: int = 0,
         max_redirects: int = 0,
         environment: Mapping[str, str] = os.environ,
+        decompress: bool = True,
     ) -> None:
         """:param connect_timeout: the connect timeout in seconds. The caller must limit the time of the whole request.
         :param endpoint: where to connect, instead of the host in the URL.
@@ -73,6 +75,7 @@ class WebClient:
         :param max_redirects: the maximum number of redirects per request. Allow redirects only for trusted servers,
             because they can lead to internal addresses.
         :param environment: may name a proxy; see :func:`pico.net.find_proxy.find_proxy`.
+        :param decompress: whether to ask for gzip and to decompress it. Otherwise bodies stay as they were sent.
         """
         self._reactor = reactor
         endpoints = _Endpoints(reactor, connect_timeout, endpoint, trust, environment)
@@ -81,6 +84,7 @@ class WebClient:
         self._agent = Agent.usingEndpointFactory(reactor, endpoints, self._connections)
         self._max_body = max_body
         self._max_redirects = max_redirects
+        self._decompress = decompress
 
     def close(self) -> None:
         """Close idle connections."""
@@ -104,16 +108,7 @@ class WebClient:
 
     async def _request(self, method: str, url: str, headers: Headers | None, body: bytes | None) -> Document:
         try:
-            # This client keeps cookies, which the next request must not get: it may be for another person.
-            response = await HTTPClient(self._agent).request(
-                method,
-                url,
-                headers=headers,
-                data=None if body is None else _Content(body),
-                allow_redirects=False,
-                unbuffered=True,
-                reactor=self._reactor,  # type: ignore[arg-type]  # treq wants a class, this is an interface
-            )
+            response = await self._send(method, url, headers, None if body is None else _Content(body))
             receiver = _Body(self._max_body)
             response.deliverBody(receiver)
             content = await receiver.received
@@ -127,6 +122,21 @@ class WebClient:
                 raise reason from None
             raise PicoError(describe_error(reason)) from None
         return Document(response.code, response.headers, content)
+
+    async def _send(self, method: str, url: str, headers: Headers | None, body: _Content | None) -> IResponse:
+        if not self._decompress:  # treq always adds gzip to Accept-Encoding.
+            return await self._agent.request(method.encode(), quote(url, safe=punctuation).encode(), headers, body)
+        # This client keeps cookies, which the next request must not get: it may be for another person.
+        response = await HTTPClient(self._agent).request(
+            method,
+            url,
+            headers=headers,
+            data=body,
+            allow_redirects=False,
+            unbuffered=True,
+            reactor=self._reactor,  # type: ignore[arg-type]  # treq wants a class, this is an interface
+        )
+        return cast(IResponse, response)
 
 
 def _redirected(url: str, document: Document) -> str:

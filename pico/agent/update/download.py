@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
@@ -24,7 +25,7 @@ from pico.tunnel.handshake import STALLED, DialError, Refused
 from pico.wire.backoff import retry_after
 from pico.wire.events import Failed
 from pico.wire.http1.client import ClientConnection
-from pico.wire.http1.events import Data, EndOfMessage, Event, ResponseHead
+from pico.wire.http1.events import Data, EndOfMessage, Event, Framing, ResponseHead
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.releases import MAX_MANIFEST_BYTES, BadRelease, download_path
 
@@ -41,7 +42,7 @@ class _Get(Protocol):
 
     def __init__(self, url: NodeURL, path: str, token: str, start: int) -> None:
         self._core = core = ClientConnection(HeaderCache(size=16))
-        lines = [f"User-Agent: pico/{__version__}", f"Authorization: Bearer {token}"]
+        lines = [f"User-Agent: pico/{__version__}", f"Authorization: Bearer {token}", "Accept-Encoding: identity"]
         lines += [f"Range: bytes={start}-"] if start else []
         head = [b"Host: " + url.authority, *(line.encode("ascii") for line in lines)]
         self.request = core.send_request(b"GET", url.target(path), head, length=0, close=True) + core.send_end()
@@ -123,34 +124,41 @@ class Downloader:
         async def store(piece: bytes) -> None:
             content.extend(piece)
 
-        await self.stream(version, name, 0, MAX_MANIFEST_BYTES, store)
+        await self._download(version, name, 0, None, store)
         return bytes(content)
 
-    async def stream(self, version: str, name: str, start: int, limit: int, store: Sink) -> None:
+    async def stream(self, version: str, name: str, start: int, size: int, store: Sink) -> None:
         """Pass a file to ``store``, from the byte ``start`` on.
 
-        :raises BadRelease: the file is larger than ``limit``.
-        :raises PicoError: the download has failed, and may be continued later.
+        :raises BadRelease: the file is larger than ``size``.
+        :raises PicoError: the download has failed, and may be continued after the bytes that ``store`` has got.
         """
+        await self._download(version, name, start, size, store)
+
+    async def _download(self, version: str, name: str, start: int, size: int | None, store: Sink) -> None:
         try:
-            await try_with_token(self._token.get, partial(self._get, version, name, start, limit, store))
+            await try_with_token(self._token.get, partial(self._get, version, name, start, size, store))
         except DialError:
             self.use_next_node()
             raise
 
-    async def _get(self, version: str, name: str, start: int, limit: int, store: Sink, token: str) -> None:
+    async def _get(self, version: str, name: str, start: int, size: int | None, store: Sink, token: str) -> None:
         nodes = make_dial_settings(self._token.member.connect, "", self._token.environment)
         node = nodes[self._attempts % len(nodes)]
         get = _Get(node.url, download_path(version, name), token, start)
         head, transport = await NodeClient(node, reactor=self._reactor, clock=self._clock).exchange(get)
         hand_over(transport, get)
-        # A proxy may ignore the range.
-        position = start if head.status == 206 else 0
+        limit, is_slow = MAX_MANIFEST_BYTES if size is None else size, False
         try:
-            while get.body or not get.has_ended:
+            position = _position_of(head, name, start, size)
+            while not is_slow and (get.body or not get.has_ended):
                 if not get.has_piece:
+                    arrived = get.when_piece().addTimeout(PIECE_TIMEOUT, self._clock)
                     transport.resumeProducing()
-                    await get.when_piece().addTimeout(PIECE_TIMEOUT, self._clock)
+                    try:
+                        await arrived
+                    except DeferredTimeout:
+                        is_slow = True  # What has arrived is still stored, so that every attempt makes progress.
                 piece, get.body = bytes(get.body), bytearray()
                 if position + len(piece) > limit:
                     raise BadRelease(f"the node sends more than the {limit} bytes that {name} may have")
@@ -158,10 +166,22 @@ class Downloader:
                     transport.pauseProducing()
                 await store(piece[max(start - position, 0) :])
                 position += len(piece)
-        except DeferredTimeout:
-            raise DialError(f"the download of {name} is too slow") from None
         finally:
             if not get.is_lost:  # A TLS connection cannot be aborted after its end.
                 transport.abortConnection()
-        if not get.is_complete:
-            raise DialError(f"the download of {name} was interrupted")
+        if is_slow or not get.is_complete or position < (size or 0):
+            raise DialError(f"the download of {name} {'is too slow' if is_slow else 'was interrupted'}")
+
+
+def _position_of(head: ResponseHead, name: str, start: int, size: int | None) -> int:
+    """Return where in the file a response begins. A proxy may ignore the range, or respond with a page of its own.
+
+    :raises DialError: the response cannot continue the file.
+    """
+    if head.status == 206:
+        sent = re.match(rb"bytes ([0-9]{1,15})-", header_value(head.headers, b"content-range"))
+        if (position := int(sent[1]) if sent else start) <= start:
+            return position
+    elif size is None or head.framing in (Framing.CHUNKED, Framing.EOF) or head.content_length >= size:
+        return 0
+    raise DialError(f"the response does not have the requested part of {name}; check the proxies before the node")

@@ -4,9 +4,12 @@ import random
 import re
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from pico import __version__
+from pico.agent.update.download import PIECE_BYTES, PIECE_TIMEOUT
 from pico.config.fleet import FleetSettings
-from pico.node.fleet.releases.downloads import STALL_TIMEOUT
+from pico.node.fleet.releases.downloads import MIN_SHARE, STALL_TIMEOUT
 from pico.node.fleet.releases.store import CHUNK_BYTES
 from pico.wire.releases import download_path
 from tests.node.fleet.releases import ARCHIVE, publish
@@ -35,7 +38,7 @@ class DownloadTests(FleetTestCase):
 
     def test_files_are_sent_at_the_bandwidth_and_can_be_resumed(self):
         client = self.get(ARCHIVE, seconds=1.5)
-        self.assertEqual(len(client.body), 2 * CHUNK_BYTES)
+        self.assertEqual(len(client.body), 1.5 * CHUNK_BYTES + CHUNK_BYTES / 8)
         self.fleet.advance(2)
         self.assertTrue(client.body == CONTENT)
         rest = self.get(ARCHIVE, f"Range: bytes={len(CONTENT) - 7}-")
@@ -56,7 +59,7 @@ class DownloadTests(FleetTestCase):
     def test_file_that_has_become_shorter_does_not_look_complete(self):
         (self.folder / ARCHIVE).write_bytes(CONTENT[:-1])
         client = self.get(ARCHIVE)
-        self.assertEqual((len(client.body), client.transport.connected), (3 * CHUNK_BYTES, False))
+        self.assertEqual((len(client.body), client.transport.connected), (len(CONTENT) - 1, False))
 
     def test_downloads_that_nobody_reads_wait_and_hold_their_places_until_they_time_out(self):
         for _ in range(2):
@@ -65,6 +68,32 @@ class DownloadTests(FleetTestCase):
         self.assert_refused(self.get("install.sh"), 429, "too many downloads")
         self.fleet.skip(STALL_TIMEOUT)
         self.assertEqual(self.get("install.sh").body, b"script")
+
+    def download_slowly(self, count):
+        """Start as many downloads of the archive as a low bandwidth permits."""
+        machine = self.fleet.machines["a"]
+        machine.reload(fleet=replace(machine.config.fleet, release_bandwidth=count * MIN_SHARE))
+        tokens = [self.fleet.member(f"agent-{number}")[1] for number in range(count)]
+        return [self.get(ARCHIVE, token=token, seconds=0) for token in tokens]
+
+    def test_small_files_wait_neither_for_the_bandwidth_nor_for_the_places_of_archives(self):
+        self.download_slowly(8)
+        self.assert_refused(self.get(ARCHIVE), 429, "too many downloads")
+        for name in ("release.json", "release.json.sig", "install.sh"):
+            self.assertEqual(self.get(name, seconds=0).body, (self.folder / name).read_bytes())
+
+    def test_each_archive_begins_and_continues_before_its_agent_gives_up(self):
+        clients = self.download_slowly(40)
+        self.fleet.advance(10)
+        self.assertEqual({each.status for each in clients}, {200})
+        self.fleet.advance(PIECE_TIMEOUT - 10)
+        self.assertGreater(min(len(each.body) for each in clients), PIECE_BYTES)
+        self.assertLessEqual(sum(len(each.body) for each in clients), 40 * MIN_SHARE * (PIECE_TIMEOUT + 1))
+
+    def test_archive_gives_up_its_place_when_its_client_is_lost(self):
+        (client,) = self.download_slowly(1)
+        client.transport.abortConnection()
+        self.assertEqual(self.get(ARCHIVE, seconds=1).status, 200)
 
     def test_ticket_works_while_its_invitation_is_open_or_its_agent_is_a_member(self):
         made, withdrawn = json_of(self.invite(name="plant")), json_of(self.invite())

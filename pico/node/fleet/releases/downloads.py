@@ -29,7 +29,7 @@ from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
 from pico.node.fleet.membership.invitations import select_invitations
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.tokens import MemberTokens
-from pico.node.fleet.releases.store import Release, ReleaseStore
+from pico.node.fleet.releases.store import CHUNK_BYTES, Release, ReleaseStore
 from pico.node.tokens.audit import log_refusal
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import Header
@@ -37,10 +37,18 @@ from pico.wire.releases import MANIFEST, RELEASES_PATH, SIGNATURE
 
 _log: Final = Logger(namespace="fleet")
 
-#: The maximum numbers of simultaneous downloads from one node: in total, for one agent, and for one invitation.
-MAX_DOWNLOADS: Final = 64
+#: Files up to this size, such as manifests and scripts, neither wait for the bandwidth nor count as archives.
+SMALL_BYTES: Final = 65_536
+
+#: The maximum numbers of simultaneous downloads from one node: in total, of archives, for one agent, and for one
+#: invitation.
+MAX_DOWNLOADS: Final = 128
+MAX_ARCHIVES: Final = 64
 MAX_PER_AGENT: Final = 2
 MAX_PER_INVITATION: Final = 8
+
+#: The bytes per second that each archive gets at least, because agents give up a download that is much slower.
+MIN_SHARE: Final = 2048
 
 #: The maximum number of requests in a minute with one agent's token or one ticket.
 MAX_REQUESTS: Final = 120
@@ -60,7 +68,7 @@ def tickets_of(tokens: MemberTokens, invitation: str) -> list[str]:
 class Downloads:
     """Responds to the requests under ``RELEASES_PATH``.
 
-    :ivar bandwidth: the bytes per second that all downloads share; 0 for no limit.
+    :ivar bandwidth: the bytes per second that all archives share; 0 for no limit.
     """
 
     def __init__(self, store: ReleaseStore, ledger: Ledger, tokens: MemberTokens, clock: IReactorTime) -> None:
@@ -71,6 +79,7 @@ class Downloads:
         self._clock = clock
         self._rate = RequestRate(MAX_REQUESTS, 60)
         self._transfers: set[_Transfer] = set()
+        self._archives: set[_Transfer] = set()
         #: The number of downloads of each agent and invitation.
         self._held: Counter[str] = Counter()
         #: The time until which the chunks that were sent so far use up the bandwidth.
@@ -110,6 +119,7 @@ class Downloads:
             pass
         finally:
             self._transfers.discard(transfer)
+            self._archives.discard(transfer)
 
     def _admit(self, head: RequestHead) -> tuple[str, bool]:
         """Return the ID of the agent or invitation that a request is for, and whether it is an invitation."""
@@ -148,24 +158,43 @@ class Downloads:
             server.respond(error_response(416, "range not satisfiable", lines=(b"Content-Range: bytes */%d" % size,)))
             return
         lines += [b"Content-Range: bytes %d-%d/%d" % (position, size - 1, size)] if wanted else []
+        if size > SMALL_BYTES:
+            self._admit_archive(transfer)
+        if content is None:
+            # The head waits for a short first chunk, so that a missing file gets a status of its own.
+            content = await self._store.chunk(release, name, position, SMALL_BYTES) if size else b""
+        else:
+            content = content[position:]
+        server.send_head(206 if wanted else 200, b"", lines, length=size - position)
         while True:
-            is_stored = content is None and size
-            data = await self._store.chunk(release, name, position) if is_stored else (content or b"")[position:]
-            # The head waits for the first chunk, so that a missing file gets a status of its own.
-            if not server.response_started:
-                server.send_head(206 if wanted else 200, b"", lines, length=size - position)
-            await self._pace(len(data))
-            server.send_data(data)
-            position += len(data)
+            await self._send_chunk(transfer, content)
+            position += len(content)
             if position == size:
                 break
-            server.flush()
-            server.set_deadline(STALL_TIMEOUT)
             if server.full:
                 await transfer.room.wait()
+            content = await self._store.chunk(release, name, position)
         server.set_deadline(0)
         server.send_end()
         server.flush()
+
+    def _admit_archive(self, transfer: _Transfer) -> None:
+        limit = min(max(self.bandwidth // MIN_SHARE, 1), MAX_ARCHIVES) if self.bandwidth else MAX_ARCHIVES
+        if len(self._archives) >= limit:
+            raise RemoteProtocolError(429, "too many downloads", "try again")
+        self._archives.add(transfer)
+
+    async def _send_chunk(self, transfer: _Transfer, data: bytes) -> None:
+        """Send a chunk in parts that take an eighth of a second, so that all archives get their turns often."""
+        server, is_paced = transfer.server, transfer in self._archives
+        step = max(self.bandwidth // 8, 1) if self.bandwidth and is_paced else CHUNK_BYTES
+        for start in range(0, len(data), step):
+            part = data[start : start + step]
+            if is_paced:
+                await self._pace(len(part))
+            server.send_data(part)
+            server.flush()
+            server.set_deadline(STALL_TIMEOUT)
 
     async def _small_file(self, release: Release, name: str) -> bytes | None:
         """Return the manifest or its signature, or ``None`` for a file that the manifest names."""
@@ -176,7 +205,7 @@ class Downloads:
         return None
 
     def _pace(self, size: int) -> Deferred[None]:
-        """Wait for a chunk's turn. Even without a limit, this lets the reactor serve others."""
+        """Wait for the turn of some bytes. Even without a limit, this lets the reactor serve others."""
         now = self._clock.seconds()
         turn = max(now, self._busy_until)
         self._busy_until = turn + (size / self.bandwidth if self.bandwidth else 0)

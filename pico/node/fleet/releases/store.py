@@ -1,31 +1,51 @@
 """Reads the files of releases from the directory or the HTTPS address in ``fleet.releases``.
 
 Files are read in chunks, and each chunk from a web server is a range request of its own. So a slow reader holds one
-chunk in memory, and nothing is cached that could become outdated.
+chunk in memory, nothing is cached that could become outdated, and a failed request can be repeated on its own.
 """
 
 from __future__ import annotations
 
 import hashlib
 import os
+import re
+import zlib
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final, NamedTuple, cast
 
 from twisted.internet.defer import Deferred
 from twisted.internet.defer import TimeoutError as TimedOut
 from twisted.internet.interfaces import IReactorFromThreads, IReactorTCP, IReactorThreads, IReactorTime
+from twisted.internet.task import deferLater
 from twisted.internet.threads import deferToThreadPool
 from twisted.web.http_headers import Headers
 
+from pico import __version__
 from pico.errors import ConfigError, PicoError, RemoteProtocolError
-from pico.net.web_client import MAX_REDIRECTS, WebClient
+from pico.net.tls_endpoint import Trust
+from pico.net.web_client import MAX_REDIRECTS, Document, WebClient
 from pico.wire.releases import MANIFEST, MAX_MANIFEST_BYTES, SIGNATURE, BadRelease, Manifest, signers, version_key
 
 CHUNK_BYTES: Final = 512 * 1024
 
-#: Seconds in which a web server has to send a chunk.
-_TIMEOUT: Final = 30.0
+#: Seconds between the attempts of one request to a web server.
+_DELAYS: Final = (0.5, 1.0, 2.0, 4.0)
+
+_CONTENT_RANGE: Final = re.compile(r"bytes ([0-9]{1,15})-([0-9]{1,15})/.+")
+
+
+class _Timeouts(NamedTuple):
+    """The seconds in which a web server has to respond, and after which no further attempt begins."""
+
+    response: float
+    retries: float
+
+
+#: Commands such as "pico fleet invite" wait only briefly for a manifest. Verifying a release may take minutes, and many
+#: downloads may share a slow line.
+_BRIEF: Final = _Timeouts(30, 5)
+_PATIENT: Final = _Timeouts(90, 100)
 
 
 class Release(NamedTuple):
@@ -54,64 +74,75 @@ class ReleaseStore:
     :ivar location: the result of :func:`check_location`.
     """
 
-    def __init__(self, location: str, reactor: IReactorTCP, clock: IReactorTime) -> None:
+    def __init__(self, location: str, reactor: IReactorTCP, clock: IReactorTime, trust: Trust | None = None) -> None:
         self.location = location
         self._clock = clock
         self._client = WebClient(
-            reactor, connect_timeout=10, max_body=CHUNK_BYTES, idle_timeout=10, max_redirects=MAX_REDIRECTS
+            reactor,
+            connect_timeout=10,
+            max_body=CHUNK_BYTES,
+            trust=trust,
+            idle_timeout=10,
+            max_redirects=MAX_REDIRECTS,
+            decompress=False,
         )
 
     def close(self) -> None:
         self._client.close()
 
-    async def release(self, version: str) -> Release:
+    async def release(self, version: str, timeouts: _Timeouts = _BRIEF) -> Release:
         with _refusing(version):
             version_key(version)
-            data = await self._read(version, MANIFEST, 0, MAX_MANIFEST_BYTES + 1)
+            data = await self._read(version, MANIFEST, 0, MAX_MANIFEST_BYTES + 1, timeouts)
             manifest = Manifest.parse(data)
             if manifest.version != version:
                 raise BadRelease(f"its {MANIFEST} is for the version {manifest.version}")
         return Release(manifest, data)
 
-    async def signature(self, release: Release) -> bytes:
-        return await self._read(release.manifest.version, SIGNATURE, 0, MAX_MANIFEST_BYTES + 1)
+    async def signature(self, release: Release, timeouts: _Timeouts = _BRIEF) -> bytes:
+        return await self._read(release.manifest.version, SIGNATURE, 0, MAX_MANIFEST_BYTES + 1, timeouts)
 
-    async def chunk(self, release: Release, name: str, start: int) -> bytes:
-        """Return the next bytes of a file that the manifest names, but none beyond the size that it states."""
-        version, size = release.manifest.version, min(CHUNK_BYTES, release.manifest.files[name].size - start)
-        data = await self._read(version, name, start, size)
+    async def chunk(self, release: Release, name: str, start: int, limit: int = CHUNK_BYTES) -> bytes:
+        """Return at least one further byte of a file that the manifest names, but none beyond its stated size."""
+        version, size = release.manifest.version, min(limit, release.manifest.files[name].size - start)
+        data = await self._read(version, name, start, size, _PATIENT)
         with _refusing(version):
-            if len(data) != size:
+            if not data:
                 raise BadRelease(f"{name} is shorter than {MANIFEST} says")
         return data
 
     async def verify(self, version: str) -> Release:
         """Check that some key has signed a release, and that each of its files is complete."""
-        release = await self.release(version)
+        release = await self.release(version, _PATIENT)
         with _refusing(version):
             try:
-                signers(release.data, await self.signature(release))
+                signers(release.data, await self.signature(release, _PATIENT))
             except RemoteProtocolError as error:
                 if error.code != 404:
                     raise
                 advice = f"sign it with 'ssh-keygen -Y sign -n pico-release -f KEY {MANIFEST}'"
-                raise BadRelease(f"it has no {SIGNATURE}; {advice}") from None
+                raise BadRelease(f"{error.detail}; {advice}") from None
             for name, file in release.manifest.files.items():
-                digest = hashlib.sha256()
-                for start in range(0, file.size, CHUNK_BYTES):
-                    digest.update(await self.chunk(release, name, start))
+                digest, position = hashlib.sha256(), 0
+                while position < file.size:
+                    data = await self.chunk(release, name, position)
+                    digest.update(data)
+                    position += len(data)
                 if digest.hexdigest() != file.sha256:
                     raise BadRelease(f"{name} does not have the checksum in {MANIFEST}; copy it again")
         return release
 
-    async def _read(self, version: str, name: str, start: int, size: int) -> bytes:
+    async def _read(self, version: str, name: str, start: int, size: int, timeouts: _Timeouts) -> bytes:
         if not self.location:
             raise RemoteProtocolError(404, "no such release", "this node has no releases; set fleet.releases")
-        read = self._fetch if self.location.startswith("https://") else self._load
+        path, is_address = f"{self.location}/{version}/{name}", self.location.startswith("https://")
         try:
-            return await read(f"{self.location}/{version}/{name}", start, size)
+            return await (self._fetch(path, start, size, timeouts) if is_address else self._load(path, start, size))
         except FileNotFoundError:
             raise RemoteProtocolError(404, "no such release", f"fleet.releases has no {version}/{name}") from None
+        except _Forbidden:
+            detail = f"{version}/{name} is missing in fleet.releases, or its server denies access (status 403)"
+            raise RemoteProtocolError(404, "no such release", detail) from None
         except (OSError, PicoError, TimedOut) as error:
             reason = error.strerror if isinstance(error, OSError) else error if isinstance(error, PicoError) else ""
             detail = f"cannot read {version}/{name} in fleet.releases: {reason or 'it takes too long'}"
@@ -128,19 +159,58 @@ class ReleaseStore:
             return load()
         return await deferToThreadPool(cast(IReactorFromThreads, threads), threads.getThreadPool(), load)
 
-    async def _fetch(self, url: str, start: int, size: int) -> bytes:
-        headers = Headers({"Range": [f"bytes={start}-{start + size - 1}"], "Accept-Encoding": ["identity"]})
-        request = Deferred.fromCoroutine(self._client.request("GET", url, headers))
+    async def _fetch(self, url: str, start: int, size: int, timeouts: _Timeouts) -> bytes:
+        end = self._clock.seconds() + timeouts.retries
+        for delay in _DELAYS:
+            try:
+                return await self._fetch_once(url, start, size, timeouts.response)
+            except (PicoError, TimedOut):
+                if self._clock.seconds() + delay > end:
+                    raise
+            await deferLater(self._clock, delay)
+        return await self._fetch_once(url, start, size, timeouts.response)
+
+    async def _fetch_once(self, url: str, start: int, size: int, timeout: float) -> bytes:
+        fields = {
+            "User-Agent": [f"pico/{__version__}"],
+            "Range": [f"bytes={start}-{start + size - 1}"],
+            "Accept-Encoding": ["identity"],
+        }
+        if not start:  # A cache may remember that a file was missing, or have an earlier signature.
+            fields["Cache-Control"] = ["no-cache"]
+        request = Deferred.fromCoroutine(self._client.request("GET", url, Headers(fields)))
         try:
-            document = await request.addTimeout(_TIMEOUT, self._clock)
+            document = await request.addTimeout(timeout, self._clock)
         except PicoError as error:
             advice = "; the server must support range requests" * ("larger than" in str(error))
             raise PicoError(f"{error}{advice}") from None
-        if document.status == 404:
-            raise FileNotFoundError
-        if document.status not in (200, 206, 416):
-            raise PicoError(f"the server has responded with status {document.status}")
-        return {200: document.body[start:], 206: document.body, 416: b""}[document.status][:size]
+        return _content_of(document, start, is_gzip_file=url.endswith(".gz"))[:size]
+
+
+class _Forbidden(Exception):
+    """The server has responded with 403, as S3 does for a missing file unless the client may list the bucket."""
+
+
+def _content_of(document: Document, start: int, *, is_gzip_file: bool) -> bytes:
+    """Return the bytes from ``start`` on that the response to a range request has."""
+    status, body = document.status, document.body
+    if status in (403, 404, 410):
+        raise _Forbidden if status == 403 else FileNotFoundError
+    if status == 416:
+        return b""
+    if status not in (200, 206):
+        raise PicoError(f"the server has responded with status {status}")
+    sent = _CONTENT_RANGE.fullmatch(document.header("content-range")) if status == 206 else None
+    if sent is not None and (int(sent[1]), int(sent[2]) + 1) != (start, start + len(body)):
+        raise PicoError("the server has not sent the requested range")
+    # Some servers label a .gz file itself as gzip-encoded, and some compress although the request forbids it.
+    if "gzip" in document.header("content-encoding").lower() and not is_gzip_file:
+        decoder = zlib.decompressobj(16 + zlib.MAX_WBITS)
+        with suppress(zlib.error):
+            body = decoder.decompress(body, CHUNK_BYTES)
+        if not decoder.eof:
+            raise PicoError("the server compresses a part of the file; turn its compression off for releases")
+    return body if status == 206 else body[start:]
 
 
 @contextmanager
