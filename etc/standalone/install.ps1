@@ -6,7 +6,8 @@
 # Program Files, which a service needs. Other users install into their own folder.
 #
 # The line from "pico fleet invite" adds an invitation, the checksum of release.json, and the arguments for curl and for
-# the agent. The script then also joins the fleet, and starts the service.
+# the agent. The script then creates or repairs the installation for that fleet, in Program Files\pico-fleets, and starts
+# its service.
 param(
     [string]$Address, [string]$Directory, [switch]$KeepPath,
     [string]$Invitation, [string]$Checksum, [string[]]$Curl, [string[]]$Agent
@@ -27,10 +28,17 @@ function Save-Download($Name) {
     if ($response.BaseResponse.ResponseUri.Scheme -eq 'http') { throw "$Name was redirected to plain HTTP" }
 }
 
+# In a remote session, PowerShell 5.1 would otherwise stop at a program's first line on standard error.
+function Invoke-Program([scriptblock]$Call) {
+    $ErrorActionPreference = 'Continue'
+    $global:LASTEXITCODE = 1
+    & $Call
+}
+
 # Unlike PowerShell, curl can resume a download, and can trust a CA without installing it.
 function Save-FromNode($Name) {
     foreach ($attempt in 1..5) {
-        curl.exe @Curl --speed-time 120 --continue-at - --output (Join-Path $scratch $Name) "$Address/$Name"
+        Invoke-Program { curl.exe @Curl --speed-time 120 --continue-at - --output (Join-Path $scratch $Name) "$Address/$Name" }
         if ($LASTEXITCODE -eq 0) { return }
     }
     throw "cannot download $Address/$Name, so nothing was changed; paste the line again"
@@ -64,7 +72,7 @@ if ($Invitation) {
 }
 if (-not $Directory) {
     $parent = if (Test-Administrator) { $env:ProgramW6432 } else { Join-Path $env:LOCALAPPDATA 'Programs' }
-    $Directory = Join-Path $parent 'Pico'
+    $Directory = Join-Path $parent $(if ($Invitation) { 'pico-fleets' } else { 'Pico' })
 }
 $Directory = (New-Item -ItemType Directory -Force $Directory).FullName
 $scratch = (New-Item -ItemType Directory (Join-Path $Directory "download-$([guid]::NewGuid())")).FullName
@@ -88,6 +96,11 @@ try {
     Add-Type -AssemblyName System.IO.Compression.FileSystem
     [IO.Compression.ZipFile]::ExtractToDirectory((Join-Path $scratch $archive), $scratch)
 
+    if ($Invitation) {
+        $Directory = Invoke-Program { $Invitation | & (Join-Path $scratch 'pico/pico.exe') service prepare @Agent }
+        if ($LASTEXITCODE -ne 0) { throw 'nothing was installed; correct the problem above, and paste the line again' }
+    }
+
     $runtime = Get-ChildItem -LiteralPath (Join-Path $scratch 'pico') -Filter 'runtime-*'
     $installed = Join-Path $Directory $runtime.Name
     if (Test-Path -LiteralPath $installed) { Repair-Runtime $runtime.FullName $installed }
@@ -109,6 +122,12 @@ foreach ($old in Get-ChildItem -LiteralPath $Directory -Filter 'runtime-*' | Whe
     if (-not (Test-Path -LiteralPath $python)) { $old | Remove-Item -Recurse -Force }
 }
 
+if ($Invitation) {
+    # The program's last line says whether the agent is connected, and $LASTEXITCODE says the same to scripts.
+    Invoke-Program { & $program service activate $Directory }
+    return
+}
+
 if (-not $KeepPath) {
     # Going through the registry keeps variables such as %SystemRoot% in the other entries.
     $scope = if (Test-Administrator) { 'Machine' } else { 'User' }
@@ -120,10 +139,3 @@ if (-not $KeepPath) {
     }
 }
 "installed $program; open a new terminal to use it. Running agents use it after their next restart."
-
-if ($Invitation) {
-    $Invitation | & $program join -
-    if ($LASTEXITCODE -ne 0) { throw 'this machine has not joined the fleet; correct the problem above, and paste the line again' }
-    & $program service install agent managed @Agent
-    if ($LASTEXITCODE -ne 0) { throw 'the service was not installed; correct the problem above, and paste the line again' }
-}

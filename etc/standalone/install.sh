@@ -7,7 +7,8 @@
 # other users into ~/.local. A second argument names another directory.
 #
 # The line from "pico fleet invite" runs this script in a directory with the files "headers" and perhaps "ca.pem", and
-# with the invitation on standard input. The script then also joins the fleet, and starts the service:
+# with the invitation on standard input. The script then creates or repairs the installation for that fleet, in
+# /opt/pico-fleets or ~/.local/lib/pico-fleets, and starts its service:
 #
 #   sh install.sh --join ADDRESS CHECKSUM_OF_RELEASE_JSON [FLAGS_OF_THE_AGENT...]
 set -eu
@@ -26,16 +27,19 @@ download() {
     fi || fail "cannot download $address/$1 over HTTPS; check the address"
 }
 
-# Each attempt continues where the one before has ended. A busy node asks curl to wait.
+# Each attempt continues where the one before has ended. Before 7.67, curl does not wait for a busy node by itself.
 download_from_node() {
     if [ -f ca.pem ]; then set -- "$1" --cacert ca.pem; fi
-    name=$1
+    name=$1 failures=0 waits=0
     shift
-    for _ in 1 2 3 4 5; do
-        curl --fail --silent --show-error --globoff --retry 5 --speed-time 120 --continue-at - --header @headers "$@" \
-            --output "$scratch/$name" "$address/$name" && return
+    until status=$(curl --fail --silent --show-error --globoff --retry 5 --speed-time 120 --continue-at - \
+        --header @headers "$@" --write-out '%{http_code}' --output "$scratch/$name" "$address/$name"); do
+        if [ "$status" = 429 ] && [ $((waits = waits + 1)) -lt 40 ]; then
+            sleep 15
+        elif [ $((failures = failures + 1)) -ge 5 ]; then
+            fail "cannot download $address/$name, so nothing was changed; paste the line again"
+        fi
     done
-    fail "cannot download $address/$name, so nothing was changed; paste the line again"
 }
 
 checksum_of() { sha256sum <"$scratch/$1" | cut -c1-64; }
@@ -49,24 +53,18 @@ remove_unused_versions() {
     done
 }
 
-install_program() {
-    address=${1%/}
+# Downloads and unpacks the program from the address $1, into a scratch directory in $2.
+fetch_program() {
+    address=${1%/} parent=$2
     case $(uname -sm) in
         "Linux x86_64") archive=pico-linux-amd64.tar.gz ;;
         "Linux aarch64") archive=pico-linux-arm64.tar.gz ;;
         *) fail "there is no standalone program for $(uname -sm); install Pico with pip instead" ;;
     esac
-    [ -n "${2-default}" ] || fail "the second argument is empty; name a directory, or leave the argument out"
-    if [ "$(id -u)" = 0 ]; then prefix=${2:-/usr/local}; else prefix=${2:-$HOME/.local}; fi
-    umask 022
-    mkdir -p "$prefix/bin" "$prefix/lib/pico"
-    home=$(cd "$prefix/lib/pico" && pwd -P)
-    if [ -e "$prefix/bin/pico" ] && [ "$(readlink -f "$prefix/bin/pico")" != "$home/pico" ]; then
-        fail "$prefix/bin/pico belongs to another installation; remove that first"
-    fi
-    scratch=$(mktemp -d "$home/.download-XXXXXX")
-    trap 'rm -rf "$scratch"' EXIT
-    trap 'exit 1' HUP INT TERM
+    mkdir -p "$parent"
+    scratch=$(mktemp -d "$parent/.download-XXXXXX")
+    trap 'rm -rf "$scratch"; rmdir "$parent" 2>/dev/null || :' EXIT
+    trap 'exit 1' HUP INT PIPE TERM
 
     if [ -n "$pinned" ]; then
         download_from_node release.json
@@ -82,7 +80,10 @@ install_program() {
     tar -xzf "$scratch/$archive" -C "$scratch" --no-same-owner
     version=$("$scratch/pico/pico" --version) ||
         fail "the program does not start here, so nothing was changed; it needs glibc 2.28 or later"
+}
 
+# Moves the program into $home.
+place_program() {
     runtime=$(basename "$scratch"/pico/runtime-*)
     if [ -d "$home/$runtime" ] && ! diff -qr "$home/$runtime" "$scratch/pico/$runtime" >/dev/null 2>&1; then
         mv "$home/$runtime" "$scratch/damaged"
@@ -90,9 +91,22 @@ install_program() {
     [ -d "$home/$runtime" ] || mv "$scratch/pico/$runtime" "$home"
     sync "$home" --file-system 2>/dev/null || sync
     mv -f "$scratch/pico/python" "$scratch/pico/pico" "$home"
-    ln -sfn "$home/pico" "$prefix/bin/pico"
     remove_unused_versions
+}
 
+install_program() {
+    [ -n "${2-default}" ] || fail "the second argument is empty; name a directory, or leave the argument out"
+    if [ "$(id -u)" = 0 ]; then prefix=${2:-/usr/local}; else prefix=${2:-$HOME/.local}; fi
+    mkdir -p "$prefix/bin" "$prefix/lib/pico"
+    home=$(cd "$prefix/lib/pico" && pwd -P)
+    # The script that stands for the installations of fleets gives way, because this program manages them too.
+    if [ -e "$prefix/bin/pico" ] && [ "$(readlink -f "$prefix/bin/pico")" != "$home/pico" ] &&
+        ! grep -q '^for pico in .*_PICO_ANY_FLEET' "$prefix/bin/pico"; then
+        fail "$prefix/bin/pico belongs to another installation; remove that first"
+    fi
+    fetch_program "$1" "$home"
+    place_program
+    ln -sfn "$home/pico" "$prefix/bin/pico"
     echo "installed $version as $prefix/bin/pico; running agents use it after their next restart"
     case :$PATH: in
         *":$prefix/bin:"*) ;;
@@ -104,16 +118,21 @@ join_fleet() {
     [ $# -ge 2 ] && [ -n "$2" ] || fail "--join needs an address and a checksum; paste the whole line"
     invitation=$(cat)
     pinned=$2
-    install_program "$1"
+    # Files keep the SELinux label of the directory in which they were unpacked, and /tmp may be mounted with noexec.
+    if [ "$(id -u)" = 0 ]; then fetch_program "$1" /opt/pico-fleets; else fetch_program "$1" "$HOME/.local/lib/pico-fleets"; fi
     shift 2
     cd /
-    printf '%s\n' "$invitation" | "$prefix/bin/pico" join -
-    "$prefix/bin/pico" service install agent managed "$@"
+    chmod 755 "$scratch"  # The agent's account runs this copy to join.
+    home=$(printf '%s\n' "$invitation" | "$scratch/pico/pico" service prepare "$@")
+    mkdir -p "$home"
+    place_program
+    "$home/pico" service activate "$home"
 }
 
 # Nothing runs until the whole script has arrived.
 main() {
     pinned=
+    umask 022
     case ${1:-} in
         --join) shift && join_fleet "$@" ;;
         https://?*) install_program "$@" ;;

@@ -80,12 +80,13 @@ def make_agent(
     return agent
 
 
-def prepare_targets(agent: AgentService, written: Sequence[str]) -> Callable[[], None]:
+def prepare_targets(agent: AgentService, written: Sequence[str], *, always: bool = False) -> Callable[[], None]:
     """Return a function that makes these an agent's targets, before or after its start.
 
+    :param always: whether the agent follows its fleet's instructions even without targets.
     :raises ConfigError: the targets cannot be used.
     """
-    if not written and agent.managed is None:
+    if not (written or always) and agent.managed is None:
         return lambda: None
     from pico.agent.managed.limits import make_targets  # Most agents do not need it.
 

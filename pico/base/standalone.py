@@ -14,6 +14,9 @@ PACKAGES: Final = "pico-packages"
 #: The variable with the pipes to the launcher; see :mod:`pico.agent.update.contract`.
 PIPES: Final = "_PICO_LAUNCHER"
 
+#: The variable with the folder of the installation that an agent belongs to; see :mod:`pico.tools.service.fleets`.
+INSTALLATION: Final = "_PICO_INSTALLATION"
+
 _packages = Path(__file__).parents[2]
 
 #: The directory with this version's Python and packages; ``None`` if Pico was installed in another way.

@@ -1,7 +1,7 @@
 """Private files on Windows, where access control lists decide instead of permission bits.
 
 A private file can be used by the account that has created it, by administrators and by the system. Below
-:func:`service_directory`, it can also be used by the agent's service.
+:func:`service_directory`, it can also be used by the service whose directory that is.
 """
 
 from __future__ import annotations
@@ -23,20 +23,22 @@ import win32api  # noqa: E402
 import win32file  # noqa: E402
 import win32security  # noqa: E402
 
-#: The name of the agent's service.
+#: The name of the service of ``pico service install``. Each fleet's installation has a service of its own.
 SERVICE: Final = "pico-agent"
-
-#: The service runs as a virtual account, whose SID Windows derives from the service's name in this way.
-_DIGEST: Final = sha1(SERVICE.upper().encode("utf-16-le"), usedforsecurity=False).digest()
-SERVICE_SID: Final = "S-1-5-80-{}-{}-{}-{}-{}".format(*struct.unpack("<5I", _DIGEST))
 
 _SYSTEM: Final = "S-1-5-18"
 _ADMINISTRATORS: Final = "S-1-5-32-544"
 
 
-def service_directory() -> Path:
-    """Return the state directory of the agent's service."""
-    return Path(os.environ.get("PROGRAMDATA") or r"C:\ProgramData", "pico")
+def service_directory(service: str = SERVICE) -> Path:
+    """Return the state directory of a service."""
+    return Path(os.environ.get("PROGRAMDATA") or r"C:\ProgramData", "pico" if service == SERVICE else service)
+
+
+def _sid_of(service: str) -> str:
+    """Return the SID that Windows derives for the virtual account of a service."""
+    digest = sha1(service.upper().encode("utf-16-le"), usedforsecurity=False).digest()
+    return "S-1-5-80-{}-{}-{}-{}-{}".format(*struct.unpack("<5I", digest))
 
 
 @contextmanager
@@ -57,8 +59,10 @@ def _own_sid() -> str:
 
 def _attributes(path: Path, inheritance: str = "") -> Any:
     accounts = [_SYSTEM, _ADMINISTRATORS, _own_sid()]
-    if path.absolute().is_relative_to(service_directory()):
-        accounts.append(SERVICE_SID)
+    for above in (path.absolute(), *path.absolute().parents):
+        service = SERVICE if above == service_directory() else above.name
+        if service.startswith("pico-") and above == service_directory(service):
+            accounts.append(_sid_of(service))
     # "P" keeps the entries of the parent directory out.
     text = "D:P" + "".join(f"(A;{inheritance};FA;;;{account})" for account in dict.fromkeys(accounts))
     attributes = win32security.SECURITY_ATTRIBUTES()
@@ -90,12 +94,12 @@ def has_trusted_owner(path: Path) -> bool:
         return owner in (_SYSTEM, _ADMINISTRATORS, _own_sid())
 
 
-def let_service_read(path: Path) -> None:
-    """Allow the agent's service to read a file, or to list a directory and work in it."""
+def let_service_read(path: Path, service: str = SERVICE) -> None:
+    """Allow a service to read a file, or to list a directory and work in it."""
     kind, part = win32security.SE_FILE_OBJECT, win32security.DACL_SECURITY_INFORMATION
     with os_errors(path):
         entries = win32security.GetNamedSecurityInfo(str(path), kind, part).GetSecurityDescriptorDacl()
-        account = win32security.ConvertStringSidToSid(SERVICE_SID)
+        account = win32security.ConvertStringSidToSid(_sid_of(service))
         # Without a list, everyone has access.
         if entries is not None and all(entries.GetAce(index)[-1] != account for index in range(entries.GetAceCount())):
             rights = win32file.FILE_GENERIC_READ | 0x20  # FILE_TRAVERSE

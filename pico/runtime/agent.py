@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from contextlib import closing
 from typing import TYPE_CHECKING, NamedTuple
 
-from pico.base.standalone import PIPES, why_not_standalone
+from pico.base.standalone import INSTALLATION, PIPES, why_not_standalone
 from pico.config.addresses import without_secrets
 from pico.config.agent import AgentConfig
 from pico.config.directories import AGENT_FILE, configuration_directory
@@ -21,6 +21,9 @@ if TYPE_CHECKING:
 
     from pico.agent.endpoints.endpoint_set import ListenerSource
     from pico.runtime.agent_output import AgentLog, AgentProgress, JSONOutput, TextOutput
+
+#: Seconds for which the agent of an installation by the line drains when its service stops.
+_INSTALLED_GRACE = 2.0
 
 
 class OutputOptions(NamedTuple):
@@ -172,12 +175,19 @@ def run_agent(
         if program is None:
             clock.callLater(0, warn_if_down, config, tcp)
         _set_deadlines(config, clock, progress, agent.log, agent.loops.stop)
+
+        def on_stop() -> None:
+            # During an update, another process serves already. Otherwise, nothing serves until this process has ended.
+            if INSTALLATION in os.environ and not (launched is not None and launched.is_retired):
+                service.endpoints.grace = min(config.grace_period, _INSTALLED_GRACE)
+            agent.log.stopping(service.requests, service.connections, service.endpoints.grace)
+
         status = run_service(
             supervised,
             reactor,
             log,
             failed=agent.loops.found,
-            on_stop=lambda: agent.log.stopping(service.requests, service.connections),
+            on_stop=on_stop,
             until=launched.dismissed if launched is not None else None,
         )
     sys.exit(status)

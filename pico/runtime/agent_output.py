@@ -345,7 +345,7 @@ class AgentLog:
         _log.info("stopping after {ttl}, as ttl says", ttl=format_duration(self._config.ttl))
         signal.raise_signal(signal.SIGTERM)
 
-    def stopping(self, requests: int, connections: int = 0) -> None:
+    def stopping(self, requests: int, connections: int = 0, grace: float = 0.0) -> None:
         """Log that the agent is stopping, and how many open requests and connections it will finish first."""
         work = [
             f"{count} {what}{'s' if count > 1 else ''}"
@@ -353,7 +353,7 @@ class AgentLog:
             if count
         ]
         if work:
-            limit = f"waiting at most {format_duration(self._config.grace_period)}"
+            limit = f"waiting at most {format_duration(grace or self._config.grace_period)}"
             _log.info(
                 "finishing {work}; {hint}",
                 work=" and ".join(work),

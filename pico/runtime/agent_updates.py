@@ -177,6 +177,10 @@ class Launched(Service):
         self._updater = Updater(__version__, limits, briefing, check_in, tools)
         check_in.add(self._updater)
 
+    @property
+    def is_retired(self) -> bool:
+        return self._role == RETIRED
+
     def privilegedStartService(self) -> None:
         self._agent.privilegedStartService()
 

@@ -26,6 +26,7 @@ from pico.agent.events import AgentConnected, AgentEvent
 from pico.agent.local.loop_check import LoopCheck
 from pico.agent.options import DialOptions, Observers, Runtime
 from pico.agent.service import AgentService
+from pico.base.standalone import INSTALLATION
 from pico.base.state_files import STATUS_FILE, StateFile
 from pico.config.addresses import parse_service_of
 from pico.config.agent import AgentConfig, ListenerConfig
@@ -100,6 +101,9 @@ class ForegroundAgent:
             allow_empty=source is not None,
             wait_for_folders=wait_for_folders,
         )
+        self._is_installed = INSTALLATION in os.environ
+        if self._is_installed:
+            self._follow_administrator(Path(os.environ[INSTALLATION]))
         _keep_summary(self.service)
         if fleet is not None:
             fleet.on_change = self._follow_name
@@ -112,6 +116,16 @@ class ForegroundAgent:
             return self.progress.status
         own = f"{self.progress.status}; " if self.service.endpoints.current else ""
         return (own + self.service.managed.summary).encode()[:_MAX_STATUS].decode(errors="ignore")
+
+    def _follow_administrator(self, folder: Path) -> None:
+        from pico.agent.managed.owner import OwnerLink  # Most agents do not need it.
+
+        service, runtime = self.service, self._runtime
+        prepare_targets(service, self.config.targets, always=True)()
+        assert service.managed is not None and service.check_in is not None
+        state = Path(state_directory())
+        link = OwnerLink(folder, state, service.managed, service.check_in, runtime.clock, runtime.time_of_day)
+        link.on_removed = lambda: self.loops.stop(PicoError(f"the installation in {folder} has been removed"))
 
     def _named(self, config: AgentConfig, listeners: Sequence[ListenerConfig]) -> AgentConfig:
         if self._fleet is not None:
@@ -134,6 +148,7 @@ class ForegroundAgent:
         self, listeners: Sequence[ListenerConfig], *, hand_over: bool = True, targets: Sequence[str] | None = None
     ) -> ListenerChanges:
         new = self._named(self.config, listeners)
+        targets = None if self._is_installed else targets  # These have been applied already.
         use_targets = prepare_targets(self.service, targets) if targets is not None else lambda: None
         for each in new.listeners:
             if self._local:

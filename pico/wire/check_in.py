@@ -49,6 +49,19 @@ MAX_REPORT_BYTES: Final = 14_000
 #: The maximum number of an agent's targets.
 MAX_TARGETS: Final = 64
 
+#: The maximum number of an agent's timed targets. A report also has up to this many former ones.
+MAX_TIMED_TARGETS: Final = 8
+
+#: The reasons for which a timed target ends, each with its explanation.
+EXPIRED: Final = "expired"
+WITHDRAWN: Final = "withdrawn"
+CLOCK_CHANGED: Final = "clock"
+ENDINGS: Final = {
+    EXPIRED: "its time is over",
+    WITHDRAWN: "it was withdrawn or replaced",
+    CLOCK_CHANGED: "the machine's clock was set back, or cannot be verified",
+}
+
 #: The states of a service in a report. A service is *refused* if the agent's limits or listeners forbid it, and has
 #: *failed* if it is allowed but has no tunnel.
 APPLIED: Final = "applied"
@@ -210,6 +223,19 @@ class UpdateReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     problem: Text = ""
 
 
+class TimedTarget(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A target that the agent's owner has allowed for a limited time.
+
+    :ivar end: the planned end, in seconds since the epoch on the agent's clock.
+    :ivar ended: a key of :data:`ENDINGS`; empty while the target is allowed.
+    """
+
+    id: Annotated[str, msgspec.Meta(max_length=32)]
+    target: Text
+    end: Annotated[int, msgspec.Meta(ge=0, le=10**11)]
+    ended: Annotated[str, msgspec.Meta(max_length=32)] = ""
+
+
 class Report(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What an agent says about itself. The node writes it only when it has changed, so it has nothing that changes by
     itself, such as the time.
@@ -218,7 +244,9 @@ class Report(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     :ivar update: sent by every agent, whether or not it follows instructions.
     :ivar revision: the revision of the stored instructions, which is 0 before the first. It is ``None`` if this process
         does not follow instructions, and the node then ignores the fields below.
-    :ivar targets: the customer's limits, as the customer wrote them.
+    :ivar targets: the customer's limits, as the customer wrote them, including present timed targets.
+    :ivar takes_requests: whether the agent follows requests for services even while it has no targets, so that its
+        owner can approve them.
     :ivar diagnosis: the response to the latest request for a check.
     """
 
@@ -228,3 +256,5 @@ class Report(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     targets: Annotated[tuple[Text, ...], msgspec.Meta(max_length=MAX_TARGETS)] = ()
     services: Annotated[tuple[ServiceReport, ...], msgspec.Meta(max_length=MAX_SERVICES)] = ()
     diagnosis: Diagnosis | None = None
+    timed_targets: Annotated[tuple[TimedTarget, ...], msgspec.Meta(max_length=2 * MAX_TIMED_TARGETS)] = ()
+    takes_requests: bool = False

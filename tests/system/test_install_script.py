@@ -14,7 +14,7 @@ _SCRIPT = Path(__file__).parents[2] / "etc/standalone/install.sh"
 class InstallScriptTests(SystemTestCase):
     def test_nothing_is_downloaded_with_a_wget_that_may_accept_any_certificate(self):
         directory = self.testbed.directory
-        for name in ("uname", "id", "mkdir", "mktemp", "rm", "grep"):
+        for name in ("uname", "id", "mkdir", "mktemp", "rm", "rmdir", "grep"):
             (directory / name).symlink_to(shutil.which(name))
         # BusyBox answers --version with its usage.
         (directory / "wget").write_text(f'#!/bin/sh\necho "$@" >>{directory}/calls\necho BusyBox >&2\nexit 1\n')

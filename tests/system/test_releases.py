@@ -25,10 +25,13 @@ from tests.system.processes import PICO, ROOT
 #: Records its arguments and its standard input.
 PROGRAM = b"""#!/bin/sh
 if [ "$1" != --version ]; then printf '%s\\n' "$@" >>"$HOME/calls"; fi
-if [ "$1" = join ]; then cat >>"$HOME/calls"; fi
+if [ "$2" = prepare ]; then cat >>"$HOME/calls"; mkdir -p "$HOME/fleet"; echo "$HOME/fleet"; fi
 """
 
-_TOOLS = "sh cat curl cut diff grep gzip ln ls mkdir mktemp mv basename readlink rm sha256sum sync tar uname"
+_TOOLS = (
+    "sh base64 basename cat chmod curl cut diff grep gzip head ls mkdir mktemp mv rm rmdir sha256sum sync tail tar tr "
+    "uname"
+)
 
 
 def _archive() -> bytes:
@@ -81,8 +84,8 @@ class LineTestCase(SystemTestCase):
         key = (self.release.parent / "key.pub").read_text()
         flags = ["--target", "[fd00::]/8", "--target", "db:22,80", "--update-key"]
         made = json.loads(self.operate("invite", "plant", "--endpoint=*", *flags, key, "-o", "json").stdout)
-        service = ["service", "install", "agent", "managed", *flags, ReleaseKey.parse(key).format()]
-        return made, ["join", "-", made["invitation"], *service]
+        prepare = ["service", "prepare", *flags, ReleaseKey.parse(key).format(), made["invitation"]]
+        return made, [*prepare, "service", "activate", f"{self.home}/fleet"]
 
     def calls(self) -> list[str]:
         """Return what the program has recorded since the last call."""
@@ -106,14 +109,15 @@ class LineTests(LineTestCase):
         (tools / "id").write_text("#!/bin/sh\necho 1000\n")
         (tools / "id").chmod(0o755)
         made, expected = self.invite()
-        line, library = made["install"]["linux"], Path(self.home, ".local/lib/pico/runtime-1/library")
+        line, library = made["install"]["linux"], Path(self.home, "fleet/runtime-1/library")
         self.assertEqual((self.paste(line[:-20]).returncode, self.calls()), (2, []))
         self.assertEqual((self.paste(line).stderr, self.calls()), ("", expected))
 
         self.assertEqual(pico("join", made["invitation"], f"--connect.identity={self.home}/id.json").returncode, 0)
         library.write_bytes(b"damaged")
         # With sudo, nothing is downloaded or created before that command runs.
-        (tools / "sudo").write_text('#!/bin/sh\nls "$TMPDIR" >>"$HOME/calls"; echo sudo >>"$HOME/calls"; shift 2; "$@"')
+        record = 'ls "$TMPDIR" >>"$HOME/calls"; echo sudo >>"$HOME/calls"'
+        (tools / "sudo").write_text(f'#!/bin/sh\n[ "$1" = -H ] || exit 0; {record}; shift 2; "$@"')
         (tools / "sudo").chmod(0o755)
         (self.home / "tmp").mkdir()
         self.assertEqual(

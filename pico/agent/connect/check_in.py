@@ -32,6 +32,7 @@ from pico.agent.connect.identity import reason_of
 from pico.agent.connect.listener import Listener, Watcher
 from pico.agent.connect.token import FleetToken
 from pico.base.state_files import StateFile, json_file, try_lock
+from pico.config.addresses import parse_node_url
 from pico.wire.check_in import CHECK_IN, MAX_SERVICES_BYTES, Instructions, Report
 from pico.wire.fleet import Grant
 
@@ -51,6 +52,9 @@ _LOCK_INTERVAL: Final = 1.0
 
 #: The number of announced revisions that are remembered.
 _REMEMBERED: Final = 16
+
+#: Stands in for the reason why an agent is not connected, until an attempt has failed.
+STILL_TRYING: Final = "still trying"
 
 _NO_INSTRUCTIONS: Final = Instructions(revision=0)
 
@@ -123,11 +127,25 @@ class CheckIn(Service):
         self._due = inf
         self._not_before = -inf
         self._control: Listener | None = None
+        self._control_log = _ControlLog()
         self._control_timer: IDelayedCall | None = None
 
     @property
     def instructions(self) -> Instructions:
         return self._stored.instructions
+
+    @property
+    def is_connected(self) -> bool:
+        return any(each.tunnels for each in self.token.listeners)
+
+    @property
+    def connection(self) -> str:
+        """Says whether the agent is connected to its fleet, or why not."""
+        member = self.token.member
+        node = parse_node_url(member.connect.url[0]).authority.decode()
+        if self.is_connected:
+            return f"connected to {node} as {member.identity.full_name}"
+        return f"not connected to {node}: {self._control_log.problem or STILL_TRYING}"
 
     def node_time(self) -> float:
         """Return the time on the nodes' clocks, in seconds since the epoch."""
@@ -330,9 +348,10 @@ class CheckIn(Service):
     def _check_control(self) -> None:
         others = [each for each in self.token.listeners if each is not self._control]
         if any(CHECK_IN in tunnel.capabilities for each in others for tunnel in each.tunnels):
+            self._control_log.problem = ""
             self._stop_control()
         elif self._control is None and not any(each.is_connecting for each in others):
-            self._control = self._make_control(_ControlLog())
+            self._control = self._make_control(self._control_log)
             self._control.start()
 
     def _stop_control(self) -> Deferred[None]:
@@ -344,16 +363,16 @@ class _ControlLog:
     """Logs the state of a control tunnel."""
 
     def __init__(self) -> None:
-        self._problem = ""
+        self.problem = ""
 
     def connected(self, endpoint: str, tunnel: Tunnel) -> None:
-        self._problem = ""
+        self.problem = ""
         _log.info("connected to {url}; waiting for the fleet's instructions", url=tunnel.url)
 
     def refused(self, endpoint: str, reason: str) -> None:
         self.lost(endpoint, reason, 0.0)
 
     def lost(self, endpoint: str, reason: str, retry_in: float) -> None:
-        if reason != self._problem:
-            self._problem = reason
+        if reason != self.problem:
+            self.problem = reason
             _log.warn("no connection for the fleet's instructions: {reason}", reason=reason)

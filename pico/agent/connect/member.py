@@ -408,6 +408,8 @@ def shortened(report: Report) -> Report:
             report = replace(report, services=services)
         elif report.targets:
             report = replace(report, targets=report.targets[:-1])
+        elif report.timed_targets:
+            report = replace(report, timed_targets=report.timed_targets[1:])
         else:
             break
     return report

@@ -197,7 +197,7 @@ class EndpointSet:
         self.on_change: Callable[[Sequence[Endpoint]], None] = lambda current: None
         self._clock = deadlines.clock
         self._deadlines = deadlines
-        self._grace = grace
+        self.grace = grace
         self._make = make
         #: The retired endpoints, the oldest first, and when the handover of each ends at the latest.
         self._retired: dict[Endpoint, float] = {}
@@ -234,7 +234,7 @@ class EndpointSet:
             for endpoint in endpoints:
                 endpoint.close()
 
-        return gatherResults([each.drain(self._grace) for each in endpoints], consumeErrors=True).addBoth(close)
+        return gatherResults([each.drain(self.grace) for each in endpoints], consumeErrors=True).addBoth(close)
 
     def use(self, listeners: Sequence[ListenerConfig], *, hand_over: bool = True) -> ListenerChanges:
         """Serve these listeners from now on. Listeners that are unchanged keep their tunnels and connections.
@@ -306,13 +306,13 @@ class EndpointSet:
                 for gate in filter(None, (each.gate for each in successors)):
                     endpoint.server.abort_denied(gate)
             if not successors or newer[name] > MAX_RETIRED:
-                self._drain(endpoint, self._grace)
+                self._drain(endpoint, self.grace)
             elif (
                 not same_rules
                 or any(each.status.tunnels for each in same_rules)
                 or self._clock.seconds() >= handover_end
             ):
-                self._drain(endpoint, max(RETIRED_TIMEOUT, self._grace))
+                self._drain(endpoint, max(RETIRED_TIMEOUT, self.grace))
         if self._retired:
             self._timer = self._timer or self._deadlines.watch(self._check_retired)
             self._timer.set(CHECK_INTERVAL)
@@ -324,7 +324,7 @@ class EndpointSet:
 
     def _drained(self, endpoint: Endpoint) -> None:
         if self._draining.pop(endpoint, None) is not None:
-            del self._retired[endpoint]
+            self._retired.pop(endpoint, None)
             endpoint.close()
 
 

@@ -23,6 +23,9 @@ _MAX_TARGETS_LENGTH: Final = 3000
 #: The number of dialled addresses that are remembered for each service.
 _MAX_DIALLED: Final = 256
 
+#: The beginning of the refusal of an address that the customer could allow. The address follows.
+OUTSIDE: Final = "does not allow "
+
 
 class NotAllowed(OSError):
     """The agent refuses an instruction or an address. The message continues a sentence that begins with its name."""
@@ -121,7 +124,7 @@ class Guard:
         )
 
     def _refusal(self) -> NotAllowed:
-        return NotAllowed(f"does not allow {Address(self._service.host, self._service.port)}")
+        return NotAllowed(f"{OUTSIDE}{Address(self._service.host, self._service.port)}")
 
 
 def _is_this_machine(text: str) -> bool:

@@ -54,6 +54,11 @@ class _Entry:
     def text(self) -> str:
         return f"{shown(self.service.endpoint)} -> {shown(without_secrets(self.service.address))}"
 
+    @property
+    def outcome(self) -> str:
+        asked = f", asked by {shown(self.service.by)}" if self.state == REFUSED and self.service.by else ""
+        return (self.state or "connecting") + asked
+
 
 class ManagedServices:
     """The :class:`~pico.agent.connect.check_in.InstructionHandler` for services.
@@ -84,18 +89,20 @@ class ManagedServices:
 
     @property
     def summary(self) -> str:
-        """The targets and the present services, as one line for the customer."""
-        services = [f"{each.text} ({each.state or 'connecting'})" for each in self._entries]
+        """The connection, the targets and the present services, as one line for the customer."""
+        services = [f"{each.text} ({each.outcome})" for each in self._entries]
         listed = ", ".join(services) or "none"
         if not self._check_in.is_following:
             listed = "this process does not follow the fleet's instructions"
-        return f"targets: {', '.join(self._limits.targets.written) or 'none'}; managed services: {listed}"
+        targets = ", ".join(self._limits.targets.written) or "none"
+        return f"{self._check_in.connection}; targets: {targets}; managed services: {listed}"
 
     def use_targets(self, targets: Targets) -> None:
         """Close the connections that new targets do not cover, and open the services that they now permit."""
         if targets.written != self._limits.targets.written:
+            is_narrower = not {*self._limits.targets.written} <= {*targets.written}
             self._limits.targets = targets
-            for entry in self._entries:
+            for entry in self._entries if is_narrower else ():
                 if entry.guard is not None and not entry.guard.still_holds():
                     self._close(entry)
             self.reconcile()

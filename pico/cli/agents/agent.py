@@ -15,6 +15,7 @@ import click
 import msgspec
 
 from pico.base.names import OWN_NAME
+from pico.base.standalone import INSTALLATION
 from pico.cli.agents.access import access_flags, rules_in
 from pico.cli.agents.output import output_flags, output_options
 from pico.cli.command import Decorated, argument, option
@@ -519,7 +520,7 @@ def managed(**values: object) -> None:
     """
     flags = {**_outer_flags(), **settings_in(values)}
     loaded = load_config(AgentConfig, flags)
-    if not loaded.config.targets:
+    if not (loaded.config.targets or INSTALLATION in os.environ):
         raise click.UsageError(
             "name what the operator may reach, as in: pico agent managed --target localhost --target 10.0.5.0/24:5432"
         )
@@ -535,7 +536,7 @@ def _reloader(flags: Mapping[str, str], names: Sequence[str], config: AgentConfi
     """Return a factory for the Twisted service that reloads the agent's listeners on ``pico reload --agent``; ``None``
     if the agent has neither listeners nor targets, or no configuration file.
     """
-    if not (config.listeners or config.targets) or not names_file(flags):
+    if not (config.listeners or config.targets or INSTALLATION in os.environ) or not names_file(flags):
         return None
 
     def make(use: UseListeners, reactor: IReactorTCP) -> Service:

@@ -198,7 +198,10 @@ def invite(
     within = f"{days} days" if days > 1 and not rest else format_duration(expires)
     click.echo(f"On {where}, run this within {within}:\n  pico join {printable(made.invitation)}\n")
     if (lines := made.install) is not None:
-        for shell, line in (("a Linux shell", lines.linux), ("an administrator's PowerShell", lines.windows)):
+        for shell, line in (
+            ("bash, zsh or sh on Linux", lines.linux),
+            ("an administrator's PowerShell", lines.windows),
+        ):
             if line:
                 click.echo(printable(f"Or, to install Pico {lines.release} as a service, paste this into {shell}:"))
                 click.echo(f"  {printable(line)}\n")

@@ -124,7 +124,8 @@ def show(agent: str, tenant: str, url: AdminURL, output: str) -> None:
         "joined": format_time(found.joined) if found.joined else "",
         "may serve": ", ".join(found.endpoints) + ", also on public ports" * found.ports,
         "private": "yes, so only clients with a token reach its endpoints" * found.private,
-        "targets": ", ".join(found.targets) or "none, so it cannot be managed" * (found.since is not None),
+        "targets": ", ".join(found.targets)
+        or ("none" if found.managed else "none, so it cannot be managed" * (found.since is not None)),
         "labels": ", ".join(f"{name}={value}" for name, value in found.labels.items()),
         "id": found.id,
     }

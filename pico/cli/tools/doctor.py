@@ -8,6 +8,7 @@ import shutil
 import sys
 from collections.abc import Iterator, Sequence
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING
 
 import click
@@ -52,8 +53,8 @@ def doctor(timeout: str | None, output: str | None, show_all: bool, **values: ob
     """Diagnose problems with a node or agent, and suggest solutions. If there are no problems, print one line.
 
     Unless you add "server" or "agent", the command infers from the configuration file, the environment variables or an
-    identity from pico join whether to check a node or an agent. Running programs are not disturbed. The exit status is
-    1 if something will not work.
+    identity from pico join whether to check a node or an agent. Without any settings, it examines the agents that are
+    installed as services. Running programs are not disturbed. The exit status is 1 if something will not work.
 
     \b
     Examples:
@@ -64,6 +65,9 @@ def doctor(timeout: str | None, output: str | None, show_all: bool, **values: ob
     flags = settings_in(values)
     ctx.obj = flags, timeout, output, show_all
     if ctx.invoked_subcommand is None:
+        has_settings = flags or any(name.startswith("PICO_") for name in os.environ)
+        if not has_settings and (installed := _installed_findings(timeout or _TIMEOUT)) is not None:
+            _run("agent", {}, None, None, False, installed)
         from pico.agent.connect.settings import identity_path
         from pico.runtime.sources import gather
 
@@ -95,18 +99,52 @@ def server(timeout: str | None = None, output: str | None = None, show_all: bool
 @_timeout
 @_output
 @_all
-def agent(timeout: str | None = None, output: str | None = None, show_all: bool = False, **values: object) -> None:
+@option("--installed", is_flag=True, hidden=True, help="The settings are those of a service.")
+def agent(
+    timeout: str | None = None,
+    output: str | None = None,
+    show_all: bool = False,
+    installed: bool = False,
+    **values: object,
+) -> None:
     """Check whether an agent with these settings can reach its node and its services.
 
     \b
     Example:
       pico doctor agent --endpoints my-endpoint/localhost:4000
     """
-    _run("agent", settings_in(values), timeout, output, show_all)
+    _run("agent", settings_in(values), timeout, output, show_all, is_installed=installed)
 
 
-def _run(kind: str, flags: dict[str, str], timeout: str | None, output: str | None, show_all: bool) -> None:
-    """Run the diagnostic checks of ``pico doctor`` for a node or an agent, print their results, and exit."""
+def _installed_findings(timeout: str) -> Iterator[Finding] | None:
+    """Return the findings about the agents that are installed as services; ``None`` if there is no such agent."""
+    from pico.cli.tools.service_fleet import installations_meant
+    from pico.tools.doctor.installed import check_installation, check_service, find_services
+    from pico.tools.service.fleets import describe_unit, own_installation
+    from pico.tools.service.systemd import has_systemd
+
+    services = find_services() if has_systemd() and own_installation() is None else []
+    checks = [
+        *(check_installation(each, describe_unit(each), timeout) for each in installations_meant()),
+        *(check_service(service, manager, timeout) for service, manager in services),
+    ]
+    return chain(*checks) if checks else None
+
+
+def _run(
+    kind: str,
+    flags: dict[str, str],
+    timeout: str | None,
+    output: str | None,
+    show_all: bool,
+    given: Iterator[Finding] | None = None,
+    *,
+    is_installed: bool = False,
+) -> None:
+    """Run the diagnostic checks of ``pico doctor`` for a node or an agent, print their results, and exit.
+
+    :param given: the findings about installed agents, which replace these checks.
+    """
     from pico.tools.doctor.finding import Level, as_data, format_finding, summarize
 
     outer, outer_timeout, outer_output, outer_all = click.get_current_context().obj
@@ -121,10 +159,11 @@ def _run(kind: str, flags: dict[str, str], timeout: str | None, output: str | No
     width = shutil.get_terminal_size().columns if sys.stdout.isatty() else 0
     color = use_color_on(sys.stdout)
     findings = []
-    for finding in _findings(kind, flags, limit):
+    for finding in given or _findings(kind, flags, limit, is_installed):
         findings.append(finding)
         _show_progress("")
-        if not as_json and (show_all or outer_all or finding.level is not Level.OK):
+        is_news = finding.level is not Level.OK or (given is not None and finding.subject.startswith("pico-"))
+        if not as_json and (show_all or outer_all or is_news):
             click.echo(format_finding(finding, width=width, color=color), color=color)
     if as_json:
         path = FILE_LEAVES[0]
@@ -135,7 +174,7 @@ def _run(kind: str, flags: dict[str, str], timeout: str | None, output: str | No
     sys.exit(1 if any(finding.level is Level.FAIL for finding in findings) else 0)
 
 
-def _findings(kind: str, flags: dict[str, str], limit: float) -> Iterator[Finding]:
+def _findings(kind: str, flags: dict[str, str], limit: float, is_installed: bool) -> Iterator[Finding]:
     from pico.runtime.sources import check_parts, gather
     from pico.tools.doctor.checks import checks_of_agent, checks_of_server, node_was_reached
     from pico.tools.doctor.finding import Check, fail, ok, run_checks, warn
@@ -154,7 +193,7 @@ def _findings(kind: str, flags: dict[str, str], limit: float) -> Iterator[Findin
         else:
             loaded = sources.load(AgentConfig)
             warnings = loaded.warnings
-            first, second = checks_of_agent(loaded.config, limit)
+            first, second = checks_of_agent(loaded.config, limit, is_installed=is_installed)
             first = [Check("unit", partial(check_unit, AGENT, sources.path, loaded)), *first]
     except ConfigError as error:
         faults = map(str, error.faults) if isinstance(error, InvalidConfig) else str(error).splitlines()

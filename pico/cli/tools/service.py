@@ -4,28 +4,39 @@ from __future__ import annotations
 
 import json
 import os
+import re
+import shlex
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
 from pico.base.standalone import RUNTIME
 from pico.cli.command import Command, Group, argument, option, output_flag
 from pico.cli.options import FILE_FLAGS, warn
+from pico.cli.tools import service_fleet
+from pico.config.addresses import without_secrets
 from pico.config.agent import AgentConfig
 from pico.config.directories import AGENT_FILE, configuration_directory, state_directory
 from pico.config.keys import FILE_LEAVES, FORWARD, PROFILE
 from pico.errors import PicoError
-from pico.tools.service.systemd import Manager, is_root, require_systemd
-from pico.tools.service.units import UNIT_NAMES
+from pico.runtime.terminal import printable
+from pico.tools.service.systemd import Manager, has_systemd, is_root, require_systemd
+from pico.tools.service.units import UNIT_NAMES, InstalledService, ServiceCommand
+
+if TYPE_CHECKING:
+    from pico.tools.service.fleets import FleetInstallation
+    from pico.tools.service.install import InvokingUser
 
 _which = argument(
     "program",
     metavar="[agent|server]",
     required=False,
     type=click.Choice(list(UNIT_NAMES)),
-    explanation="The service to use, if both are installed.",
+    explanation="The service from pico service install to use, if there are several services.",
 )
 
 
@@ -39,6 +50,16 @@ def service() -> None:
     """
 
 
+for _command in (
+    service_fleet.allow,
+    service_fleet.disallow,
+    service_fleet.run,
+    service_fleet.prepare,
+    service_fleet.activate,
+):
+    service.add_command(_command)
+
+
 @service.command("install", cls=Command, context_settings={"allow_interspersed_args": False})
 @argument(
     "arguments",
@@ -48,11 +69,15 @@ def service() -> None:
     explanation=f"The command to run, as typed after pico. [default: the agent with your {AGENT_FILE}]",
 )
 @option(*FILE_FLAGS, "file", metavar="FILE", default="", help="Run the agent or the node that this file configures.")
-def install(arguments: Sequence[str], file: str) -> None:
+@option(
+    "--user", metavar="NAME", default="", help="Account of a system service. [default: its present account, or you]"
+)
+def install(arguments: Sequence[str], file: str, user: str) -> None:
     """Install and start a service that runs as you, with your identity from pico join, saved login and state.
 
     With sudo, this installs a system service, and otherwise a user service. On Windows, run it as an
     administrator; the service gets an account of its own there. Run the command again to change the service.
+    It keeps its account and its proxy variables, unless you name others.
 
     \b
     Examples:
@@ -63,20 +88,25 @@ def install(arguments: Sequence[str], file: str) -> None:
     if arguments and (file or arguments[0] not in UNIT_NAMES):
         raise click.UsageError("write either -c FILE, or a command that begins with agent or server")
     from pico.cli.tools.service_command import examine
-    from pico.tools.service.install import InvokingUser, make_plan, start_at_boot, warnings_about
     from pico.tools.service.install import install as install_service
+    from pico.tools.service.install import make_plan, start_at_boot, warnings_about
 
+    if user and not is_root():
+        raise click.UsageError("--user is for a system service of systemd; run this command with sudo")
     if sys.platform == "win32":
         _install_on_windows(arguments, file)
         return
-    caller, manager = InvokingUser.find(os.environ), Manager(is_system=is_root())
+    manager = Manager(is_system=is_root())
     if not arguments or list(arguments) == ["agent"]:
         require_systemd()
-        arguments = _arguments_for(file or os.path.join(caller.configuration_directory(os.environ), AGENT_FILE))
-    command = examine(arguments, click.get_current_context().find_root(), caller.environment(os.environ))
+        caller, own, _ = _account_for("agent", user, manager)
+        arguments = _arguments_for(file or os.path.join(caller.configuration_directory(own), AGENT_FILE))
+    caller, own, former = _account_for(arguments[0], user, manager)
+    command = examine(arguments, click.get_current_context().find_root(), caller.environment(own))
     require_systemd()
     _refuse_variables()
-    plan = make_plan(command, caller, manager)
+    _refuse_losses(former, command, caller.environment(own))
+    plan = make_plan(command, caller, manager, own)
     text = install_service(plan, manager)
     click.echo(f"wrote {manager.directory / plan.unit}:\n")
     click.echo("".join(f"  {line}".rstrip() + "\n" for line in text.splitlines()))
@@ -86,8 +116,44 @@ def install(arguments: Sequence[str], file: str) -> None:
         warn(start_at_boot(caller))
 
 
+def _account_for(
+    program: str, user: str, manager: Manager
+) -> tuple[InvokingUser, Mapping[str, str], InstalledService | None]:
+    """Return the account of a service, the variables from which it inherits, and the service that it replaces."""
+    from pico.tools.service.install import NETWORK, InvokingUser, network_variables, read_service
+
+    caller, former = InvokingUser.find(os.environ), read_service(UNIT_NAMES[program], manager)
+    own: Mapping[str, str] = os.environ
+    if (name := user or (former.user if former else "")) not in ("", caller.name):
+        # The caller's variables would lead to the caller's files.
+        caller, own = InvokingUser.named(name), former.environment if former and former.user == name else {}
+    others = {name: value for name, value in own.items() if name not in NETWORK}
+    return caller, {**others, **network_variables(os.environ, former.environment if former else {})}, former
+
+
+def _refuse_losses(former: InstalledService | None, command: ServiceCommand, environment: Mapping[str, str]) -> None:
+    """Refuse a command that would silently take an agent's update keys or its proxy setting away."""
+    from pico.cli.tools.service_command import examine
+
+    if former is None:
+        return
+    try:
+        before = examine(former.arguments, click.get_current_context().find_root(), environment)
+    except (click.ClickException, PicoError, ValueError):
+        return  # That service cannot start any more.
+    for had, has, what, setting, flag in (
+        (before.updates, command.updates, "update keys", "update_key", "--update-key"),
+        (before.has_proxy, command.has_proxy, "proxy", "connect.proxy_url", "--connect.proxy-url"),
+    ):
+        if had and not has and setting not in command.flags:
+            raise PicoError(
+                f"the service would lose its {what}, so nothing was changed; set {setting} again, or add {flag}= to "
+                f"remove that setting. The service runs: pico {shlex.join(map(without_secrets, former.arguments))}"
+            )
+
+
 if sys.platform == "win32":
-    from pico.base.windows_files import service_directory
+    from pico.base.windows_files import SERVICE, service_directory
     from pico.tools.service import windows
     from pico.tools.service.windows_host import serve
 
@@ -98,7 +164,9 @@ if sys.platform == "win32":
             default = os.path.join(configuration_directory(os.environ, os.path.exists), AGENT_FILE)
             arguments = _arguments_for(file or default)
         _refuse_variables()
-        windows.install(examine(arguments, click.get_current_context().find_root(), os.environ))
+        command = examine(arguments, click.get_current_context().find_root(), os.environ)
+        _refuse_losses(windows.read_service(), command, os.environ)
+        windows.install(command)
         click.echo(f"the service runs as {windows.ACCOUNT}; see 'pico service status' and 'pico service logs'")
 
     @service.command("host", cls=Command, hidden=True)
@@ -150,6 +218,14 @@ def _only_one(program: str | None) -> tuple[str, Manager]:
     return found[0]
 
 
+def _unit_of(installation: FleetInstallation) -> tuple[str, Manager]:
+    if not has_systemd():
+        raise PicoError(
+            f"this machine has no systemd; use the supervisor that runs: {installation.command} service run"
+        )
+    return installation.unit, installation.manager
+
+
 def _one_to_change(program: str | None) -> tuple[str, Manager]:
     unit, manager = _only_one(program)
     if manager.is_system and not is_root():
@@ -163,20 +239,46 @@ def _one_to_change(program: str | None) -> tuple[str, Manager]:
 def status(program: str | None, output: str) -> None:
     """Show whether the installed services run. The exit status is 1 if a service is not running.
 
+    For an agent that the line from pico fleet invite has installed, the command also shows what is allowed, what is
+    open, and which requests wait for you. The exit status is then also 1 if the agent is not connected.
+
     \b
     Example:
       pico service status
     """
+    import msgspec
+
+    from pico.tools.service.fleets import describe_unit, own_installation
+
+    installations = [] if program else service_fleet.installations_meant()
+    others: Sequence[Mapping[str, object]] = []
+    if not installations:
+        others = _describe(program)
+    elif own_installation() is None:
+        with suppress(PicoError):  # There is no other service.
+            others = _describe(None)
+    records, lines = [*others], [*map(_one_line, others)]
+    for each in installations:
+        record = describe_unit(each)
+        told = each.status() if record["state"] == "active" else None
+        # Without root's rights, there is only the line that the agent has given to systemd.
+        connected = record["state"] == "active" and bool(re.search("(?<!not )connected to", str(record["status"])))
+        records.append({**record, "connected": connected, **(msgspec.to_builtins(told) if told else {})})
+        own = [*service_fleet.status_lines(told)] if told else [_one_line(record)]
+        is_alone = len(installations) + len(others) == 1
+        lines += own if is_alone else [f"{each.command}:", *(f"  {line}" for line in own)]
+    click.echo(json.dumps(records, indent=2) if output == "json" else "\n".join(lines))
+    sys.exit(0 if all(each["state"] == "active" and each.get("connected", True) for each in records) else 1)
+
+
+def _describe(program: str | None) -> Sequence[Mapping[str, object]]:
     if sys.platform == "win32":
-        records = [windows.describe()]
-    else:
-        records = [manager.describe(unit) for unit, manager in _installed(program)]
-    if output == "json":
-        click.echo(json.dumps(records, indent=2))
-    else:
-        for each in records:
-            click.echo(f"{each['unit']}: {each['state']}{': ' if each['status'] else ''}{each['status']}")
-    sys.exit(0 if all(each["state"] == "active" for each in records) else 1)
+        return [windows.describe()]
+    return [manager.describe(unit) for unit, manager in _installed(program)]
+
+
+def _one_line(record: Mapping[str, object]) -> str:
+    return printable(f"{record['unit']}: {record['state']}{': ' if record['status'] else ''}{record['status']}")
 
 
 @service.command("logs", cls=Command)
@@ -190,11 +292,12 @@ def logs(program: str | None, follow: bool, lines: int) -> None:
     Example:
       pico service logs --follow
     """
+    chosen = None if program else service_fleet.choose("logs")
     if sys.platform == "win32":
-        for text in windows.read_log(lines, follow=follow):
+        for text in windows.read_log(lines, chosen.service if chosen else SERVICE, follow=follow):
             click.echo(text, nl=False)
         return
-    unit, manager = _only_one(program)
+    unit, manager = _unit_of(chosen) if chosen else _only_one(program)
     command = [*manager.journal(unit), f"--lines={lines}", *(["--follow"] if follow else [])]
     try:
         os.execvp(command[0], command)
@@ -205,17 +308,20 @@ def logs(program: str | None, follow: bool, lines: int) -> None:
 @service.command("restart", cls=Command)
 @_which
 def restart(program: str | None) -> None:
-    """Restart a service, to apply the changes that pico reload cannot apply. Requests in progress can finish.
+    """Restart a service, to apply the changes that pico reload cannot apply.
+
+    Requests in progress can finish, but an agent that was installed with one line waits only two seconds for them.
 
     \b
     Example:
       pico service restart
     """
+    chosen = None if program else service_fleet.choose("restart")
     if sys.platform == "win32":
-        windows.restart()
+        windows.restart(chosen.service if chosen else SERVICE)
         click.echo("restarted the service")
         return
-    unit, manager = _one_to_change(program)
+    unit, manager = _unit_of(chosen) if chosen else _one_to_change(program)
     try:
         manager.run("restart", unit)
     except PicoError as error:
@@ -226,12 +332,23 @@ def restart(program: str | None) -> None:
 @service.command("uninstall", cls=Command)
 @_which
 def uninstall(program: str | None) -> None:
-    """Stop a service and remove it. The configuration, the saved login and the state stay.
+    """Stop a service and remove it. An agent's connections end within seconds.
+
+    After pico service install, the configuration, the saved login and the state stay. An agent that the line from pico
+    fleet invite has installed is removed completely, with its program, identity, limits and account.
 
     \b
     Example:
       pico service uninstall
     """
+    if not program and (chosen := service_fleet.choose("uninstall")) is not None:
+        from pico.tools.service.setup import remove
+
+        remove(chosen, lambda text: warn([text]))
+        click.echo(
+            f"removed {chosen.service} with its identity and its limits; to install it again, ask for a new line"
+        )
+        return
     if sys.platform == "win32":
         windows.uninstall()
         click.echo("removed the service; the configuration and the state are kept")

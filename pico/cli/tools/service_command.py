@@ -117,7 +117,9 @@ def examine(arguments: Sequence[str], root: click.Context, environment: Mapping[
         reloads=parsed.name == "server" or (bool(file) and parsed.name in ("agent", "managed", "start")),
         ends_itself=bool(config and (config.ttl or config.start_timeout)),
         uses_docker=parsed.name == "docker",
-        updates=bool(config and config.update_key),
+        updates=bool(config.update_key if config else flags.get("update_key")),
+        has_proxy=bool(config and config.connect.proxy_url),
+        flags=flags,
         identity=config.connect.identity if config else "",
     )
 
@@ -188,7 +190,7 @@ def _refuse_secrets(parsed: _Parsed, arguments: Sequence[str]) -> None:
     own = arguments[: arguments.index("--")] if parsed.name == "mcp" and "--" in arguments else arguments
     for word in own:
         flag, _, value = word.partition("=") if word.startswith("--") else ("", "", word)
-        if flag in problems:
+        if flag in problems and word != "--connect.proxy-url=":
             raise click.UsageError(f"{flag}: a service cannot keep this secret in its command; {problems[flag]}")
         if "://" in value and without_secrets(value) != value:
             raise click.UsageError(f"{without_secrets(value)}: a service cannot keep this URL's secret; {_IN_FILE}")

@@ -105,10 +105,14 @@ def checks_of_server(config: ServerConfig, limit: float) -> Sequence[Check]:
     ]
 
 
-def checks_of_agent(config: AgentConfig, limit: float) -> tuple[Sequence[Check], Sequence[Check]]:
+def checks_of_agent(
+    config: AgentConfig, limit: float, *, is_installed: bool = False
+) -> tuple[Sequence[Check], Sequence[Check]]:
     """Return the checks for an agent.
 
     :param limit: timeout for each check, in seconds.
+    :param is_installed: whether a service runs with these settings. A renewal would replace what that service has
+        reported about its version.
     :return: the checks to run first, and the checks to run afterwards only if a node was reached.
     :raises pico.errors.ConfigError: the node's URL, the token or the tenant is invalid.
     """
@@ -125,13 +129,13 @@ def checks_of_agent(config: AgentConfig, limit: float) -> tuple[Sequence[Check],
     own_certificate = [CertificateFile("connect.tls.cert", cert, named=False)] if cert else []
     first = [
         *(Check("node", partial(check_node, node, step)) for node in nodes),
-        *([Check("identity", identity.check_renewal)] if identity is not None else []),
+        *([Check("identity", identity.check_renewal)] if identity is not None and not is_installed else []),
         *(
             Check(f"service of {each.endpoint_id}", partial(check_service, each, step))
             for listener in config.listeners
             for each in listener.services
         ),
-        *([] if config.listeners or config.targets else [Check("listeners", lambda: [nothing])]),
+        *([] if config.listeners or config.targets or is_installed else [Check("listeners", lambda: [nothing])]),
         *([Check("ports", partial(check_ports, own, limit=step))] if own else []),
         *([Check("certificates", partial(check_certificates, own_certificate))] if own_certificate else []),
         *_checks_of_machine(files_of_agent(config), bbr=config.connect.bbr),

@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import re
 import sys
+import time
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -19,16 +21,30 @@ from pico.errors import PicoError
 from pico.tools.service.ownership import find_writable
 from pico.tools.service.selinux import explain_denial
 from pico.tools.service.systemd import Manager, is_root, run_program
-from pico.tools.service.units import UNIT_NAMES, ServiceCommand, ServicePlan, render, render_private
+from pico.tools.service.units import (
+    UNIT_NAMES,
+    InstalledService,
+    ServiceCommand,
+    ServicePlan,
+    parse_unit,
+    render,
+    render_private,
+)
 
 #: Where ``sudo pico server`` keeps its state.
 _SYSTEM_STATE: Final = Path("/var/lib/pico")
 
-#: The variables that say where the saved login, the state, programs, certificate authorities and proxies are.
-INHERITED: Final = (
-    *("XDG_CONFIG_HOME", "XDG_STATE_HOME", "PICO_PROFILE", "PATH", "SSL_CERT_FILE", "SSL_CERT_DIR", "DOCKER_HOST"),
+#: The variables that name certificate authorities and proxies.
+NETWORK: Final = (
+    *("SSL_CERT_FILE", "SSL_CERT_DIR"),
     *("HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "NO_PROXY", "no_proxy"),
 )
+
+#: The variables that a service gets. The others say where the saved login, the state and programs are.
+INHERITED: Final = ("XDG_CONFIG_HOME", "XDG_STATE_HOME", "PICO_PROFILE", "PATH", "DOCKER_HOST", *NETWORK)
+
+#: Seconds for which an agent may drain when it is uninstalled.
+LAST_DRAIN: Final = 2.5
 
 #: The first version of systemd that has ``LoadCredential=``. RHEL 8 has 239, and Debian 10 has 241.
 _CREDENTIALS_SINCE: Final = 247
@@ -59,6 +75,19 @@ class InvokingUser:
             raise PicoError(f"the user ID {uid} has no account, which a service needs") from None
         return cls(entry.pw_name, entry.pw_dir, uid == 0)
 
+    @classmethod
+    def named(cls, name: str) -> InvokingUser:
+        """Return another user, for whom root installs a service."""
+        if sys.platform == "win32":
+            raise PicoError("Windows has no systemd")
+        import pwd
+
+        try:
+            entry = pwd.getpwnam(name)
+        except KeyError:
+            raise PicoError(f"there is no account {name}; name one: pico service install --user NAME ...") from None
+        return cls(entry.pw_name, entry.pw_dir, entry.pw_uid == 0)
+
     def environment(self, own: Mapping[str, str]) -> Mapping[str, str]:
         """Return the environment variables for the systemd unit, so that it finds this user's saved token and state:
         ``HOME``, and a few that are copied from ``own``, the current environment.
@@ -69,13 +98,34 @@ class InvokingUser:
         return configuration_directory(self.environment(own), os.path.exists)
 
 
-def make_plan(command: ServiceCommand, caller: InvokingUser, manager: Manager) -> ServicePlan:
+def network_variables(own: Mapping[str, str], former: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables in :data:`NETWORK` for a service. It keeps its ``former`` variables, which ``sudo`` does not
+    pass on, unless ``own`` has them in either spelling. An empty value removes a variable.
+    """
+    given = {name: own[name] for name in NETWORK if name in own}
+    kept = {name: former[name] for name in NETWORK if name in former and name.lower() not in map(str.lower, given)}
+    return {name: value for name, value in {**kept, **given}.items() if value}
+
+
+def read_service(unit: str, manager: Manager) -> InstalledService | None:
+    """Return what a unit from ``pico service install`` runs; ``None`` if there is no such unit."""
+    if not manager.has(unit):
+        return None
+    path, private = manager.directory / unit, manager.private_file(unit)
+    try:
+        return parse_unit(_read(path), _read(private) if os.access(private, os.R_OK) else "")
+    except ValueError:
+        raise PicoError(f"{path} was changed, and its command is not understood; correct it, or remove it") from None
+
+
+def make_plan(command: ServiceCommand, caller: InvokingUser, manager: Manager, own: Mapping[str, str]) -> ServicePlan:
     """Work out the settings of the systemd unit that runs a command.
 
+    :param own: the variables from which the service's variables are chosen.
     :raises PicoError: the service would run as root from files that other users can change.
     """
     program, directory = command.arguments[0], os.getcwd()
-    variables = {name: value for name, value in caller.environment(os.environ).items() if name != "HOME"}
+    variables = {name: value for name, value in caller.environment(own).items() if name != "HOME"}
     if not command.uses_docker:
         variables.pop("DOCKER_HOST", None)
     authorities = [variables[name] for name in ("SSL_CERT_FILE", "SSL_CERT_DIR") if variables.get(name)]
@@ -158,13 +208,13 @@ def install(plan: ServicePlan, manager: Manager) -> str:
         raise PicoError(f"{path} exists, and was not written by this command; move it away first")
     check_version(plan, manager.run("show", "--property=Version"))  # This fails without a service manager.
     former, former_private = map(_read, (path, manager.private_file(plan.unit)))
-    _write(plan.unit, *texts, manager)
+    write_unit(plan.unit, *texts, manager)
     try:
         manager.run("restart", plan.unit)
     except PicoError:
-        reason = _explain_failure(plan, manager)
+        reason = explain_failure(plan, manager)
         if former:
-            _write(plan.unit, former, former_private, manager)
+            write_unit(plan.unit, former, former_private, manager)
             manager.run("restart", "--no-block", plan.unit)
         else:
             uninstall(plan.unit, manager)
@@ -189,7 +239,7 @@ def check_version(plan: ServicePlan, version: str) -> None:
         )
 
 
-def _explain_failure(plan: ServicePlan, manager: Manager) -> str:
+def explain_failure(plan: ServicePlan, manager: Manager) -> str:
     """Return the end of the service's log, or say how else to find the reason."""
     try:
         done = run_program([*manager.journal(plan.unit), "--quiet", "--output=cat", f"--lines={_LOG_LINES}"])
@@ -209,7 +259,8 @@ def _read(path: Path) -> str:
     return path.read_text(encoding="utf-8") if path.exists() else ""
 
 
-def _write(unit: str, text: str, private_text: str, manager: Manager) -> None:
+def write_unit(unit: str, text: str, private_text: str, manager: Manager) -> None:
+    """Write a unit and its private file, and let systemd read them."""
     path, private = manager.directory / unit, manager.private_file(unit)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -237,7 +288,18 @@ def start_at_boot(caller: InvokingUser) -> Iterator[str]:
 
 def uninstall(unit: str, manager: Manager) -> None:
     """Stop a service and remove its unit. Its configuration and state stay."""
+    if unit != UNIT_NAMES["server"]:
+        manager.run("stop", "--no-block", unit)
+        deadline = time.monotonic() + LAST_DRAIN
+        while manager.properties(unit, "ActiveState").get("ActiveState") in ("active", "deactivating"):
+            if time.monotonic() > deadline:
+                with suppress(PicoError):  # It has just ended.
+                    manager.run("kill", "--signal=SIGKILL", unit)
+                break
+            time.sleep(0.1)
     manager.run("disable", "--now", unit)
+    with suppress(PicoError):
+        manager.run("reset-failed", unit)
     (manager.directory / unit).unlink()
     manager.private_file(unit).unlink(missing_ok=True)
     manager.run("daemon-reload")

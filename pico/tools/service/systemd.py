@@ -12,7 +12,7 @@ from typing import Final
 import attrs
 
 from pico.errors import PicoError
-from pico.tools.service.units import MARKER
+from pico.tools.service.units import MARKERS
 
 #: Exists only if systemd is the running init system, see sd_booted(3).
 _BOOTED: Final = "/run/systemd/system"
@@ -21,9 +21,13 @@ _BOOTED: Final = "/run/systemd/system"
 _RECIPES: Final = {"darwin": "macos"}
 
 
+def has_systemd() -> bool:
+    return os.path.isdir(_BOOTED)
+
+
 def require_systemd() -> None:
     """:raises PicoError: this machine does not run systemd. The message links to the recipe for its system."""
-    if not os.path.isdir(_BOOTED):
+    if not has_systemd():
         section = _RECIPES.get(sys.platform, "linux-without-systemd")
         raise PicoError(f"this machine does not run systemd; see docs/howto/start-at-boot.md#{section} in the manual")
 
@@ -50,9 +54,9 @@ class Manager:
         return (self.directory / unit).with_suffix(".env")
 
     def has(self, unit: str) -> bool:
-        """Whether ``pico service install`` has written this unit."""
+        """Whether ``pico service`` has written this unit."""
         try:
-            return (self.directory / unit).read_text(encoding="utf-8", errors="replace").startswith(MARKER)
+            return (self.directory / unit).read_text(encoding="utf-8", errors="replace").startswith(MARKERS)
         except OSError:
             return False
 

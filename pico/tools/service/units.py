@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
@@ -13,6 +14,8 @@ from pico.errors import PicoError
 
 #: The first line of every generated unit. Files without it are never replaced or removed.
 MARKER: Final = "# Written by 'pico service install'. Run that command again to change it."
+_FLEET_MARKER: Final = "# Written by the line that installs Pico's agent. The settings are in the program's folder."
+MARKERS: Final = (MARKER, _FLEET_MARKER)
 
 #: The unit of each program. The names differ from those of the Debian package, so both can be installed.
 UNIT_NAMES: Final = {"agent": "pico-agent.service", "server": "pico-server.service"}
@@ -27,11 +30,13 @@ _COMMON: Final = """\
 RestartPreventExitStatus=2
 WatchdogSec=30
 TimeoutStartSec=160
-# Must exceed drain_delay and grace_period (1 minute).
-TimeoutStopSec=90
+{stop}
 KillMode=mixed
 NoNewPrivileges=yes
 UMask=0077"""
+
+_DRAINING_STOP: Final = "# Must exceed drain_delay and grace_period (1 minute).\nTimeoutStopSec=90"
+_QUICK_STOP: Final = "# The agent drains for two seconds.\nTimeoutStopSec=4"
 
 
 @attrs.frozen(kw_only=True)
@@ -46,6 +51,8 @@ class ServiceCommand:
     :ivar reloads: whether the program has a configuration that ``systemctl reload`` can apply.
     :ivar ends_itself: whether a setting such as ``ttl`` ends the program on purpose.
     :ivar updates: whether the agent has an update key.
+    :ivar has_proxy: whether the agent's settings name a proxy.
+    :ivar flags: the settings that the arguments name, by dotted path.
     :ivar identity: the identity file that an agent finds as the service's user; empty if it finds none.
     """
 
@@ -58,7 +65,24 @@ class ServiceCommand:
     ends_itself: bool = False
     uses_docker: bool = False
     updates: bool = False
+    has_proxy: bool = False
+    flags: Mapping[str, str] = attrs.Factory(dict)
     identity: str = ""
+
+
+@attrs.frozen
+class InstalledService:
+    """What an existing service runs.
+
+    :ivar program: the first word of its command.
+    :ivar arguments: see :class:`ServiceCommand`.
+    :ivar user: see :class:`ServicePlan`.
+    """
+
+    program: str
+    arguments: Sequence[str]
+    environment: Mapping[str, str]
+    user: str = ""
 
 
 @attrs.frozen(kw_only=True)
@@ -72,6 +96,7 @@ class ServicePlan:
     :ivar user: the user of a system service; empty for a service of the user's own service manager.
     :ivar system_state: whether a node keeps its state in ``/var/lib/pico`` instead of the user's home directory.
     :ivar passed_identity: an identity file that only root can read, of which systemd gives the agent a copy.
+    :ivar fleet: the name of the installation, if the line has created it.
     """
 
     pico: Sequence[str]
@@ -83,6 +108,7 @@ class ServicePlan:
     user: str = ""
     system_state: bool = False
     passed_identity: str = ""
+    fleet: str = ""
 
     @property
     def program(self) -> str:
@@ -90,7 +116,7 @@ class ServicePlan:
 
     @property
     def unit(self) -> str:
-        return UNIT_NAMES[self.program]
+        return f"pico-{self.fleet}.service" if self.fleet else UNIT_NAMES[self.program]
 
 
 def render(plan: ServicePlan) -> str:
@@ -99,7 +125,7 @@ def render(plan: ServicePlan) -> str:
     :raises PicoError: an argument or path cannot be written into a unit file.
     """
     is_node = plan.program == "server"
-    environment = {"PICO_WORKERS": "1"} if is_node else {"PICO_INSPECT__ALWAYS": "true"}
+    environment = {"PICO_WORKERS": "1"} if is_node else {} if plan.fleet else {"PICO_INSPECT__ALWAYS": "true"}
     reload = [*plan.pico, "reload", *([] if is_node else ["--agent"])]
     command = plan.command
     words = [
@@ -107,9 +133,9 @@ def render(plan: ServicePlan) -> str:
         for number, word in enumerate(command.arguments)
     ]
     lines = [
-        MARKER,
+        _FLEET_MARKER if plan.fleet else MARKER,
         "[Unit]",
-        f"Description=Pico {'node' if is_node else 'agent'}",
+        f"Description=Pico {'node' if is_node else 'agent'}{plan.fleet and ' for '}{plan.fleet}",
         *([f"{relation}={unit}" for unit in _STARTED_FIRST for relation in ("After", "Wants")] if plan.user else []),
         "",
         "[Service]",
@@ -129,7 +155,7 @@ def render(plan: ServicePlan) -> str:
         f"RestartSec={1 if is_node else 3}",
         # The launcher has to outlive a version that uses up the memory, to give it up.
         *(["OOMPolicy=continue"] if command.updates else []),
-        _COMMON,
+        _COMMON.format(stop=_QUICK_STOP if plan.fleet else _DRAINING_STOP),
         "",
         "[Install]",
         f"WantedBy={'multi-user' if plan.user else 'default'}.target",
@@ -151,6 +177,23 @@ def render_private(plan: ServicePlan) -> str:
         escaped = re.sub(r'["\\$`]', r"\\\g<0>", value)
         lines.append(f'{name}="{escaped}"\n')
     return "".join(lines)
+
+
+def parse_unit(text: str, private_text: str) -> InstalledService:
+    """Read what :func:`render` and :func:`render_private` have written, in this version or an earlier one.
+
+    :raises ValueError: the unit was changed in a way that is not understood.
+    """
+
+    def words_of(key: str) -> list[str]:
+        return [word.replace("%%", "%") for line in re.findall(rf"(?m)^{key}=(.*)", text) for word in shlex.split(line)]
+
+    stored = {name: re.sub(r"\\(.)", r"\1", value) for name, value in re.findall(r'(?m)^(\w+)="(.*)"$', private_text)}
+    private = {f"${{{name}}}": stored.pop(name) for name in [*stored] if name.startswith("_PICO_ARGUMENT_")}
+    program, *words = (private.get(word, word.replace("$$", "$")) for word in words_of("ExecStart"))
+    environment = {name: value for name, _, value in (each.partition("=") for each in words_of("Environment"))}
+    arguments = words[words.index("pico") + 1 :]
+    return InstalledService(program, arguments, {**environment, **stored}, "".join(words_of("User")[-1:]))
 
 
 def _variable(position: int) -> str:

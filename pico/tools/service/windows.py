@@ -1,8 +1,9 @@
-"""Installs, inspects and removes the agent's Windows service. :mod:`.windows_host` is what the service runs."""
+"""Installs, inspects and removes the agents' Windows services. :mod:`.windows_host` is what a service runs."""
 
 from __future__ import annotations
 
 import os
+import shlex
 import subprocess
 import sys
 import time
@@ -19,9 +20,9 @@ from pico.base.standalone import lasting_command
 from pico.base.state_files import STATUS_FILE, write_private
 from pico.config.directories import configuration_directory
 from pico.errors import PicoError
-from pico.tools.service.install import INHERITED
-from pico.tools.service.units import ServiceCommand
-from pico.tools.service.windows_host import FIRST_START, LOG_FILE, PLAN_FILE, STOP_TIMEOUT, HostPlan
+from pico.tools.service.install import INHERITED, NETWORK, network_variables
+from pico.tools.service.units import InstalledService, ServiceCommand
+from pico.tools.service.windows_host import FIRST_START, LOG_FILE, PLAN_FILE, STOP_AT_ONCE, STOP_TIMEOUT, HostPlan
 
 assert sys.platform == "win32"
 
@@ -57,7 +58,7 @@ def _manager(access: int) -> Iterator[Any]:
         if error.winerror == _NO_SUCH_SERVICE:
             raise PicoError("no such service is installed; see: pico service install --help") from None
         advice = "; run this command as an administrator" if isinstance(error, PermissionError) else ""
-        raise PicoError(f"{error.filename or SERVICE}: {str(error.strerror).rstrip('.')}{advice}") from None
+        raise PicoError(f"{error.filename or 'the service'}: {str(error.strerror).rstrip('.')}{advice}") from None
 
 
 def install(command: ServiceCommand) -> None:
@@ -73,12 +74,12 @@ def install(command: ServiceCommand) -> None:
             "a service cannot run programs in your home folder; run install.ps1 as an administrator, and use that pico"
         )
     with _manager(win32service.SC_MANAGER_ALL_ACCESS) as manager:
-        directory = _prepare_directory()
+        directory = prepare_directory(SERVICE)
         for path in [*command.read_files, *([os.getcwd()] if command.needs_directory else [])]:
             let_service_read(Path(path))
         files = _files_for(command, directory)
         former = {path: path.read_bytes() if path.exists() else None for path in files}
-        service, is_new = _register(manager, subprocess.list2cmdline([*program, "service", "host"]))
+        service, is_new = _register(manager, SERVICE, subprocess.list2cmdline([*program, "service", "host"]))
         _stop(service)
         _store(files)
         if _start(service):
@@ -93,8 +94,27 @@ def install(command: ServiceCommand) -> None:
         raise PicoError(f"{reason}the service did not start as {ACCOUNT}, so {outcome}")
 
 
-def _prepare_directory() -> Path:
-    directory = service_directory()
+def install_for_fleet(name: str) -> None:
+    """Register the service of a fleet's installation, whose program this process runs, and restart it."""
+    with _manager(win32service.SC_MANAGER_ALL_ACCESS) as manager:
+        _register(manager, name, subprocess.list2cmdline([*lasting_command(), "service", "run"]))
+    restart(name)
+
+
+def read_service() -> InstalledService | None:
+    """Return what the service of ``pico service install`` runs; ``None`` if there is no such service."""
+    with suppress(OSError, ValueError, PicoError), _manager(win32service.SC_MANAGER_CONNECT) as manager:
+        command = win32service.QueryServiceConfig(
+            win32service.OpenService(manager, SERVICE, win32service.SERVICE_QUERY_CONFIG)
+        )[3]
+        plan = msgspec.json.decode((service_directory() / PLAN_FILE).read_bytes(), type=HostPlan)
+        return InstalledService(shlex.split(command, posix=False)[0].strip('"'), plan.arguments, plan.environment)
+    return None
+
+
+def prepare_directory(name: str) -> Path:
+    """Create the state directory of a service, unless it exists."""
+    directory = service_directory(name)
     with suppress(FileExistsError):
         create_private_directory(directory)
     # Every user can create directories next to this one.
@@ -105,7 +125,8 @@ def _prepare_directory() -> Path:
 
 def _files_for(command: ServiceCommand, directory: Path) -> dict[Path, bytes | None]:
     """Return the files of the service: its command, and copies of the user's identity and saved logins."""
-    inherited = {name: os.environ[name] for name in INHERITED if name in os.environ}
+    inherited = {name: os.environ[name] for name in INHERITED if name in os.environ and name not in NETWORK}
+    inherited |= network_variables(os.environ, former.environment if (former := read_service()) else {})
     places = {"STATE_DIRECTORY": str(directory), "XDG_CONFIG_HOME": str(directory.parent)}
     environment = {**inherited, **places, "PICO_INSPECT__ALWAYS": "true"}
     plan = HostPlan(
@@ -141,15 +162,16 @@ def _store(files: Mapping[Path, bytes | None]) -> None:
             path.unlink(missing_ok=True)
 
 
-def _register(manager: Any, command_line: str) -> tuple[Any, bool]:
+def _register(manager: Any, name: str, command_line: str) -> tuple[Any, bool]:
     """Create or update the service, and return it with whether it is new."""
     kind = (win32service.SERVICE_WIN32_OWN_PROCESS, win32service.SERVICE_AUTO_START, win32service.SERVICE_ERROR_NORMAL)
-    settings = (*kind, command_line, None, False, None, ACCOUNT, None)
-    is_new = all(name != SERVICE for name, _, _ in win32service.EnumServicesStatus(manager))
+    settings = (*kind, command_line, None, False, None, f"NT SERVICE\\{name}", None)
+    is_new = all(each != name for each, _, _ in win32service.EnumServicesStatus(manager))
     if is_new:
-        service = win32service.CreateService(manager, SERVICE, "Pico agent", win32service.SERVICE_ALL_ACCESS, *settings)
+        title = "Pico agent" if name == SERVICE else f"Pico agent for {name.removeprefix('pico-')}"
+        service = win32service.CreateService(manager, name, title, win32service.SERVICE_ALL_ACCESS, *settings)
     else:
-        service = win32service.OpenService(manager, SERVICE, win32service.SERVICE_ALL_ACCESS)
+        service = win32service.OpenService(manager, name, win32service.SERVICE_ALL_ACCESS)
         win32service.ChangeServiceConfig(service, *settings, None)
     # The host restarts the agent, and Windows restarts the host. The last action applies to all later failures.
     actions = {
@@ -167,7 +189,7 @@ def _settled_state(service: Any) -> int:
     pending = (win32service.SERVICE_START_PENDING, win32service.SERVICE_STOP_PENDING)
     while (state := int(win32service.QueryServiceStatus(service)[1])) in pending:
         if time.monotonic() > deadline:
-            raise PicoError(f"the service {SERVICE} is still {_STATES[state]}; see 'pico service logs'")
+            raise PicoError(f"the service is still {_STATES[state]}; see 'pico service logs'")
         time.sleep(0.1)
     return state
 
@@ -183,19 +205,19 @@ def _stop(service: Any) -> None:
         _settled_state(service)
 
 
-def describe() -> Mapping[str, object]:
+def describe(name: str = SERVICE) -> Mapping[str, object]:
     """Return the service's state, with the fields and values that a systemd service has."""
     with _manager(win32service.SC_MANAGER_CONNECT) as manager:
         access = win32service.SERVICE_QUERY_STATUS | win32service.SERVICE_QUERY_CONFIG
-        service = win32service.OpenService(manager, SERVICE, access)
+        service = win32service.OpenService(manager, name, access)
         status, config = win32service.QueryServiceStatusEx(service), win32service.QueryServiceConfig(service)
     text = f"runs as {config[7]}"
     if status["CurrentState"] == win32service.SERVICE_RUNNING:
         with suppress(OSError):  # Only a managed agent has the file, and only administrators can read it.
-            text += f"; {(service_directory() / STATUS_FILE).read_text('utf-8', 'replace')}"
+            text += f"; {(service_directory(name) / STATUS_FILE).read_text('utf-8', 'replace')}"
     return {
-        "unit": SERVICE,
-        "file": str(service_directory() / PLAN_FILE),
+        "unit": name,
+        "file": str(service_directory(name) / PLAN_FILE),
         "state": _STATES.get(status["CurrentState"], "failed" if status["ServiceSpecificExitCode"] else "inactive"),
         "status": text,
         "enabled": config[1] == win32service.SERVICE_AUTO_START,
@@ -203,27 +225,33 @@ def describe() -> Mapping[str, object]:
     }
 
 
-def restart() -> None:
+def restart(name: str = SERVICE) -> None:
     """Stop the service and start it again. Raise :class:`PicoError` if it does not start."""
     with _manager(win32service.SC_MANAGER_ALL_ACCESS) as manager:
-        service = win32service.OpenService(manager, SERVICE, win32service.SERVICE_ALL_ACCESS)
+        service = win32service.OpenService(manager, name, win32service.SERVICE_ALL_ACCESS)
         _stop(service)
         if not _start(service):
-            raise PicoError(f"{''.join(read_log(12))}the service did not start; correct that, and restart it again")
+            raise PicoError(
+                f"{''.join(read_log(12, name))}the service did not start; correct that, and restart it again"
+            )
 
 
-def uninstall() -> None:
-    """Stop and remove the service. Its identity, state and log stay."""
+def uninstall(name: str = SERVICE, *, must_exist: bool = True) -> None:
+    """Stop a service within seconds, and remove it. Its identity, state and log stay."""
     with _manager(win32service.SC_MANAGER_ALL_ACCESS) as manager:
-        service = win32service.OpenService(manager, SERVICE, win32service.SERVICE_ALL_ACCESS)
+        if not must_exist and all(each != name for each, _, _ in win32service.EnumServicesStatus(manager)):
+            return
+        service = win32service.OpenService(manager, name, win32service.SERVICE_ALL_ACCESS)
+        with suppress(OSError), os_errors():  # The service may not be running.
+            win32service.ControlService(service, STOP_AT_ONCE)
         _stop(service)
         win32service.DeleteService(service)
-        (service_directory() / PLAN_FILE).unlink(missing_ok=True)
+        (service_directory(name) / PLAN_FILE).unlink(missing_ok=True)
 
 
-def _log_since(position: int) -> tuple[str, int]:
+def _log_since(position: int, name: str) -> tuple[str, int]:
     """Return the whole lines after a position, and the next position. An open file could not be rotated."""
-    path = service_directory() / LOG_FILE
+    path = service_directory(name) / LOG_FILE
     try:
         with path.open("rb") as file:
             start = position if position <= file.seek(0, os.SEEK_END) else 0
@@ -237,12 +265,12 @@ def _log_since(position: int) -> tuple[str, int]:
     return data.decode("utf-8", "replace").replace("\r\n", "\n"), start + len(data)
 
 
-def read_log(count: int, *, follow: bool = False) -> Iterator[str]:
+def read_log(count: int, name: str = SERVICE, *, follow: bool = False) -> Iterator[str]:
     """Yield the last lines of the service's log, and with ``follow`` all later lines."""
-    text, position = _log_since(0)
+    text, position = _log_since(0, name)
     lines: Sequence[str] = text.splitlines(keepends=True)
     yield from lines[max(len(lines) - count, 0) :]
     while follow:
         time.sleep(0.25)
-        text, position = _log_since(position)
+        text, position = _log_since(position, name)
         yield text

@@ -32,6 +32,10 @@ FIRST_START: Final = "first"
 RESTART_DELAY: Final = 3.0
 STOP_TIMEOUT: Final = 90.0
 
+#: The control code that shortens the following stop, and the seconds that the agent then has.
+STOP_AT_ONCE: Final = 128
+QUICK_TIMEOUT: Final = 3.0
+
 #: The size at which the log is renamed. One earlier file is kept.
 MAX_LOG_BYTES: Final = 10 * 1024 * 1024
 
@@ -52,9 +56,19 @@ class HostPlan(msgspec.Struct):
 
 
 class Host:
-    """Runs the agent until :meth:`stop` is called. This part does not depend on Windows."""
+    """Runs the agent until :meth:`stop` is called. This part does not depend on Windows.
 
-    def __init__(self, directory: Path, pico: Sequence[str], restart_delay: float = RESTART_DELAY) -> None:
+    :ivar watch: is called with each new process of the agent, and returns a function that kills it.
+    """
+
+    def __init__(
+        self, directory: Path, pico: Sequence[str], restart_delay: float = RESTART_DELAY, plan: HostPlan | None = None
+    ) -> None:
+        """:param plan: replaces :data:`PLAN_FILE`."""
+        self.stop_timeout = STOP_TIMEOUT
+        self.watch: Callable[[subprocess.Popen[bytes]], Callable[[], object]] = lambda agent: agent.kill
+        self._kill: Callable[[], object] = lambda: None
+        self._plan = plan
         self._directory = directory
         self._pico = pico
         self._restart_delay = restart_delay
@@ -86,7 +100,7 @@ class Host:
 
     def _attempt(self, on_ready: Callable[[], object]) -> tuple[int, bool]:
         try:
-            plan = msgspec.json.decode((self._directory / PLAN_FILE).read_bytes(), type=HostPlan)
+            plan = self._plan or msgspec.json.decode((self._directory / PLAN_FILE).read_bytes(), type=HostPlan)
             agent = self._agent = subprocess.Popen(
                 [*self._pico, *plan.arguments],
                 cwd=plan.directory or self._directory,
@@ -99,6 +113,7 @@ class Host:
             self._log(f"pico: cannot start the agent: {error}\n".encode())
             return 1, True
         with agent:
+            self._kill = self.watch(agent)
             if self._stopping.is_set():
                 self.stop()
             for line in agent.stdout or ():
@@ -113,7 +128,7 @@ class Host:
         self._stopping.set()
         if (agent := self._agent) is not None and agent.stdin is not None:
             agent.stdin.close()
-            timer = threading.Timer(STOP_TIMEOUT, agent.kill)
+            timer = threading.Timer(self.stop_timeout, lambda: self._kill())
             timer.daemon = True
             timer.start()
 
@@ -130,18 +145,34 @@ class Host:
 
 if sys.platform == "win32":
     import servicemanager
+    import win32api
+    import win32con
+    import win32job
     import win32service
     import win32serviceutil
 
     from pico.base.windows_files import SERVICE, os_errors, service_directory
 
+    def _watch_with_children(agent: subprocess.Popen[bytes]) -> Callable[[], object]:
+        """Put the agent into a job, because killing a launcher would leave the version that it has started."""
+        with suppress(OSError), os_errors():
+            job = win32job.CreateJobObject(None, "")
+            win32job.AssignProcessToJobObject(job, win32api.OpenProcess(win32con.PROCESS_ALL_ACCESS, False, agent.pid))
+            return lambda: win32job.TerminateJobObject(job, 0)
+        return agent.kill
+
     class _Service(win32serviceutil.ServiceFramework):  # type: ignore[misc]  # pywin32 has no types
         _svc_name_ = SERVICE
+        plan: HostPlan | None = None
 
         def __init__(self, arguments: Sequence[str]) -> None:
             super().__init__(arguments)
             self._is_first = FIRST_START in arguments
-            self._host = Host(service_directory(), [sys.executable, "-X", "utf8", "-P", "-m", "pico"])
+            pico = [sys.executable, "-X", "utf8", "-P", "-m", "pico"]
+            self._host = Host(service_directory(self._svc_name_), pico, plan=self.plan)
+            self._host.watch = _watch_with_children
+            if self.plan is not None:
+                self._host.stop_timeout = QUICK_TIMEOUT
 
         def SvcRun(self) -> None:  # noqa: N802 - pywin32's name
             self.ReportServiceStatus(win32service.SERVICE_START_PENDING, waitHint=60_000)
@@ -160,11 +191,17 @@ if sys.platform == "win32":
 
         SvcShutdown = SvcStop
 
-    def serve() -> None:
+        def SvcOther(self, control: int) -> None:  # noqa: N802
+            if control == STOP_AT_ONCE:
+                self._host.stop_timeout = QUICK_TIMEOUT
+
+    def serve(name: str = SERVICE, plan: HostPlan | None = None) -> None:
         """Connect to Windows' service manager, and return when the service has stopped.
 
+        :param plan: the plan of a fleet's installation, which is not in a file that the service could change.
         :raises OSError: the service manager has not started this process.
         """
+        _Service._svc_name_, _Service.plan = name, plan
         with os_errors():
             servicemanager.Initialize()
             servicemanager.PrepareToHostSingle(_Service)

@@ -283,7 +283,7 @@ def get_details(transaction: Transaction, agent_id: str) -> AgentDetails:
         **msgspec.structs.asdict(_listed(transaction, rows[0])),
         tunnels=tunnels,
         events=events,
-        managed=bool(listed.targets),
+        managed=bool(listed.targets) or (listed.managed and listed.online),
         targets=listed.targets,
         services=listed.services,
     )

@@ -139,7 +139,7 @@ def list_services(transaction: Transaction, agent: str) -> ServiceList:
     is_new = not (tunnels or transaction.execute("SELECT 1 FROM presence WHERE agent = ? AND since > 0", agent))
     # The report stays when the owner starts the agent without targets, or goes back to an earlier version.
     follows = not tunnels or any(each.follows for each in tunnels)
-    managed = follows and (bool(report.targets) or (is_new and report.revision is None))
+    managed = follows and (bool(report.targets) or report.takes_requests or (is_new and report.revision is None))
     is_private = any(each.private for each in select_agents(transaction, "id = ?", agent))
     # An agent drops the fields of a service that it does not know, so only these two identify it.
     reported = {(each.service.endpoint, each.service.since): each for each in report.services}

@@ -31,6 +31,8 @@ TYPES: Final = (
     "service.exposed",
     "service.unexposed",
     "service.refused",
+    "target.allowed",
+    "target.ended",
     "certificate.failed",
 )
 
@@ -58,6 +60,8 @@ class EventData(msgspec.Struct, omit_defaults=True):
     by: Annotated[str, msgspec.Meta(description="The subject of the operator who has made the change.")] | None = None
     version: Annotated[str, msgspec.Meta(description="The version of an update or a rollout.")] | None = None
     rollout: int | None = None
+    target: Annotated[str, msgspec.Meta(description="What the agent's owner has allowed for a time.")] | None = None
+    reason: Annotated[str, msgspec.Meta(description="Why it has ended: expired, withdrawn or clock.")] | None = None
 
 
 class Event(msgspec.Struct):

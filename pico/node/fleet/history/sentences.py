@@ -24,6 +24,8 @@ _SENTENCES: Final = {
     "service.exposed": "Agent {agent} was asked{by} to expose {address} as {endpoint}, {terms}.",
     "service.unexposed": "The service {endpoint} of agent {agent} ({address}) was closed{by}.",
     "service.refused": "Agent {agent} {problem}, and so does not expose {endpoint}.",
+    "target.allowed": "Agent {agent} reports that its owner has allowed {target} until {until}.",
+    "target.ended": "Agent {agent} reports that its timed target {target} has ended ({reason}).",
     "certificate.failed": "The certificate for {certificate} cannot be renewed, and expires on {expires}: {problem}",
     TEST: "This is a test of Pico's notifications.",
 }
@@ -50,7 +52,7 @@ def describe_event(kind: str, time: datetime, data: Mapping[str, object]) -> str
 
     :param data: the event's details as they appear in JSON.
     """
-    names = ("tenant", "name", "endpoint", "problem", "certificate", "address", "version")
+    names = ("tenant", "name", "endpoint", "problem", "certificate", "address", "version", "target", "reason")
     texts = {name: str(data.get(name, "")) for name in names}
     since = data.get("offline_since")
     sentence = _SENTENCES.get(kind, "{kind} {agent}").format(
@@ -59,6 +61,7 @@ def describe_event(kind: str, time: datetime, data: Mapping[str, object]) -> str
         time=f"{time:%Y-%m-%d %H:%M:%S} UTC",
         absence=duration((time - datetime.fromisoformat(str(since))).total_seconds()) if since else "",
         expires=str(data.get("expires", ""))[:10],
+        until=data.get("expires", ""),
         by=f" by {data['by']}" if data.get("by") else "",
         terms=describe_terms(bool(data.get("public")), str(data.get("expires", ""))),
         **texts,

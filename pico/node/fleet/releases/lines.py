@@ -12,20 +12,25 @@ import hashlib
 import re
 import shlex
 import ssl
-from collections.abc import Iterable, Sequence
+from base64 import urlsafe_b64decode
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 import attrs
 
 from pico.node.fleet.releases.store import Release
+from pico.wire.fleet import INVITATION_PREFIX
 from pico.wire.releases import RELEASES_PATH
 
 _CURL: Final = ("-fsSg", "--retry", "5")
 
-#: Makes ``"$@"`` the command that gives root's rights, or nothing.
+#: Makes ``"$@"`` the command that gives root's rights, or nothing if the user may not have them. Only sudo's message
+#: tells that from a wrong password. ``sudo -nv`` needs no password to say so about a user who has no rule at all.
 _SUDO: Final = (
-    'set --; [ "$(id -u)" = 0 ] || ! command -v sudo >/dev/null || '
-    "set -- sudo -H --preserve-env=https_proxy,HTTPS_PROXY,http_proxy,no_proxy,NO_PROXY"
+    'set --; [ "$(id -u)" = 0 ] || ! command -v sudo >/dev/null || LC_ALL=C sudo -nv 2>&1 | grep -q "may not" || '
+    "if e=$(LC_ALL=C sudo sh -c : 2>&1); "
+    "then set -- sudo -H --preserve-env=https_proxy,HTTPS_PROXY,http_proxy,no_proxy,NO_PROXY; "
+    'else echo "$e" >&2; echo "$e" | grep -qE "in the sudoers|not allowed to|afraid" || exit 1; fi'
 )
 
 
@@ -35,7 +40,7 @@ class LineContents:
 
     :ivar url: the address of the nodes' port for agents.
     :ivar ca: the DER certificates of the nodes' private CAs.
-    :ivar flags: the arguments of ``pico agent managed``.
+    :ivar flags: the agent's settings, as flags.
     """
 
     release: Release
@@ -62,18 +67,32 @@ class LineContents:
         files = self.release.manifest.files
         return files[script].sha256 if script in files and any(system in name for name in files) else ""
 
+    def _steps_for_cas(self) -> Iterator[str]:
+        """Cut the certificates out of the invitation. With a second copy, a line would exceed the 4095 bytes that a
+        terminal passes to a shell without line editing.
+        """
+        encoded = self.invitation.removeprefix(INVITATION_PREFIX)
+        padding = "=" * (-len(encoded) % 4)
+        decode = f'echo "${{i#{INVITATION_PREFIX}}}{padding}" | tr _- /+ | base64 -d >data'
+        for number, der in enumerate(self.ca):
+            end = urlsafe_b64decode(encoded + padding).index(der) + len(der)
+            yield from [decode] * (not number)
+            body = f"head -c {end} data | tail -c {len(der)} | base64"
+            yield f"(echo -----BEGIN CERTIFICATE-----; {body}; echo -----END CERTIFICATE-----) >>ca.pem"
+
     def for_linux(self) -> str | None:
         if not (checksum := self._script_checksum("install.sh", "-linux-")):
             return None
         curl = ["curl", *_CURL, *(["--cacert", "ca.pem"] if self.ca else []), "-H", "@headers"]
-        pem = " ".join(f'"{line}"' for line in self._pem_lines)
+        download = shlex.join([*curl, "-w", "%{http_code}", "-O", f"{self._address}/install.sh"])
         steps = [
-            r'd=$(mktemp -d) && trap "rm -rf \"\$d\"" EXIT && cd "$d"',
-            'read -r h && echo "$h" >headers',
-            *([f'printf "%s\\n" {pem} >ca.pem'] if self.ca else []),
-            shlex.join([*curl, "-O", f"{self._address}/install.sh"]),
-            f'echo "{checksum}  install.sh" | sha256sum -c --quiet',
-            shlex.join(["sh", "install.sh", "--join", self._address, self._checksum]) + ' "$@"',
+            r'd=$(mktemp -d) && trap "rm -rf \"\$d\"" EXIT && trap "exit 1" HUP INT PIPE TERM && cd "$d"',
+            'read -r h && read -r i && echo "$h" >headers',
+            *self._steps_for_cas(),
+            # Before 7.67, curl does not try again when the node is busy.
+            f'until c=$({download}); do [ "$c" = 429 ] && [ $((n=n+1)) -lt 40 ] || exit 1; sleep 15; done',
+            f'echo "{checksum}  install.sh" | sha256sum -c >/dev/null',
+            'echo "$i" | ' + shlex.join(["sh", "install.sh", "--join", self._address, self._checksum]) + ' "$@"',
         ]
         secrets = shlex.join(["printf", r"%s\n", f"Authorization: Bearer {self.ticket}", self.invitation])
         return f'({_SUDO}; {secrets} | "$@" {shlex.join(["sh", "-c", " && ".join(steps), "sh", *self.flags])})'
@@ -81,8 +100,8 @@ class LineContents:
     def for_windows(self) -> str | None:
         if not (checksum := self._script_checksum("install.ps1", "-windows-")):
             return None
-        # A private CA rarely has a revocation list, on which Windows would insist.
-        trust = ",'--ssl-no-revoke','--cacert',\"$d/ca.pem\"" if self.ca else ""
+        # Windows would insist on a revocation server, which a firewall may block and a private CA rarely has.
+        trust = ",'--ssl-no-revoke'" + (",'--cacert',\"$d/ca.pem\"" if self.ca else "")
         steps = [
             f"[IO.File]::WriteAllText(\"$d/headers\", 'Authorization: Bearer {self.ticket}')",
             *([f'[IO.File]::WriteAllLines("$d/ca.pem", @({_quote(self._pem_lines)}))'] if self.ca else []),

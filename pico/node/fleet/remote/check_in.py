@@ -35,6 +35,7 @@ from pico.node.fleet.remote.instructions import (
     write_report,
     write_stored,
 )
+from pico.node.fleet.remote.timed_targets import record_timed_targets
 from pico.node.tokens.verify import Endpoints
 from pico.wire.check_in import CHECK_LIFETIME, REFUSED, Instructions, ManagedService, Report
 
@@ -49,6 +50,7 @@ def check_in(
         _give_first_services(transaction, agent)
     if report.revision is None:
         return None
+    record_timed_targets(transaction, agent, report)
     _undo_restore(removals, transaction, agent, report.revision, [each.service for each in report.services])
     instructions = read_instructions(transaction, agent.id)
     is_recent = transaction.now < instructions.now + CHECK_LIFETIME

@@ -1,0 +1,301 @@
+"""The commands of ``pico service`` for the installations that the line from ``pico fleet invite`` creates."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from pico.cli.command import Command, argument, option
+from pico.cli.options import TreeCommand, settings_in, warn
+from pico.config.agent import AgentConfig
+from pico.config.targets import overlap, parse_target
+from pico.config.text import format_duration, parse_duration
+from pico.errors import ConfigError, PicoError
+from pico.runtime.terminal import printable
+from pico.tools.service.systemd import Manager, has_systemd
+from pico.tools.service.units import UNIT_NAMES
+
+if TYPE_CHECKING:
+    from pico.agent.managed.owner import OwnerStatus
+    from pico.tools.service.fleets import FleetInstallation
+
+#: Seconds for which a command waits until the agent has applied a change, and until a new agent has connected.
+_APPLY_TIMEOUT: Final = 5.0
+_CONNECT_TIMEOUT: Final = 20.0
+
+
+def installations_meant() -> Sequence[FleetInstallation]:
+    """Return the installation whose own command this is, or else all installations."""
+    from pico.tools.service.fleets import find_installations, own_installation
+
+    return [own] if (own := own_installation()) is not None else find_installations()
+
+
+def choose(words: str) -> FleetInstallation | None:
+    """Return the installation that a command is meant for; ``None`` if there is none.
+
+    :param words: the arguments of ``pico service``, for messages.
+    :raises click.UsageError: there are several agents.
+    """
+    from pico.tools.service.fleets import own_installation
+
+    found = installations_meant()
+    choices = [f"{each.command} service {words}" for each in found]
+    if found and own_installation() is None and _has_other_agent():
+        choices.append("for the service pico-agent, see 'pico service --help'; its commands take the argument agent")
+    if len(choices) > 1:
+        raise click.UsageError("this machine has several agents; run the command of one:\n  " + "\n  ".join(choices))
+    for each in found:
+        each.require_rights(f"service {words}")
+    return next(iter(found), None)
+
+
+def _has_other_agent() -> bool:
+    if sys.platform == "win32":
+        from pico.tools.service.windows import read_service
+
+        return read_service() is not None
+    return any(Manager(is_system).has(UNIT_NAMES["agent"]) for is_system in (False, True))
+
+
+def status_lines(status: OwnerStatus) -> Iterator[str]:
+    """Say whether the agent is connected, what is allowed and open, and which requests are waiting."""
+    from pico.agent.managed.limits import OUTSIDE
+
+    lines = [_connection(status), *([f"problem: {status.problem}"] if status.problem else [])]
+    lines.append(f"allowed: {', '.join(status.targets) or 'nothing' + ' permanently' * bool(status.timed_targets)}")
+    lines += [f"allowed until {_local_time(each.end)}: {each.target}" for each in status.timed_targets]
+    for each in status.services:
+        service, is_waiting = each.service, each.problem.startswith(OUTSIDE)
+        word = "waiting for you" if is_waiting else {"applied": "open", "": "opening"}.get(each.state, "not open")
+        address = each.problem.removeprefix(OUTSIDE) if is_waiting else service.address
+        details = ["public" * service.public, service.by and f"asked by {service.by}", each.problem * (not is_waiting)]
+        lines.append(", ".join([f"{word}: {service.endpoint} \N{RIGHTWARDS ARROW} {address}", *filter(None, details)]))
+    return map(printable, lines)
+
+
+def _connection(status: OwnerStatus) -> str:
+    return printable(f"{status.connection}, version {status.version}" if status.connected else status.connection)
+
+
+def _local_time(seconds: float) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(seconds))
+
+
+def _wait_for(
+    installation: FleetInstallation, condition: Callable[[OwnerStatus], bool], seconds: float
+) -> OwnerStatus | None:
+    """Return the agent's status as soon as it meets a condition, or its last status after some time."""
+    deadline = time.monotonic() + seconds
+    while ((status := installation.status()) is None or not condition(status)) and time.monotonic() < deadline:
+        time.sleep(0.1)
+    return status
+
+
+def _check_target(ctx: click.Context, _: click.Parameter, text: str) -> str:
+    try:
+        if not ctx.resilient_parsing:
+            parse_target(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+    return text
+
+
+_target = argument(
+    "target", callback=_check_target, explanation="A host, an address or a network, each with optional ports."
+)
+
+
+def _to_change(words: str) -> FleetInstallation:
+    if (installation := choose(words)) is None:
+        raise PicoError(
+            "no agent was installed here with the line from 'pico fleet invite'; for another service, or one from "
+            "version 0.3.0, name all targets: pico service install agent managed --target ..."
+        )
+    return installation
+
+
+def _confirm(installation: FleetInstallation, text: str, is_applied: Callable[[OwnerStatus], bool]) -> None:
+    status = _wait_for(installation, is_applied, _APPLY_TIMEOUT)
+    if status is not None and not is_applied(status):
+        raise PicoError(
+            f"the change is saved, but the agent has not applied it; run: {installation.command} service restart"
+        )
+    click.echo(text)
+    if status is None:
+        warn(["the agent does not report its status, so it may not be running; the change is saved"])
+
+
+def _allowed(status: OwnerStatus) -> list[str]:
+    return [*status.targets, *(each.target for each in status.timed_targets)]
+
+
+@click.command("allow", cls=Command)
+@_target
+@option("--for", "duration", metavar="DURATION", help="End the target after this time, such as 2h. [default: never]")
+def allow(target: str, duration: str | None) -> None:
+    """Let your fleet's operator reach one more target. Other connections stay open.
+
+    The command applies to an agent that was installed with the line from pico fleet invite.
+
+    \b
+    Examples:
+      sudo pico service allow 10.0.5.0/24:5432
+      sudo pico service allow 10.0.5.2:22 --for 2h
+    """
+    from pico.agent.managed.timed import MAX_DURATION
+
+    try:
+        seconds = 0.0 if duration is None else parse_duration(duration)
+        if duration is not None and not 1 <= seconds <= MAX_DURATION:
+            raise ValueError(f"{duration!r} must be from 1s to {MAX_DURATION // 86_400}d, as in 2h")
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--for") from None
+    installation = _to_change(f"allow {target}" + f" --for {format_duration(seconds)}" * bool(seconds))
+    approval, others = installation.allow(target, seconds)
+    if approval is None:
+        _confirm(installation, f"allowed {target}", lambda now: parse_target(target) in map(parse_target, now.targets))
+        return
+    _confirm(
+        installation,
+        f"allowed {target} until {_local_time(approval.end)}",
+        lambda now: time.time() >= approval.end or approval.id in (each.id for each in now.timed_targets),
+    )
+    warn(f"{each} also covers some or all of it, and stays" for each in others if overlap(each, target))
+
+
+@click.command("disallow", cls=Command)
+@_target
+def disallow(target: str) -> None:
+    """Remove one target, and close its connections. Other connections stay open.
+
+    \b
+    Example:
+      sudo pico service disallow 10.0.5.0/24:5432
+    """
+    installation = _to_change(f"disallow {target}")
+    others = installation.disallow(target)
+    _confirm(installation, f"disallowed {target}", lambda now: {*_allowed(now)} <= {*others})
+    warn(f"{each} also covers some or all of it, and stays" for each in others if overlap(each, target))
+
+
+# The line's script calls the next two commands, and the service calls the third.
+
+
+@click.command("prepare", cls=TreeCommand, tree=AgentConfig, hidden=True)
+@option("--replace", is_flag=True, help="Join as a new agent, although this machine is a member.")
+def prepare(replace: bool, **values: object) -> None:
+    """Join with the invitation on standard input, and print the folder in which the program belongs."""
+    from pico.config.keys import keys_of
+    from pico.config.load import load
+    from pico.tools.service import setup
+    from pico.wire.fleet import MAX_SIZE, Invitation
+
+    flags = settings_in(values)
+    if unusable := flags.keys() - ({leaf.dotted for leaf in keys_of(AgentConfig).leaves} - {"ttl", "start_timeout"}):
+        raise click.UsageError(f"a line cannot set {', '.join(sorted(unusable))}; remove that flag")
+    try:
+        invitation = Invitation.parse(sys.stdin.buffer.read(4 * MAX_SIZE).decode("ascii", "ignore"))
+    except ValueError as error:
+        raise ConfigError(str(error)) from None
+    config = load(AgentConfig, flags=flags).config
+    click.echo(setup.prepare(invitation, config, flags, replace, lambda text: warn([text])))
+
+
+@click.command("activate", cls=Command, hidden=True)
+@argument("folder", explanation="What pico service prepare has printed.")
+def activate(folder: str) -> None:
+    """Start the service of an installation, and say whether it connects."""
+    from pico.agent.managed.owner import read_settings
+    from pico.tools.service import setup
+    from pico.tools.service.fleets import find_installations
+    from pico.tools.service.install import InvokingUser, start_at_boot
+
+    installation = next((each for each in find_installations() if each.folder == Path(folder)), None)
+    if installation is None:
+        _restart_shared_service(folder)
+        return
+    setup.activate(installation)
+    config, command = read_settings(installation.folder)[1], installation.command
+    account = f"the account {installation.service}" if installation.is_system else "you, without root's rights"
+    click.echo(f"installed in {folder}; the agent runs as {account}")
+    updates = "it installs the fleet's signed updates" if config.update_key else "it never updates itself"
+    click.echo(f"it may reach {', '.join(config.targets) or 'nothing'}, and {updates}")
+    click.echo(f"to see and change that, begin with: {command} service status")
+    if sys.platform != "win32" and not has_systemd():
+        click.echo(f"not started, because this machine has no systemd; let a supervisor run: {command} service run")
+        return
+    if not installation.is_system:
+        warn(start_at_boot(InvokingUser.find(os.environ)))
+    status = _wait_for(installation, lambda now: now.connected, _CONNECT_TIMEOUT)
+    click.echo(_connection(status) if status else f"not connected; for the reason, run: {command} service logs")
+    sys.exit(0 if status is not None and status.connected else 1)
+
+
+def _restart_shared_service(folder: str) -> None:
+    """Finish the repair of a service that a line of 0.3.0 has installed."""
+    from pico.tools.service.systemd import is_root
+
+    describe: Callable[[], Mapping[str, object]]
+    if sys.platform == "win32":
+        from pico.tools.service import windows
+
+        windows.restart()
+        describe = windows.describe
+    else:
+        manager, unit = Manager(is_root()), UNIT_NAMES["agent"]
+        manager.run("restart", unit)
+        describe = lambda: manager.describe(unit)  # noqa: E731
+    click.echo(f"repaired the program in {folder}; the service pico-agent keeps its account and its limits")
+    deadline = time.monotonic() + _CONNECT_TIMEOUT
+    while "not connected" in (text := str(describe()["status"]) or "not connected") and time.monotonic() < deadline:
+        time.sleep(0.5)
+    click.echo(printable(text))
+    sys.exit(int("not connected" in text))
+
+
+@click.command("run", cls=Command)
+def run() -> None:
+    """Run the agent that the line has installed, with its account and settings, on a machine without systemd.
+
+    \b
+    Example:
+      sudo pico service run
+    """
+    from pico.tools.service.fleets import own_installation
+    from pico.tools.service.install import NETWORK
+
+    installation = own_installation() or _to_change("run")
+    if sys.platform == "win32":
+        from pico.tools.service.windows_host import HostPlan, serve
+
+        plan = HostPlan(
+            installation.agent_arguments, "", installation.environment(installation.record().environment), True
+        )
+        try:
+            serve(installation.service, plan)
+        except OSError:
+            raise PicoError("only Windows runs this command; use: pico service restart") from None
+        return
+    if not os.access(installation.state, os.W_OK):
+        installation.require_rights("service run")
+    command = [sys.executable, "-P", "-m", "pico", *installation.agent_arguments]
+    network = installation.record().environment
+    if installation.account() is None:
+        own = {
+            name: value for name, value in os.environ.items() if not name.startswith("PICO_") and name not in NETWORK
+        }
+        os.execve(command[0], command, {**own, **installation.environment(network)})
+    agent = subprocess.Popen(command, stdin=subprocess.DEVNULL, **installation.as_account(network))
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        if signal.getsignal(number) is not signal.SIG_IGN:  # nohup ignores SIGHUP
+            signal.signal(number, lambda received, _: agent.send_signal(received))
+    sys.exit(agent.wait())
