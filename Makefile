@@ -76,7 +76,7 @@ help:
 	@printf "make %-17s%s\n" clean "remove everything that these targets created"
 	@printf "\nTest further, and measure:\n"
 	@printf "make %-17s%s\n" test-compiled "run the unit tests and some system tests with compiled modules"
-	@printf "make %-17s%s\n" simulation "simulate large clusters in memory (takes minutes)"
+	@printf "make %-17s%s\n" simulation "simulate large clusters in memory (takes minutes); MINUTES=30 tries fresh seeds for all simulations, ONLY=fleet for some"
 	@printf "make %-17s%s\n" fuzz "fuzz all parsers (takes minutes; SECONDS=20 for each, ONLY=yamux)"
 	@printf "make %-17s%s\n" coverage "measure the branch coverage of the unit tests"
 	@printf "make %-17s%s\n" soak "send mixed traffic through a changing cluster for an hour (needs root, haproxy, ssh, PostgreSQL; MINUTES=60, PICO=/path/to/pico)"
@@ -238,7 +238,7 @@ helm-rendered: $(STAMP)
 	@$(BIN)/python -m tests.deploy.charts $(HELM)
 
 simulation: $(STAMP)
-	@$(BIN)/python $(TRIAL) --reporter=timing $(SIMULATIONS)
+	@$(BIN)/python $(if $(MINUTES),-m tests.search $(MINUTES) $(ONLY),$(TRIAL) --reporter=timing $(SIMULATIONS))
 
 lint: $(VENV)/.lint-installed
 	@$(BIN)/ruff check pico twisted dev tests setup.py && $(BIN)/ruff format --check pico twisted dev tests setup.py

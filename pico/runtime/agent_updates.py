@@ -6,7 +6,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
@@ -22,7 +22,15 @@ from twisted.logger import Logger
 from pico import __version__
 from pico.agent.connect.identity import reason_of
 from pico.agent.connect.settings import identity_path, keep_private
-from pico.agent.update.contract import RETIRED, SERVING, TRIAL, LauncherBriefing, Pulse, python_command
+from pico.agent.update.contract import (
+    RETIRED,
+    SERVING,
+    TRIAL,
+    TURNED_AWAY_FILE,
+    LauncherBriefing,
+    Pulse,
+    python_command,
+)
 from pico.agent.update.launcher import Installation, Launcher
 from pico.agent.update.pipes import Pipes
 from pico.base.standalone import why_not_standalone
@@ -149,9 +157,12 @@ class Launched(Service):
         briefing, check_in, threads = pipes.read(), agent.check_in, cast(IReactorThreads, reactor)
         if briefing is None or check_in is None:
             raise PicoError("the launcher of this process has ended" if check_in else "the agent has no identity")
+        if briefing.role == TRIAL and briefing.running[-1:] not in ((), (__version__,)):
+            raise PicoError(f"the release {briefing.running[-1]} contains version {__version__}; build it again")
         keep_private([briefing.directory])
-        if isinstance(agent.source, AgentReloader):
-            agent.source.installed = briefing.installed
+        self._reloader = agent.source if isinstance(agent.source, AgentReloader) else None
+        if self._reloader is not None:
+            self._reloader.installed = briefing.installed
         self.dismissed: Deferred[None] = Deferred()
         self._pipes = pipes
         self._agent = agent
@@ -164,8 +175,11 @@ class Launched(Service):
         self._ticks = LoopingCall(self._pulse)
         self._ticks.clock = self._clock = clock = cast(IReactorTime, reactor)
         self._ports = agent.port, agent.inspector
-        if briefing.role == TRIAL:
+        self._turned_away_file, self._turned_away = Path(briefing.directory, TURNED_AWAY_FILE), ""
+        if briefing.role == TRIAL or briefing.installed != __version__:
+            # A port that is taken must not end a downloaded version, because the launcher would give the version up.
             agent.port = agent.inspector = None
+        if briefing.role == TRIAL:
             agent.other_ports, check_in.is_guest = briefing.ports, True
 
         def in_thread(function: Callable[[], object]) -> Deferred[object]:
@@ -187,6 +201,10 @@ class Launched(Service):
     def startService(self) -> None:
         Service.startService(self)
         self._agent.startService()
+        if self._role != TRIAL:
+            self._open_ports(quiet_attempts=0)
+        elif self._reloader is not None:
+            self._reloader.reload()  # A reload since this process has read the file has reached only the serving one.
         self._pipes.listen(
             partial(self._from_thread, self._briefed), partial(self._from_thread, self.dismissed.callback, None)
         )
@@ -211,6 +229,16 @@ class Launched(Service):
             trial=trial,
         )
         self._pipes.send(pulse)
+        if self._role == TRIAL:
+            self._note_busy_nodes()
+
+    def _note_busy_nodes(self) -> None:
+        errors = (each.status.last_error for each in self._agent.endpoints.serving if not each.status.tunnels)
+        reason = next((each for each in errors if each.startswith(("429:", "503:"))), "")
+        if reason != self._turned_away:
+            self._turned_away = reason
+            with suppress(OSError):
+                self._turned_away_file.write_text(reason, "utf-8")
 
     def _briefed(self, briefing: LauncherBriefing) -> None:
         former, self._role = self._role, briefing.role
@@ -218,10 +246,14 @@ class Launched(Service):
         if briefing.role == RETIRED and self._agent.port is not None:
             self._agent.port.close()
         elif (former, briefing.role) == (TRIAL, SERVING):
-            self._clock.callLater(1.0, self._take_over)
+            self._check_in.inherit()
+            self._clock.callLater(1.0, self._open_ports, 10)
 
-    def _take_over(self, attempts: int = 10) -> None:
-        """Open the ports that the retired process has closed, and stop following instructions without the lock."""
+    def _open_ports(self, quiet_attempts: int) -> None:
+        """Open the inspector's port and the health port, as soon as they are free.
+
+        :param quiet_attempts: how often that may fail before it is logged. A retired process closes its ports soon.
+        """
         if not self.running:
             return
         self._agent.port, self._agent.inspector = self._ports
@@ -230,8 +262,8 @@ class Launched(Service):
                 if port is not None:
                     port.open()
         except ListenError as error:
-            if attempts:
-                self._clock.callLater(1.0, self._take_over, attempts - 1)
-                return
-            _log.error("{reason}", reason=str(error))
-        self._agent.other_ports, self._check_in.is_guest = (), False
+            if not quiet_attempts:
+                _log.warn("{reason}; the agent serves its endpoints, and keeps trying", reason=str(error))
+            self._clock.callLater(1.0, self._open_ports, quiet_attempts - 1)
+        else:
+            self._agent.other_ports = ()

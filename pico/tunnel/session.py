@@ -188,6 +188,7 @@ class TunnelSession(StreamHost):
         self.capabilities = frozenset()
         self.flush_due = False
         self.full: list[TunnelStream] = []
+        self.on_broken = None
         self.now = self.opened_at = self._rates_due = clock.seconds()
         self._peak_received = PeakRate(self.now)
         self._peak_sent = PeakRate(self.now)

@@ -64,14 +64,16 @@ class StreamHost(metaclass=ABCMeta):
     :ivar now: the time when data was last received, on the clock.
     :ivar flush_due: whether a flush is scheduled for the end of this reactor iteration.
     :ivar full: streams whose producer may have to be paused after the flush.
+    :ivar on_broken: is called when the protocol of a stream has raised an exception.
     """
 
-    __slots__ = ("capabilities", "flush_due", "full", "now")
+    __slots__ = ("capabilities", "flush_due", "full", "now", "on_broken")
 
     capabilities: frozenset[str]
     now: float
     flush_due: bool
     full: list[TunnelStream]
+    on_broken: Callable[[], None] | None
 
     @abstractmethod
     def flush_soon(self) -> None:
@@ -488,6 +490,8 @@ class TunnelStream:
         """The protocol or producer has raised an exception: log it and abort this stream."""
         _log.failure("a protocol failed on stream {stream}", stream=self._core.id)
         self.abortConnection()
+        if self.session.on_broken is not None:
+            self.session.on_broken()
 
     # The tenant's limit
 

@@ -74,6 +74,9 @@ WAITING: Final = "waiting"
 DOWNLOADING: Final = "downloading"
 ON_TRIAL: Final = "on trial"
 
+#: The beginning of the problem of an update that waits for its window.
+OUTSIDE_WINDOW: Final = "the update window is"
+
 #: The maximum number of an agent's update keys.
 MAX_UPDATE_KEYS: Final = 8
 
@@ -209,7 +212,8 @@ class UpdateReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     :ivar version: the request's version; empty before the first request.
     :ivar attempt: the request's ID.
     :ivar state: :data:`WAITING`, :data:`DOWNLOADING`, :data:`ON_TRIAL`, :data:`APPLIED`, :data:`REFUSED` or
-        :data:`FAILED`. An applied update still fails if the version keeps crashing.
+        :data:`FAILED`. An update is refused if nothing of the version has run. An applied update still fails if the
+        version keeps crashing.
     :ivar problem: why the update waits, was refused or has failed.
     """
 

@@ -328,6 +328,80 @@ class UpdateTests(UpdateTestCase):
         eventually(lambda: "state" not in self.front.proof["report"]["update"], "the agent to abandon the update")
         self.assertEqual(self.front.downloads, [])
 
+    def test_download_resumes_after_its_request_was_withdrawn_and_the_agent_has_restarted(self):
+        files = self.release("5.1.0", padding=os.urandom(300_000))
+        archive = files[ARCHIVE]
+        files[ARCHIVE] = lambda handler: handler.respond(archive[:200_000], length=len(archive))
+        self.start()
+        self.request("5.1.0", files)
+        self.wait_for("waiting", "interrupted")
+        self.front.instructions = {"revision": 100}
+        eventually(lambda: "state" not in self.front.proof["report"]["update"], "the agent to abandon the update")
+        self.kill()
+        self.start()
+        self.request("5.1.0", {**files, ARCHIVE: archive})
+        self.wait_for("applied")
+        self.assertEqual(self.front.downloads[-1], (ARCHIVE, "bytes=200000-"))
+        eventually(lambda: not self.stored("*.part"), "the download to be removed")
+
+    def test_updated_agent_starts_while_its_port_is_taken_and_goes_back_outside_its_window(self):
+        health, hour = free_port(), time.localtime().tm_hour
+        words = ("http", "web", str(self.service.port), "--server.enabled", f"--server.bind-addr=127.0.0.1:{health}")
+        self.start(*words)
+        self.update("5.1.0")
+        self.kill()
+        with socket.create_server(("127.0.0.1", health)):
+            self.start(*words, f"--update-window={(hour + 2) % 24}:00-{(hour + 3) % 24}:00")
+            self.agent.wait_for_log("keeps trying")
+        eventually(lambda: fetch(health, "/ready").status == 200, "the agent's own port")
+        self.assertEqual(self.wait_for("applied"), "5.1.0")
+        self.request(INSTALLED)
+        self.assertEqual(self.wait_for("applied"), INSTALLED)
+
+    def test_release_that_contains_another_version_never_serves(self):
+        self.start()
+        source = {f"pico/runtime/{PACKAGES}/pico/__init__.py": b'__version__ = "5.0.1"\n'}
+        self.request("5.1.0", self.release("5.1.0", **source))
+        self.wait_for("refused", "contains version 5.0.1")
+        program = standalone_program(self.directory, "5.0.1")
+        self.request("5.2.0", self.signer.release("5.2.0", {ARCHIVE: tar({"pico/python": program})}))
+        self.assertEqual(self.wait_for("failed", "during its trial"), INSTALLED)
+        self.agent.wait_for_log("the release 5.2.0 contains version 5.0.1")
+
+    def test_reload_while_a_version_starts_its_trial_holds_after_the_update(self):
+        config, gate = self.directory / "agent.yaml", self.directory / "gate"
+
+        def configure(*names):
+            listeners = [{"endpoint_id": name, "addr": str(self.service.port)} for name in names]
+            config.write_text(json.dumps({"listeners": listeners}))
+
+        configure("web", "closed")
+        self.start("start", f"--config={config}")
+        files = self.release("5.1.0")
+        # The version stops when it has read its configuration, and imports what it needs next.
+        package = self.directory / "runtime-5.1.0" / PACKAGES / "pico"
+        pause = f"lambda event, arguments: event == 'import' and arguments[0] == 'pico.runtime.foreground_agent' and open({str(gate)!r}).read()"  # noqa: E501
+        with (package / "__init__.py").open("a") as source:
+            source.write(f"import sys\nsys.addaudithook({pause})\n")
+        os.mkfifo(gate)
+        self.request("5.1.0", files)
+        with gate.open("w"):
+            configure("web")
+            self.assertEqual(pico("reload", "--agent", str(self.processes()[0])).returncode, 0)
+        self.wait_for("applied")
+        eventually(lambda: len(self.processes()) == 2, "the former version to exit")
+        self.assertEqual([self.node.fetch(endpoint=name).status == 200 for name in ("web", "closed")], [True, False])
+
+    def test_second_process_with_targets_does_not_get_the_instructions_through_an_update(self):
+        self.start()
+        other = self.testbed.start(
+            "other", [*PICO, "agent", "managed", "--target=localhost:9"], environment=self.environment
+        )
+        other.wait_for_log("another process")
+        for version in ("5.1.0", "5.2.0"):
+            self.update(version)
+        self.assertNotIn("from now on", other.log)
+
     def test_agents_that_cannot_update_say_why(self):
         command = [*PICO, "agent", "http", "web", str(self.service.port), f"--update-key={self.signer.public}"]
         agent = self.testbed.start("agent", command, environment=self.environment)
@@ -360,9 +434,11 @@ class ContractTests(UpdateTestCase):
             briefing = {"role": "serving", "directory": str(directory), "installed": __version__, "unknown": 1}
             briefings.write(json.dumps({**briefing, **fields}).encode() + b"\n")
 
-        def fail_the_next_trial(*, is_down):
+        def fail_the_next_trial(*, is_down, turned_away=""):
             eventually(lambda: json.loads(pulses.readline()).get("trial") == "90.0.0", "the request for a trial")
             self.front.is_down = is_down
+            if turned_away:
+                (directory / "turned-away.txt").write_text(turned_away)
             brief(ended="90.0.0", problem="did not connect", unconnected=True)
 
         command = [*PICO, "agent", "http", "web", str(self.service.port), f"--update-key={self.signer.public}"]
@@ -376,6 +452,8 @@ class ContractTests(UpdateTestCase):
         fail_the_next_trial(is_down=True)
         agent.wait_for_log("waiting: the nodes could not be reached during the trial")
         self.front.is_down = False
+        fail_the_next_trial(is_down=False, turned_away="503: too many tunnels")
+        self.wait_for("waiting", "have turned away the version on trial: 503: too many tunnels")
         fail_the_next_trial(is_down=False)
         self.wait_for("failed", "version 90.0.0 did not connect")
         briefings.close()
@@ -477,7 +555,7 @@ class InterruptionTests(UpdateTestCase):
         def interrupt(version, go_on):
             limit_files(0)
             go_on()
-            outcomes.append(self.wait_for("applied" if version == "5.5.0" else "failed"))
+            outcomes.append(self.wait_for("applied" if version == "5.5.0" else "refused"))
             self.assert_serves()
             self.kill()
             self.front.instructions.pop("update")

@@ -47,8 +47,10 @@ _SETTLE: Final = 0.5
 _BURST: Final = 15
 _GAP: Final = 1.5
 
-#: Seconds between attempts to get the lock.
+#: Seconds between attempts to get the lock. A successor tries much more often, for a limited time.
 _LOCK_INTERVAL: Final = 1.0
+_HANDOVER_INTERVAL: Final = 0.002
+_HANDOVER: Final = 10.0
 
 #: The number of announced revisions that are remembered.
 _REMEMBERED: Final = 16
@@ -117,6 +119,10 @@ class CheckIn(Service):
         self._offset = time_of_day() - clock.seconds()
         self._lock: int | None = None
         self._lock_timer: IDelayedCall | None = None
+        #: Whether another process had the lock at the latest attempt.
+        self._was_locked = False
+        #: When a successor stops being a guest.
+        self._handover_end = inf
         self._warning = ""
         #: The revisions that nodes have announced since the latest check-in began, and before that.
         self._announced: deque[int] = deque(maxlen=_REMEMBERED)
@@ -192,8 +198,13 @@ class CheckIn(Service):
             return
         identity = self.token.member.connect.identity
         try:
+            if self._clock.seconds() >= self._handover_end:
+                self.is_guest, self._handover_end = False, inf
             self._lock = self._try_lock(identity)
-            if self._lock is None and not self.is_guest:
+            was_locked, self._was_locked = self._was_locked, self._lock is None
+            if was_locked and self._lock is not None and not self.is_guest:
+                self._unlock()  # The successor of the process that has stopped comes first.
+            elif self._lock is None and not self.is_guest:
                 self.pause()
                 self._warn(
                     f"another process with the identity {identity} follows the fleet's instructions until it stops"
@@ -210,7 +221,14 @@ class CheckIn(Service):
                 f"cannot follow the fleet's instructions, because the files beside {identity} cannot be used: "
                 f"{reason_of(error)}; set connect.identity to a file on a writable disk"
             )
-        self._lock_timer = self._clock.callLater(_LOCK_INTERVAL, self.resume)
+        interval = _HANDOVER_INTERVAL if self._handover_end < inf else _LOCK_INTERVAL
+        self._lock_timer = self._clock.callLater(interval, self.resume)
+
+    def inherit(self) -> None:
+        """As a guest, take the lock that a retired process is about to release, before any other process does."""
+        self._handover_end = self._clock.seconds() + _HANDOVER
+        if self._lock_timer is not None and self._lock_timer.active():
+            self._lock_timer.reset(0)
 
     def _try_lock(self, identity: str) -> int | None:
         try:

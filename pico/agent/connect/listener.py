@@ -300,8 +300,7 @@ class ReconnectingTunnel:
         try:
             self._listener._on_stream(stream)
         except Exception:
-            _log.failure("a stream of {endpoint} could not be served", endpoint=self._listener.endpoint)
-            stream.abortConnection()
+            stream.broken()
 
     def _node_leaves(self, link: _Link) -> None:
         if link is self._link:

@@ -151,7 +151,7 @@ class EndpointFactory:
             refusals=refusal_delays(connect.keepalive_interval, joined=bool(connect.identity)),
         )
         reach.state.tunnels = lambda: listener.tunnels
-        status.on_tunnel.append(reach.state.tell)
+        status.on_tunnel.append(reach.state.watch)
         is_checked = config.health.seconds or config.health.status
         check = self._make_check(config, service, reach, status) if is_checked else None
         return Endpoint(

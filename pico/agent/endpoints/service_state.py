@@ -19,6 +19,10 @@ from pico.wire.check_in import SERVICE_FAILS, SERVICE_STATE, SERVICE_WORKS
 #: The least time between two notices about changes, in seconds.
 DAMPING: Final = 3.0
 
+#: An endpoint counts as failing after this many internal errors, until it has had none for this many seconds.
+_MAX_ERRORS: Final = 3
+_ERROR_MEMORY: Final = 600.0
+
 
 def without_certificate(text: str) -> str:
     """Remove the names in a service's certificate from an error message."""
@@ -49,6 +53,8 @@ class ServiceState:
         self.worked_at: dict[str, float] = {}
         self._clock = clock
         self._problems: dict[str, str] = {}
+        self._errors = 0
+        self._error_timer: IDelayedCall | None = None
         self._is_closed = False
         self._notice = ""
         self._told_at = -inf
@@ -61,27 +67,50 @@ class ServiceState:
             self.worked_at[route] = self._clock.seconds()
         if self._problems.get(route) != problem:
             self._problems[route] = problem
-            if self._timer is None and not self._is_closed:
-                delay = max(0.0, self._told_at + DAMPING - self._clock.seconds())
-                self._timer = self._clock.callLater(delay, self._tell_all)
+            self._changed()
 
-    def tell(self, tunnel: Tunnel) -> None:
-        """Send the state over a tunnel, if it is known."""
+    def watch(self, tunnel: Tunnel) -> None:
+        """Send the state over a new tunnel, and count the internal errors on its streams."""
+        tunnel.session.on_broken = self._count_error
+        self._tell(tunnel)
+
+    def _count_error(self) -> None:
+        if self._error_timer is not None:
+            self._error_timer.reset(_ERROR_MEMORY)
+        elif not self._is_closed:
+            self._error_timer = self._clock.callLater(_ERROR_MEMORY, self._forget_errors)
+        self._errors += 1
+        if self._errors == _MAX_ERRORS:
+            self._changed()
+
+    def _forget_errors(self) -> None:
+        was_failing, self._errors, self._error_timer = self._errors >= _MAX_ERRORS, 0, None
+        if was_failing:
+            self._changed()
+
+    def _changed(self) -> None:
+        if self._timer is None and not self._is_closed:
+            delay = max(0.0, self._told_at + DAMPING - self._clock.seconds())
+            self._timer = self._clock.callLater(delay, self._tell_all)
+
+    def _tell(self, tunnel: Tunnel) -> None:
         if self._notice and SERVICE_STATE in tunnel.capabilities:
             tunnel.notify(self._notice.encode("ascii", "replace"))
 
     def close(self) -> None:
         """Send no more notices."""
         self.tunnels, self._is_closed = tuple, True
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        for timer in filter(None, (self._timer, self._error_timer)):
+            timer.cancel()
+        self._timer = self._error_timer = None
 
     def _tell_all(self) -> None:
         self._timer = None
         failing = [f"{route}: {problem}" if route else problem for route, problem in self._problems.items() if problem]
+        if self._errors >= _MAX_ERRORS:
+            failing.append("the agent has internal errors; see its log")
         notice = SERVICE_FAILS + failing[0] if failing else SERVICE_WORKS
         if notice != self._notice:
             self._notice, self._told_at = notice, self._clock.seconds()
             for tunnel in self.tunnels():
-                self.tell(tunnel)
+                self._tell(tunnel)

@@ -25,6 +25,10 @@ ATTEMPT_FILE: Final = "attempt.json"
 #: The file in a version's folder with the fingerprints of the update keys that have signed it, one on each line.
 SIGNERS_FILE: Final = "signers.txt"
 
+#: The file in the directory of the versions in which a version on trial says why busy nodes turn it away. The serving
+#: version then repeats the trial later.
+TURNED_AWAY_FILE: Final = "turned-away.txt"
+
 #: The roles of a process. A process on trial serves requests too, but opens no port. A retired process drains.
 TRIAL: Final = "trial"
 SERVING: Final = "serving"
@@ -37,7 +41,7 @@ class LauncherBriefing(msgspec.Struct, frozen=True, kw_only=True):
     :ivar directory: where the versions are.
     :ivar previous: the lower version that served before the serving one; empty if there is none.
     :ivar floor: the lowest version that a node may request.
-    :ivar running: the versions that have a process, and so need their folders.
+    :ivar running: the versions that have a process, and so need their folders, in the order of their start.
     :ivar ended: the version whose trial has just failed, or that was given up before this process started.
     :ivar problem: why that version has ended.
     :ivar unconnected: whether it ran, but did not connect in time, which an outage would also explain.

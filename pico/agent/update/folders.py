@@ -9,6 +9,7 @@ import re
 import shutil
 import stat
 import tarfile
+import time
 import zipfile
 import zlib
 from collections.abc import Collection, Iterator
@@ -18,12 +19,15 @@ from pathlib import Path
 from typing import IO, Final
 
 from pico.agent.update.contract import SIGNERS_FILE
+from pico.base.standalone import PACKAGES
 from pico.base.state_files import sync_directory, write_private
 from pico.wire.releases import BadRelease, ReleaseFile
 
 #: The maximum size of a version on the disk. Each entry of the archive counts as at least one block.
 MAX_UNPACKED_BYTES: Final = 2**31
 _BLOCK: Final = 4096
+
+_RENAME_SECONDS: Final = 60
 
 #: A relative path without dots at the end of a name, which excludes "..", and without what is special on Windows.
 _PATH: Final = re.compile(r"(?:[^/\\:\0]*[^/\\:\0. ](?:/|\Z))+")
@@ -46,13 +50,23 @@ def matches(path: Path, signed: ReleaseFile) -> bool:
         return size_of(path) == signed.size and hashlib.file_digest(file, "sha256").hexdigest() == signed.sha256
 
 
-def tidy(directory: Path, keep: Collection[str]) -> None:
-    """Remove all versions and downloads except those with these names. Files that are in use stay until next time."""
+def version_in(folder: Path) -> str:
+    """Return the version that the program in a folder will report; empty if that cannot be told without running it."""
+    sources = (path.read_text("utf-8", "replace") for path in folder.glob(f"pico/*/{PACKAGES}/pico/__init__.py"))
+    found = re.search(r'^__version__\b.*"([^"]+)"', next(sources, ""), re.MULTILINE)
+    return found[1] if found else ""
+
+
+def tidy(directory: Path, keep: Collection[str], *, downloads: bool) -> None:
+    """Remove all versions except those with these names. Files that are in use stay until next time.
+
+    :param downloads: whether to remove the other downloads too.
+    """
     with suppress(OSError):
         for path in [each for each in directory.iterdir() if each.name not in keep]:
             if path.is_dir():
                 shutil.rmtree(path, ignore_errors=True)
-            elif path.suffix == ".part":
+            elif downloads and path.suffix == ".part":
                 path.unlink()
 
 
@@ -74,6 +88,16 @@ def unpack(archive: Path, folder: Path, signers: Collection[str] = (), *, is_zip
     write_private(scratch / SIGNERS_FILE, "\n".join(signers).encode())
     for directory, _, _ in os.walk(scratch):
         sync_directory(directory)
+    _rename(scratch, folder)
+
+
+def _rename(scratch: Path, folder: Path) -> None:
+    """Rename a folder. On Windows, that fails while a virus scanner has one of its files open."""
+    for _ in range(_RENAME_SECONDS):
+        with suppress(PermissionError):
+            scratch.rename(folder)
+            return
+        time.sleep(1)
     scratch.rename(folder)
 
 

@@ -5,8 +5,9 @@ This code runs for years without an update, so it decides as little as possible,
 Invariants:
 
 - A version becomes the current one on the disk only after its trial, and before the former version drains.
-- A version is given up on the disk only when the version before it has started, so a mistake in the configuration,
-  which stops every version, costs no update.
+- A version is given up on the disk only when the version before it has started. A version that does not start is given
+  up only if it fails once more after the installed version has started. So a problem that stops every version costs no
+  update, however long it lasts.
 - A stored version is started only while one of the keys that have signed it is configured.
 - Time is counted in ticks of this process, so a machine that was suspended blames no version.
 """
@@ -128,6 +129,7 @@ class Launcher(Service):
         self._serving: _Child | None = None
         self._trial: _Child | None = None
         self._comparison: _Child | None = None
+        self._is_last_attempt = False
         self._now = 0
         self._probation_end = 0
         self._failures: list[int] = []
@@ -240,7 +242,12 @@ class Launcher(Service):
             child.since = self._now
         if child is self._trial and pulse.started and pulse.online and not self._missing(child):
             self._promote(child)
+        elif child is self._comparison and pulse.started and self._serving is None:
+            self._comparison = None
+            self._dismiss(child)
+            self._serve()
         elif child is self._serving and pulse.started:
+            self._is_last_attempt = False
             self._started.notify(None)
             if self._versions != self._stored:
                 with suppress(OSError):  # The next pulse tries again.
@@ -255,13 +262,16 @@ class Launcher(Service):
         problem = f"did not respond for {MAX_SILENCE}s" if child.hangs else problem
         if child is self._comparison:
             self._comparison = None
+            if self._serving is None:
+                self._exit(problem, status)
         elif child is self._trial:
             self._end_trial(child.version, f"{problem} during its trial")
         elif child is self._serving:
-            self._failed(problem, status if status >= 0 else 1, is_final=child.hangs and not child.pulse.started)
+            has_started = child.pulse.started
+            self._failed(problem, status, is_final=child.hangs and not has_started, has_started=has_started)
         elif self._serving is not None:
             self._brief(self._serving, SERVING)
-        elif not self._children:
+        elif not (self._children or self.running):
             self._stopped.notify(None)
 
     # Serving
@@ -274,7 +284,7 @@ class Launcher(Service):
         else:
             self._brief(self._serving, SERVING, ended, problem)
 
-    def _failed(self, problem: str, status: int, *, is_final: bool = False) -> None:
+    def _failed(self, problem: str, status: int, *, is_final: bool = False, has_started: bool = False) -> None:
         """Restart the serving version, or go back to the version before it."""
         version, installed = self._versions.current, self._installation.version
         trial, self._serving, self._trial = self._trial, None, None
@@ -283,16 +293,18 @@ class Launcher(Service):
         else:
             self._failures = [*(each for each in self._failures if each > self._now - _FAILURE_MEMORY), self._now]
         if version == installed:
-            _log.warn("the agent {problem}", problem=problem)
-            self.exited.callback(status)
+            self._exit(problem, status)
         elif not is_final and (trial or (self._now >= self._probation_end and len(self._failures) < _MAX_FAILURES)):
             _log.warn("version {version} {problem}, and is restarted", version=version, problem=problem)
             self._serve()
+        elif not (is_final or has_started or self._is_last_attempt) and self._start_comparison(installed):
+            _log.warn("version {version} {problem}; trying the installed version", version=version, problem=problem)
+            self._is_last_attempt = True
         else:
             if not is_final:
                 problem += " soon after its trial" if self._now < self._probation_end else " and has failed repeatedly"
             self._versions = replace(self._versions, current=self._versions.previous or installed, previous="")
-            self._failures, self._probation_end = [], 0
+            self._failures, self._probation_end, self._is_last_attempt = [], 0, False
             _log.warn(
                 "version {version} {problem}; going back to {former}",
                 version=version,
@@ -300,6 +312,17 @@ class Launcher(Service):
                 former=self._versions.current,
             )
             self._serve(version, problem)
+
+    def _exit(self, problem: str, status: int) -> None:
+        """Leave a failure of the installed version to the service manager."""
+        _log.warn("the agent {problem}", problem=problem)
+        self.exited.callback(status if status >= 0 else 1)
+
+    def _start_comparison(self, version: str) -> bool:
+        with suppress(OSError):
+            self._comparison = self._spawn(version)
+            self._brief(self._comparison, TRIAL)
+        return self._comparison is not None
 
     def _compare(self) -> None:
         """Give up a version that stays without a connection while the version before it gets one."""
@@ -310,9 +333,7 @@ class Launcher(Service):
             limit = MAX_OFFLINE if serving.pulse.started else MAX_START
             if serving.version != installed and not serving.is_connected and self._now - serving.since > limit:
                 serving.since = self._now
-                with suppress(OSError):
-                    self._comparison = self._spawn(self._versions.previous or installed)
-                    self._brief(self._comparison, TRIAL)
+                self._start_comparison(self._versions.previous or installed)
         elif serving.is_connected or self._now - other.since > _LEAD:
             self._comparison = None
             self._dismiss(other)

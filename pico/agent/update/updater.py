@@ -6,6 +6,7 @@ Invariants:
 - The agent goes back only to the version that it ran just before, and never below the launcher's floor.
 - Only one step runs at a time, and a trial is never interrupted, so no folder is removed while the launcher needs it.
 - A request that was refused or has failed is not tried again. A problem of the network or the nodes is neither.
+- A download stays until its update has ended or another download begins, so a withdrawn request loses nothing.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from pico.agent.connect.check_in import CheckIn
 from pico.agent.connect.identity import reason_of
 from pico.agent.connect.machine import system_name
 from pico.agent.update import folders
-from pico.agent.update.contract import ATTEMPT_FILE, SERVING, TRIAL, LauncherBriefing
+from pico.agent.update.contract import ATTEMPT_FILE, SERVING, TRIAL, TURNED_AWAY_FILE, LauncherBriefing
 from pico.agent.update.download import Downloader
 from pico.base.state_files import write_private
 from pico.config.kinds import parse_hours
@@ -46,6 +47,7 @@ from pico.wire.check_in import (
     DOWNLOADING,
     FAILED,
     ON_TRIAL,
+    OUTSIDE_WINDOW,
     REFUSED,
     WAITING,
     Instructions,
@@ -136,6 +138,7 @@ class Updater:
         #: The wait that another request interrupts.
         self._step: Deferred[Any] | None = None
         self._is_stopped = False
+        self._needs_download = True
         self._delay = _FIRST_DELAY
         #: The briefing that has ended a trial, until :meth:`_try` takes it.
         self._verdicts: list[LauncherBriefing] = []
@@ -210,7 +213,7 @@ class Updater:
             return
         if attempt.attempt != self._attempt.attempt:
             self._interruptions = 0
-        self._attempt = attempt
+        self._attempt, self._needs_download = attempt, state not in (APPLIED, REFUSED, FAILED)
         log = _log.warn if state in (REFUSED, FAILED) else _log.info
         log("update to {version!r}: {state}", version=request.version, state=f"{state}: {problem}".removesuffix(": "))
         self._check_in.changed()
@@ -231,7 +234,7 @@ class Updater:
                     self._attempt = UpdateReport()
                     self._check_in.changed()
                 briefed = self._briefed.wait()  # A version that has drained no longer needs its folder.
-                await self._tidy()
+                await self._tidy(downloads=not self._needs_download)
                 await self._interruptible(request, briefed)
 
     async def _interruptible(self, request: UpdateRequest | None, step: Deferred[_T] | Coroutine[Any, Any, _T]) -> _T:
@@ -260,7 +263,7 @@ class Updater:
             except _TrialFailed as error:
                 self._report(request, FAILED, str(error))
             except OSError as error:
-                self._report(request, FAILED, f"cannot write to {self._directory}: {reason_of(error)}")
+                self._report(request, REFUSED, f"cannot write to {self._directory}: {reason_of(error)}")
             except CancelledError:
                 raise
             except Exception as error:
@@ -297,17 +300,18 @@ class Updater:
                 await self._interruptible(request, deferLater(self._tools.clock, seconds))
 
     async def _wait_for_window(self, request: UpdateRequest) -> None:
-        while not self._limits.is_open(self._tools.local_time()):
-            self._report(request, WAITING, f"the update window is {self._limits.window}")
+        """Wait until an update may begin. Going back may begin at any time."""
+        while request.version != self._briefing.previous and not self._limits.is_open(self._tools.local_time()):
+            self._report(request, WAITING, f"{OUTSIDE_WINDOW} {self._limits.window}")
             await self._interruptible(request, deferLater(self._tools.clock, 30.0))
         if request != self._request:
             raise CancelledError
 
-    def _tidy(self, *others: str) -> Deferred[None]:
+    def _tidy(self, *others: str, downloads: bool) -> Deferred[None]:
         if self._is_stopped:
             raise CancelledError
         keep = (self._version, self._briefing.previous, *self._briefing.running, *others)
-        return self._tools.in_thread(partial(folders.tidy, self._directory, keep))
+        return self._tools.in_thread(partial(folders.tidy, self._directory, keep, downloads=downloads))
 
     async def _fetch(self, request: UpdateRequest) -> None:
         """Download, verify and unpack a version."""
@@ -321,7 +325,7 @@ class Updater:
         if (signed := manifest.files.get(name)) is None:
             raise BadRelease(f"the release has no {name}")
         archive = self._directory / f"{signed.sha256[:16]}.part"
-        await self._tidy(archive.name)
+        await self._tidy(archive.name, downloads=True)
         start = folders.size_of(archive)
         if shutil.disk_usage(self._directory).free + start < _ROOM * signed.size:
             raise OSError(
@@ -341,17 +345,20 @@ class Updater:
             raise (PicoError if start else BadRelease)(f"{name} does not have the signed checksum")
         keys = [key.fingerprint for key in signers(files[0], files[1]) if key in self._limits.keys]
         await in_thread(partial(folders.unpack, archive, self._directory / version, keys, is_zip=name.endswith(".zip")))
-        await self._tidy(version)
+        if (found := folders.version_in(self._directory / version)) not in ("", version):
+            raise BadRelease(f"{name} contains version {found}; build the release again")
 
     async def _try(self, request: UpdateRequest) -> None:
         """Wait for a trial. If it succeeds, this process is retired, which cancels the wait.
 
-        :raises PicoError: the trial has failed while this process could not reach the nodes either.
+        :raises PicoError: the trial has failed while the nodes were busy, or this process could not reach them either.
         """
         if not self.is_online:
             raise PicoError("the agent is not connected")
         self._report(request, ON_TRIAL)
         self._verdicts, was_online = [], True
+        turned_away = self._directory / TURNED_AWAY_FILE
+        turned_away.unlink(missing_ok=True)
         self._tools.ask_for_trial(request.version)
         while not self._verdicts:
             with suppress(DeferredTimeout):
@@ -361,7 +368,10 @@ class Updater:
         verdict = self._verdicts.pop()
         if verdict.unconnected and not was_online:
             raise PicoError("the nodes could not be reached during the trial")
-        raise _TrialFailed(f"version {request.version} {verdict.problem}")
+        if verdict.unconnected and turned_away.exists() and (reason := turned_away.read_text("utf-8", "replace")):
+            raise PicoError(f"the nodes have turned away the version on trial: {reason}")
+        is_disk_full = verdict.problem.startswith("cannot be recorded")
+        raise (BadRelease if is_disk_full else _TrialFailed)(f"version {request.version} {verdict.problem}")
 
     async def _can_check_in(self) -> bool:
         try:

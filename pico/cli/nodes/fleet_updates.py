@@ -54,7 +54,7 @@ _TIMEOUT = 600.0
 )
 @option("--pause", is_flag=True, help="Pause the rollouts of this version.")
 @option("--resume", is_flag=True, help="Continue the rollouts of this version that were paused or have stopped.")
-@option("--back", is_flag=True, help="Send the agents of this version's rollouts back to their previous versions.")
+@option("--back", is_flag=True, help="Send the agents that run this version back to their previous versions.")
 @output_flag(["text", "json"], "Output format.")
 def update(
     version: str,
@@ -97,8 +97,11 @@ def _steer(url: AdminURL, name: str, tenant: str, action: str) -> list[Rollout]:
     """Apply an action to the rollout with an ID, or to the rollouts of a version."""
     ids = [name]
     if not (name.isascii() and name.isdigit()):
+        if action == "back":
+            body = {"version": name, "tenant": tenant}
+            return call(url, "POST", route("fleet", "rollouts", "back"), RolloutPage, body, _TIMEOUT).rollouts
         found = [each for each in _fetch(url, tenant) if each.version == name and not each.back]
-        ids = [str(each.id) for each in found if action == "back" or each.state not in ("undone", "choosing")]
+        ids = [str(each.id) for each in found if each.state not in ("undone", "choosing")]
     if not ids:
         raise PicoError(f"there is no such rollout of {name}; 'pico fleet updates' lists the rollouts")
     return [call(url, "POST", route("fleet", "rollouts", each, action), Rollout, None, _TIMEOUT) for each in ids]
@@ -138,7 +141,7 @@ def _print(rollouts: Sequence[Rollout], output: str) -> None:
         lines = [
             f"{each.title}: {describe_progress(each.agents)}",
             f"  rollout {each.id}{owner}, started {format_time(each.created)}{state}",
-            *(f"  {problem.agent}: {problem.problem}" for problem in each.problems),
+            *(f"  {problem.agent}: {problem.problem}" for problem in (*each.problems, *each.delays)),
         ]
         if each.agents.get("unable"):
             lines.append("  'pico fleet show AGENT' says why an agent cannot update")

@@ -149,8 +149,7 @@ class Fleet(Part):
     def _check_in(
         self, transaction: Transaction, agent: AgentRecord, report: Report, is_new: bool
     ) -> Instructions | None:
-        instructions = check_in(self.removals, transaction, agent, report, is_new)
-        return instructions and note_report(transaction, agent, report, instructions)
+        return check_in(self.removals, note_report, transaction, agent, report, is_new)
 
     def _facts_changed(self, keys: Sequence[FactKey]) -> None:
         if any(key.kind is FactKind.RESTRICTED_AGENT for key in keys):

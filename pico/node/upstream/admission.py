@@ -190,35 +190,57 @@ class TunnelLimits:
 
 
 class TenantTunnels:
-    """Counts the tunnels of each tenant by endpoint."""
+    """Counts the tunnels of each tenant by endpoint.
+
+    During an update, two versions of a joined agent serve its endpoints. Only the version with more tunnels counts, so
+    that a tenant that has reached its limit can be updated.
+    """
 
     def __init__(self) -> None:
         self._totals: Counter[TenantId] = Counter()
         self._tunnels: dict[TenantId, Counter[str]] = {}
+        #: The version of each tunnel that a joined agent has for an endpoint.
+        self._versions: dict[tuple[str, EndpointKey], list[str]] = {}
 
     def __contains__(self, tenant: str) -> bool:
         return tenant in self._tunnels
 
-    def add(self, key: EndpointKey) -> None:
-        self._totals[key.tenant] += 1
+    def add(self, key: EndpointKey, agent: ConnectingAgent) -> None:
+        self._totals[key.tenant] += self._cost(key, agent)
         self._tunnels.setdefault(key.tenant, Counter())[key.endpoint] += 1
+        if key.tenant and agent.member_id:
+            self._versions.setdefault((agent.member_id, key), []).append(agent.version)
 
-    def remove(self, key: EndpointKey) -> None:
+    def remove(self, key: EndpointKey, agent: ConnectingAgent) -> None:
+        if versions := self._versions.get((agent.member_id, key)):
+            versions.remove(agent.version)
+            if not versions:
+                del self._versions[agent.member_id, key]
         endpoints = self._tunnels[key.tenant]
         endpoints[key.endpoint] -= 1
-        self._totals[key.tenant] -= 1
+        self._totals[key.tenant] -= self._cost(key, agent)
         if not endpoints[key.endpoint]:
             del endpoints[key.endpoint]
         if not endpoints:
             del self._tunnels[key.tenant], self._totals[key.tenant]
 
-    def check(self, key: EndpointKey, limits: TunnelLimits) -> None:
+    def check(self, key: EndpointKey, agent: ConnectingAgent, limits: TunnelLimits) -> None:
         """Check whether a tenant may open another tunnel.
 
         :raises RemoteProtocolError: with status 429, if the tenant has reached a limit.
         """
         endpoints = self._tunnels.get(key.tenant, ())
-        if limits.max_tunnels and self._totals[key.tenant] >= limits.max_tunnels:
+        if limits.max_tunnels and self._totals[key.tenant] >= limits.max_tunnels and self._cost(key, agent):
             raise RemoteProtocolError(429, "too many tunnels of this tenant")
         if limits.max_endpoints and key.endpoint not in endpoints and len(endpoints) >= limits.max_endpoints:
             raise RemoteProtocolError(429, "too many endpoints of this tenant")
+
+    def _cost(self, key: EndpointKey, agent: ConnectingAgent) -> int:
+        """Return by how much another tunnel of an agent raises its tenant's count."""
+        versions = self._versions.get((agent.member_id, key))
+        return _counted([*versions, agent.version]) - _counted(versions) if versions else 1
+
+
+def _counted(versions: list[str]) -> int:
+    """Return the number of some tunnels, without those of the second most common version."""
+    return len(versions) - sum(count for _, count in Counter(versions).most_common(2)[1:])

@@ -353,10 +353,10 @@ class UpstreamPort(Application):
             step = "upgrade"
             lines = [b"Upgrade: websocket", b"Connection: Upgrade", *response_lines(check_request(head))]
             step = self._stage.value
-            self._check_capacity(key, is_internal=server in self._internal)
             address = format_address(peer) if host == host_of(peer) else format_host_port((host, 0))
             known = CAPABILITIES if key.endpoint else _OF_CONTROL if endpoint else _OF_CONTROL - {WAIT}
             agent = read_agent(head, address, identity, known)
+            self._check_capacity(key, agent, is_internal=server in self._internal)
             if key.endpoint and not agent.has_rules:
                 self.check_without_rules(key, agent)
         except RemoteProtocolError as error:
@@ -394,7 +394,7 @@ class UpstreamPort(Application):
             log_refusal("upstream", host, "endpoint not permitted", detail, endpoint=endpoint, sender=identity)
         return ""
 
-    def _check_capacity(self, key: EndpointKey, *, is_internal: bool) -> None:
+    def _check_capacity(self, key: EndpointKey, agent: ConnectingAgent, *, is_internal: bool) -> None:
         """Check whether another tunnel can be accepted.
 
         :raises RemoteProtocolError: the node is starting or draining, or a limit is reached.
@@ -404,7 +404,7 @@ class UpstreamPort(Application):
             error = "node is starting" if self._stage is _Stage.STARTING else "node is draining"
             raise RemoteProtocolError(503, error, _ELSEWHERE)
         if key.tenant and key.endpoint:
-            self._tenants.check(key, settings.tenants.get(key.tenant, settings.tenant_defaults))
+            self._tenants.check(key, agent, settings.tenants.get(key.tenant, settings.tenant_defaults))
         if len(self._upstreams) + len(self._controls) >= settings.max_tunnels:
             if self._clock.seconds() >= self._next_warning:
                 self._next_warning = self._clock.seconds() + _WARNING_INTERVAL
@@ -572,7 +572,7 @@ class UpstreamPort(Application):
 
     def _register(self, upstream: TunnelUpstream, *, is_internal: bool) -> None:
         self._upstreams[upstream] = is_internal
-        self._tenants.add(upstream.key)
+        self._tenants.add(upstream.key, upstream.agent)
         if len(self._upstreams) == 1:
             self._stall_check.set(STALL_CHECK_INTERVAL)
         self._registry.add(upstream)
@@ -689,7 +689,7 @@ class UpstreamPort(Application):
             self._upstreams.pop(upstream, None)
             if upstream.problem:
                 self._registry.count_down(upstream.key, -1)
-            self._tenants.remove(upstream.key)
+            self._tenants.remove(upstream.key, upstream.agent)
         self.managed.remove(upstream)
         self._authorized.remove(upstream)
         self._notices.closed(upstream)

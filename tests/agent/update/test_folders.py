@@ -1,7 +1,9 @@
 from __future__ import annotations
 
+import os
 import tarfile
 import tempfile
+import time
 import zipfile
 from pathlib import Path
 
@@ -29,6 +31,20 @@ class UnpackTests(SynchronousTestCase):
         self.assertEqual((program.read_bytes(), program.stat().st_mode & 0o7722), (b"program", 0o700))
         self.assertEqual(sorted(self.folder.iterdir()), [program.parent, self.folder / "signers.txt"])
         self.assertEqual((self.folder / "signers.txt").read_text(), "a\nb")
+
+    def test_folder_is_renamed_once_another_program_has_closed_its_files(self):
+        self.archive.write_bytes(tar({"pico/python": b"program"}))
+        rename, pauses = os.rename, []
+
+        def rename_later(*paths):
+            if len(pauses) < 5:
+                raise PermissionError("a virus scanner has a file open")
+            rename(*paths)
+
+        self.patch(os, "rename", rename_later)
+        self.patch(time, "sleep", pauses.append)
+        unpack(self.archive, self.folder, is_zip=False)
+        self.assertEqual(((self.folder / "pico/python").read_bytes(), len(pauses)), (b"program", 5))
 
     def test_entries_that_could_leave_the_folder_are_refused(self):
         for entries in (

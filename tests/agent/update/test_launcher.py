@@ -239,6 +239,32 @@ class LauncherTests(SynchronousTestCase):
         self.assertEqual(self.successResultOf(self.launcher.exited), 3)
         self.assertEqual(self.start().version, "2.0.0")
 
+    def fail_to_start_three_times(self):
+        self.update(self.start(), "2.0.0")
+        self.start().exit()
+        for _ in range(2):
+            Process(self).exit()
+        installed = Process(self)
+        self.assertEqual((installed.version, installed.briefing["role"]), ("1.0.0", "trial"))
+        return installed
+
+    def test_version_that_does_not_start_gets_a_last_attempt_once_the_installed_version_starts(self):
+        for starts, expected in ((True, "2.0.0"), (False, "1.0.0")):
+            (self.directory / "versions.json").unlink(missing_ok=True)
+            (installed := self.fail_to_start_three_times()).pulse()
+            self.assertIsNone(installed.read())
+            self.deliver()
+            self.assertEqual((process := Process(self)).version, "2.0.0")
+            if not starts:
+                process.exit()
+                self.assertEqual((process := Process(self)).briefing["ended"], "2.0.0")
+            process.pulse()
+            self.assertEqual(self.start().version, expected)
+
+    def test_version_that_does_not_start_is_kept_if_the_installed_version_does_not_either(self):
+        self.fail_to_start_three_times().exit()
+        self.assertEqual((self.successResultOf(self.launcher.exited), self.start().version), (3, "2.0.0"))
+
     def test_stop_waits_for_all_versions(self):
         self.start().pulse(trial="2.0.0")
         Process(self)

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import re
 from pathlib import Path
 
 from pico.config.fleet import FleetSettings
+from pico.config.tenants import TenantDefaults
 from pico.node.fleet.api import updating
 from pico.node.fleet.membership.ledger import CHECK_INTERVAL
-from pico.node.fleet.releases.rollouts import MAX_ABSENCE
+from pico.node.fleet.releases.progress import ANSWER_TIMEOUT, MAX_ABSENCE, SECOND_LOOK, UPDATE_TIMEOUT
+from pico.wire.websocket.connection import ByteStream, Side
 from tests.node.fleet.releases import ARCHIVE, publish
 from tests.node.fleet.support import Device, FleetTestCase, admin_token, json_of
 from tests.node.server.support import UPGRADE, UPSTREAM
@@ -30,9 +33,17 @@ class Plant:
         self.token = json_of(fleet.join(self.device, version=OLD, report=self.report))["token"]
         self.connect()
 
+    def dial(self, version):
+        lines = f"Authorization: Bearer {self.token}\r\nx-pico-version: {version}\r\n"
+        lines += "x-pico-capabilities: check-in, service-state\r\n\r\n"
+        return self.fleet.request((UPGRADE % b"e")[:-2] + lines.encode(), UPSTREAM, node=self.node)
+
     def connect(self):
-        lines = f"Authorization: Bearer {self.token}\r\nx-pico-capabilities: check-in\r\n\r\n"
-        self.tunnel = self.fleet.request((UPGRADE % b"e")[:-2] + lines.encode(), UPSTREAM, node=self.node)
+        self.tunnel = self.dial(self.version)
+
+    def notify(self, text):
+        """Send a notice over the tunnel."""
+        self.tunnel.transport.write(ByteStream(Side.CLIENT, masks=os.urandom).notify(text.encode()))
 
     def disconnect(self):
         self.tunnel.transport.abortConnection()
@@ -51,20 +62,28 @@ class Plant:
 
     def say(self, state):
         request = self.asked[-1]
-        self.version = request["version"] if state == "applied" else OLD
-        self.report["update"] = {**request, "state": state, "problem": "<no space>" * (state == "failed")}
+        former, had = self.version, self.report["update"].get("previous", "")
+        if state == "applied" and request["version"] != former:
+            self.version, had = request["version"], former if former < request["version"] else ""
+        elif state != "applied" and request["version"] == former:
+            self.version, had = OLD, ""
+        if self.version != former:
+            self.disconnect()
+            self.connect()
+        problem = {"failed": "<no space>", "waiting": "404: no file"}.get(state, "")
+        self.report["update"] = {**request, "state": state, "problem": problem, "previous": had, "installed": OLD}
         self.check_in()
 
 
 class RolloutTests(FleetTestCase):
-    def start(self, count=0, nodes="a", **options):
+    def start(self, count=0, nodes="a", outcome="applied", **sections):
         self.releases = Path(self.mktemp()).absolute()
         publish(self.releases, NEW)
         settings = FleetSettings(url=f"http://a:{UPSTREAM}", releases=str(self.releases))
-        self.fleet = self.make_fleet(nodes, fleet=settings)
+        self.fleet = self.make_fleet(nodes, fleet=settings, **sections)
         self.plants = []
         for number in range(count):
-            self.add(f"p{number}", node=nodes[number % len(nodes)], **options)
+            self.add(f"p{number}", node=nodes[number % len(nodes)], outcome=outcome)
         self.wait()
 
     def add(self, name, **options):
@@ -88,6 +107,11 @@ class RolloutTests(FleetTestCase):
 
     def steer(self, rollout, action, token=UPDATER):
         response = self.fleet.api("POST", f"/fleet/rollouts/{rollout}/{action}", token=token)
+        self.wait()
+        return response
+
+    def go_back(self, token=UPDATER, version=NEW):
+        response = self.fleet.api("POST", "/fleet/rollouts/back", {"version": version}, token=token)
         self.wait()
         return response
 
@@ -138,12 +162,97 @@ class RolloutTests(FleetTestCase):
         self.assertEqual(sorted(len(each.asked) for each in self.plants), [1, 1, 1, 1, 2])
         self.assertEqual(len(self.rollouts()), 1)
 
-    def test_agent_that_does_not_come_back_stops_the_rollout(self):
+    def lose_one_of_two(self):
         self.start(2)
-        self.update(group=1)
-        self.asked()[0].disconnect()
+        rollout = self.update(group=1)
+        (plant := self.asked()[0]).disconnect()
         self.wait(MAX_ABSENCE + 20)
         self.assert_progress("stopped", lost=1, pending=1)
+        return rollout, plant
+
+    def test_agent_that_does_not_come_back_stops_the_rollout_until_it_does(self):
+        _, plant = self.lose_one_of_two()
+        plant.connect()
+        self.wait()
+        self.assert_progress("running", applied=1, pending=1)
+        self.wait(80)
+        self.assert_progress("running", updated=2)
+
+    def test_stopped_rollout_that_is_paused_stays_so_when_its_lost_agent_returns(self):
+        rollout, plant = self.lose_one_of_two()
+        self.steer(rollout, "pause")
+        plant.connect()
+        self.wait(80)
+        self.assert_progress("paused", updated=1, pending=1)
+
+    def test_lost_agent_stays_lost_in_a_new_rollout_and_goes_back_when_it_returns(self):
+        _, plant = self.lose_one_of_two()
+        self.update()
+        self.wait(40)
+        self.assert_progress("running", lost=1, updated=1)
+        self.go_back()
+        plant.connect()
+        self.wait(30)
+        self.assertEqual([each.version for each in self.plants], [OLD, OLD])
+
+    def test_agents_that_do_not_answer_or_cannot_download_give_up_their_places_and_stop_nothing(self):
+        self.start(2, outcome="waiting")
+        self.add("deaf").listen = lambda: None
+        self.wait()
+        self.update()
+        healthy = self.add("healthy")
+        self.wait()
+        self.update()
+        self.assert_progress("running", waiting=2, requested=1, pending=1)
+        self.assertEqual([each["problem"] for each in self.rollouts()[0]["delays"]], ["404: no file"] * 2)
+        self.fleet.skip(ANSWER_TIMEOUT)
+        self.wait(60)
+        self.assertEqual((healthy.version, self.rollouts()[0]["state"]), (NEW, "running"))
+        for state in ("downloading", "waiting"):
+            self.plants[0].say(state)
+        self.fleet.skip(UPDATE_TIMEOUT - ANSWER_TIMEOUT)
+        self.wait()
+        self.assertEqual([len(each.asked) for each in self.plants[:2]], [2, 2])
+
+    def test_version_fails_only_if_a_service_that_worked_keeps_failing(self):
+        self.start(3, outcome="on trial")
+        broken, was_down, recovering = self.plants
+        for plant in self.plants:
+            plant.notify("service fails: refused" if plant is was_down else "service works")
+        self.wait()
+        self.update()
+        for plant in self.plants:
+            plant.say("applied")
+            plant.notify("service fails: refused")
+        self.wait(40)
+        self.assert_progress("running", applied=2, updated=1)
+        recovering.notify("service works")
+        self.wait(SECOND_LOOK)
+        self.assert_progress("stopped", failed=1, updated=2)
+        self.assertIn("the service e has been failing since the update: refused", self.rollouts()[0]["reason"])
+        self.update()
+        self.wait(40 + SECOND_LOOK)
+        self.assert_progress("stopped", failed=1, updated=2)
+        broken.outcome = "applied"
+        self.go_back()
+        self.assertEqual(broken.version, OLD)
+
+    def test_agent_is_not_updated_while_a_process_without_a_key_reports_the_installed_version(self):
+        self.start(1)
+        self.update()
+        self.wait(40)
+        self.fleet.renew(self.plants[0].device, version=OLD, report={"update": {"unable": "has no update key"}})
+        self.assert_progress("running", unable=1)
+        self.wait()  # The process that follows the instructions is still there.
+        self.assert_progress("running", updated=1)
+        self.assertEqual(self.events().count("agent.updated"), 1)
+
+    def test_version_on_trial_does_not_count_against_its_tenants_limit(self):
+        self.start(tenant_defaults=TenantDefaults(max_tunnels=2))
+        first, second = (self.add(name, tenant="acme") for name in ("first", "second"))
+        self.assertEqual([first.dial(version).status for version in (OLD, NEW, NEW, "2.0.0")], [429, 101, 429, 429])
+        second.disconnect()
+        self.assertEqual([second.dial(OLD).status for _ in range(2)], [101, 429])
 
     def test_offline_agent_updates_when_it_returns_and_others_count_as_unable(self):
         self.start(1)
@@ -185,6 +294,33 @@ class RolloutTests(FleetTestCase):
         self.assertEqual([each["version"] for each in self.asked()[0].asked], [NEW, OLD])
         self.assertEqual(([each.version for each in self.plants], len(self.asked())), ([OLD] * 4, 3))
         self.assert_refused(self.steer(rollout, "resume"), 409, "cannot resume")
+
+    def test_going_back_from_a_version_works_after_a_refused_fix_and_after_a_failed_attempt(self):
+        self.start(2)
+        publish(self.releases, "1.2.0")
+        self.update()
+        for plant in self.plants:
+            plant.outcome = "refused"
+        self.update(version="1.2.0")
+        self.plants[0].outcome, self.plants[1].outcome = "failed", "applied"
+        self.go_back()
+        self.wait()
+        self.assert_progress("running", failed=1, updated=1)
+        self.plants[0].outcome = "applied"
+        self.go_back()
+        self.assertEqual([each.version for each in self.plants], [OLD, OLD])
+        self.assert_refused(self.go_back(), 404, "no such agent")
+        self.assert_refused(self.go_back(version=OLD), 404, "no such agent")
+
+    def test_tenant_that_goes_back_leaves_a_rollout_for_all_tenants_and_touches_no_other_agent(self):
+        self.start()
+        acme = [self.add(name, tenant="acme", endpoints=["e"]) for name in "abcd"]
+        others = [self.add("wide", tenant="acme"), self.add("other", tenant="globex", endpoints=["e"])]
+        self.wait()
+        self.update()
+        self.go_back(admin_token("update", tenant="acme", endpoints=("e",)))
+        self.wait(120)
+        self.assertEqual([each.version for each in (*acme, *others)], [OLD] * 4 + [NEW] * 2)
 
     def test_restored_backup_repeats_no_request_and_restarts_no_rollout(self):
         self.start(4)

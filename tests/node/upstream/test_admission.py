@@ -6,7 +6,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.base.names import EndpointKey, TenantId
 from pico.errors import RemoteProtocolError
-from pico.node.upstream.admission import TenantTunnels, TunnelLimits
+from pico.node.upstream.admission import ConnectingAgent, TenantTunnels, TunnelLimits
+
+GUEST = ConnectingAgent("10.0.0.1:1")
 
 
 def key(endpoint: str, tenant: str = "acme") -> EndpointKey:
@@ -16,7 +18,7 @@ def key(endpoint: str, tenant: str = "acme") -> EndpointKey:
 class TenantTunnelsTests(SynchronousTestCase):
     def excess(self, tunnels: TenantTunnels, asked: EndpointKey, limits: TunnelLimits) -> str:
         try:
-            tunnels.check(asked, limits)
+            tunnels.check(asked, GUEST, limits)
         except RemoteProtocolError as error:
             return error.reason
         return ""
@@ -24,7 +26,7 @@ class TenantTunnelsTests(SynchronousTestCase):
     def test_tunnels_and_endpoints_of_each_tenant_are_limited(self) -> None:
         tunnels = TenantTunnels()
         for each in (key("a"), key("a"), key("b"), key("a", "other")):
-            tunnels.add(each)
+            tunnels.add(each, GUEST)
         for limits, asked, excess in [
             (TunnelLimits(), key("c"), ""),
             (TunnelLimits(max_tunnels=4), key("c"), ""),
@@ -36,5 +38,5 @@ class TenantTunnelsTests(SynchronousTestCase):
         ]:
             self.assertEqual(self.excess(tunnels, asked, limits), excess, (limits, asked))
         for each in (key("a"), key("a"), key("b")):
-            tunnels.remove(each)
+            tunnels.remove(each, GUEST)
         self.assertEqual(self.excess(tunnels, key("a"), TunnelLimits(1, 1)), "")

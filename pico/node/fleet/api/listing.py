@@ -29,7 +29,7 @@ from pico.node.fleet.membership.records import (
     time_of,
     to_column,
 )
-from pico.node.fleet.releases.rollouts import UPDATED
+from pico.node.fleet.releases.progress import UpdateState
 
 #: The number of events that are shown with an agent.
 _RECENT_EVENTS: Final = 50
@@ -111,7 +111,7 @@ class ListedAgent(_Described, kw_only=True):
     @property
     def progress(self) -> str:
         """The agent's version, followed by the update that it has not completed, if any."""
-        if self.update is None or self.update.state == UPDATED:
+        if self.update is None or self.update.state == UpdateState.UPDATED:
             return self.version
         return f"{self.version} ({msgspec.structs.replace(self.update, problem='').describe()})"
 

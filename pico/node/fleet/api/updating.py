@@ -17,22 +17,20 @@ from pico.node.fleet.api.routes import Arguments, Limit, PlainText, Route, Tenan
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import AgentRecord, Time, full_name, insert, select_agents, time_of, to_column
+from pico.node.fleet.releases.progress import UpdateState
 from pico.node.fleet.releases.rollouts import (
-    LOST,
+    ALL_GO_BACK,
     MAX_GROUP,
-    OFFLINE,
-    PENDING,
     RolloutRecord,
     RolloutState,
-    advance,
-    change_rollout,
+    back_from,
+    begin,
     enrol,
     select_rollouts,
-    select_updates,
+    set_state,
 )
 from pico.node.fleet.releases.store import ReleaseStore
 from pico.node.tokens.verify import Endpoints
-from pico.wire.check_in import FAILED, REFUSED
 
 #: The number of agents that one transaction looks at when a rollout starts.
 _PAGE: Final = 500
@@ -43,8 +41,8 @@ _NAMED: Final = 5
 DEFAULT_GROUP: Final = 50
 DEFAULT_SETTLE: Final = 600
 
-#: Enrols the agents whose IDs follow an ID, and returns the last ID; empty when there are no more.
-_Chooser = Callable[[RolloutRecord, str, Transaction], str]
+#: Enrols those of a page of agents that belong into a rollout.
+_Chooser = Callable[[Transaction, RolloutRecord, Sequence[AgentRecord]], None]
 
 
 class RolloutRequest(Arguments, frozen=True):
@@ -63,6 +61,13 @@ class RolloutRequest(Arguments, frozen=True):
     settle: Annotated[
         int, msgspec.Meta(ge=0, le=86_400, description="Seconds for which an agent has to run the new version.")
     ] = DEFAULT_SETTLE
+
+
+class WayBack(Arguments, frozen=True):
+    """A version that agents should leave."""
+
+    version: Annotated[PlainText, msgspec.Meta(min_length=1)]
+    tenant: TenantName = ""
 
 
 class UpdateProblem(msgspec.Struct):
@@ -86,6 +91,7 @@ class Rollout(msgspec.Struct, kw_only=True):
     created: Time
     agents: Annotated[dict[str, int], msgspec.Meta(description="The number of agents in each state of an update.")]
     problems: Annotated[list[UpdateProblem], msgspec.Meta(description="Some of the agents that failed or refused.")]
+    delays: Annotated[list[UpdateProblem], msgspec.Meta(description="Some of the agents that wait for a reason.")] = []
 
     @property
     def title(self) -> str:
@@ -122,6 +128,9 @@ class Updating:
             change(f"{path}/{{id}}/pause", self.pause_rollout),
             change(f"{path}/{{id}}/resume", self.resume_rollout),
             change(f"{path}/{{id}}/back", self.undo_rollout, status=201),
+            change(
+                f"{path}/back", self.undo_version, result=RolloutPage, arguments=Arguments, body=WayBack, status=201
+            ),
         ]
 
     async def start_rollout(self, caller: APICaller, _: Arguments, wanted: RolloutRequest) -> Rollout:
@@ -130,28 +139,43 @@ class Updating:
         self._check_fleet()
         await self._store.verify(wanted.version)
 
-        def add(transaction: Transaction) -> tuple[RolloutRecord, _Chooser]:
+        def choose(transaction: Transaction, rollout: RolloutRecord, page: Sequence[AgentRecord]) -> None:
+            chosen = [
+                agent for agent in page if caller.covers(agent.endpoints, ports=False) and _matches(agent, wanted)
+            ]
+            enrol(transaction, rollout, chosen, lambda update, said: wanted.version)
+
+        def add(transaction: Transaction) -> tuple[RolloutRecord, _Chooser, list[str]]:
             names = [each.rpartition("/") for each in wanted.agents]
             named = [get_agent(transaction, caller.tenant_for(each[0] or tenant), each[2]) for each in names]
             for agent in named:
                 caller.check(agent.endpoints, ports=False)
-            rollout = _add(transaction, caller, tenant, wanted.version, wanted.group, wanted.settle, back=False)
-            return rollout, partial(_choose, caller, wanted, [agent.id for agent in named])
+            rollout = _add(transaction, caller, tenant, wanted.version, wanted.group, wanted.settle)
+            return rollout, choose, [agent.id for agent in named]
 
-        return await self._start(*await self._ledger.change(tenant, add))
+        for rollout in await self._start(*await self._ledger.change(tenant, add)):
+            return rollout
+        raise RemoteProtocolError(404, "no such agent", "no agent matches; 'pico fleet list' shows the agents")
 
-    async def _start(self, rollout: RolloutRecord, choose: _Chooser) -> Rollout:
-        """Choose the agents in short transactions. If that is interrupted, the rollout asks none of them."""
+    async def _start(self, rollout: RolloutRecord, choose: _Chooser, named: Sequence[str] = ()) -> list[Rollout]:
+        """Choose the agents in short transactions. If that is interrupted, the rollout asks none of them.
+
+        :param named: the IDs of the only agents to consider.
+        :return: the rollout, unless it has no agents.
+        """
 
         def choose_page(after: str, transaction: Transaction) -> str:
-            return choose(_get(transaction, APICaller(), rollout.id), after, transaction)
+            only = f"AND id IN ({', '.join('?' * len(named))})" if named else ""
+            condition = f"id > ? AND removed IS NULL {only} ORDER BY id LIMIT {_PAGE}"
+            page = select_agents(transaction, condition, after, *named)
+            choose(transaction, _get(transaction, APICaller(), rollout.id), page)
+            return page[-1].id if len(page) == _PAGE else ""
 
         after = ""
         while after := await self._ledger.change(rollout.tenant, partial(choose_page, after)):
             pass
-        if not await self._ledger.change(rollout.tenant, partial(_begin, rollout.id)):
-            raise RemoteProtocolError(404, "no such agent", "no agent matches; 'pico fleet list' shows the agents")
-        return await self._ledger.read(rollout.tenant, partial(_describe_one, rollout.id))
+        await self._ledger.change(rollout.tenant, partial(begin, rollout.id))
+        return await self._ledger.read(rollout.tenant, partial(_describe_some, [rollout.id]))
 
     async def list_rollouts(self, caller: APICaller, wanted: RolloutFilter) -> RolloutPage:
         """List the rollouts that still have agents, with their progress."""
@@ -177,8 +201,8 @@ class Updating:
                 raise RemoteProtocolError(
                     409, "cannot resume", "this rollout was undone or is incomplete; start another"
                 )
-            if state == "running" or rollout.state in ("running", "choosing"):
-                _set_state(transaction, rollout_id, state)
+            if state == "running" or rollout.state in ("running", "choosing", "stopped"):
+                set_state(transaction, rollout_id, state)
 
         self._check_fleet()
         await self._ledger.change(caller.tenant, steer)
@@ -187,22 +211,36 @@ class Updating:
     async def undo_rollout(self, caller: APICaller, named: RolloutID) -> Rollout:
         """End a rollout, and start another that sends its agents back to their previous versions."""
 
-        def undo(transaction: Transaction) -> tuple[RolloutRecord, bool]:
+        def undo(transaction: Transaction) -> tuple[RolloutRecord, _Chooser]:
             old = _get(transaction, caller, named.id)
             if old.back:
                 raise RemoteProtocolError(
                     409, "cannot go back", "this rollout goes back itself; name a version instead"
                 )
-            _set_state(transaction, old.id, "undone")
-            if not select_updates(transaction, f"{_TOUCHED} LIMIT 1", old.id):
-                return old, False
-            return _add(transaction, caller, old.tenant, old.version, old.size, 0, back=True), True
+            return _undo(transaction, caller, old.tenant, old.version, [old], only=old.id)
 
         self._check_fleet()
-        rollout, is_new = await self._ledger.change(caller.tenant, undo)
-        if is_new:
-            return await self._start(rollout, partial(_choose_back, named.id))
-        return await self._ledger.read(caller.tenant, partial(_describe_one, rollout.id))
+        found = await self._start(*await self._ledger.change(caller.tenant, undo))
+        return found[0] if found else await self._ledger.read(caller.tenant, partial(_describe_one, named.id))
+
+    async def undo_version(self, caller: APICaller, _: Arguments, wanted: WayBack) -> RolloutPage:
+        """End the rollouts of a version, and send all agents that run it back to their previous versions. The response
+        has the new rollout, or the ended ones if no agent has to go back.
+        """
+        tenant, ended = caller.tenant_for(wanted.tenant), list[RolloutRecord]()
+
+        def undo(transaction: Transaction) -> tuple[RolloutRecord, _Chooser]:
+            found = select_rollouts(transaction, "version = ? AND back = 0", wanted.version)
+            ended[:] = [_get(transaction, caller, each.id) for each in found]
+            return _undo(transaction, caller, tenant, wanted.version, ended)
+
+        self._check_fleet()
+        found = await self._start(*await self._ledger.change(tenant, undo))
+        found = found or await self._ledger.read(tenant, partial(_describe_some, [each.id for each in ended]))
+        if not found:
+            detail = f"no agent has been updated to {wanted.version}; 'pico fleet list' shows the agents' versions"
+            raise RemoteProtocolError(404, "no such agent", detail)
+        return RolloutPage(found, None)
 
     def _check_fleet(self) -> None:
         self._ledger.check_shared()
@@ -210,16 +248,12 @@ class Updating:
             raise RemoteProtocolError(404, "no such agent", "no agent has joined yet; see 'pico fleet invite'")
 
 
-#: Selects the updates of a rollout that were requested, and that the agent has not given up by itself.
-_TOUCHED: Final = f"rollout = ? AND former <> '' AND state NOT IN ('{FAILED}', '{REFUSED}')"
-
-
 def _add(
-    transaction: Transaction, caller: APICaller, tenant: str, version: str, size: int, settle: int, *, back: bool
+    transaction: Transaction, caller: APICaller, tenant: str, version: str, size: int, settle: int, back: int = 0
 ) -> RolloutRecord:
     scope = str(to_column(list(caller.endpoints.names) if isinstance(caller.endpoints, Endpoints) else ["*"]))
     number, now = transaction.count_change(), transaction.now
-    rollout = RolloutRecord(number, tenant, version, int(back), scope, caller.subject, now, size, settle)
+    rollout = RolloutRecord(number, tenant, version, back, scope, caller.subject, now, size, settle)
     insert(transaction, "rollouts", rollout)
     return rollout
 
@@ -231,48 +265,29 @@ def _get(transaction: Transaction, caller: APICaller, rollout_id: int) -> Rollou
     raise RemoteProtocolError(404, "no such rollout", "'pico fleet updates' shows the IDs")
 
 
-def _choose(
-    caller: APICaller,
-    wanted: RolloutRequest,
-    named: Sequence[str],
-    rollout: RolloutRecord,
-    after: str,
+def _undo(
     transaction: Transaction,
-) -> str:
-    only = f"AND id IN ({', '.join('?' * len(named))})" if named else ""
-    page = select_agents(transaction, f"id > ? AND removed IS NULL {only} ORDER BY id LIMIT {_PAGE}", after, *named)
-    chosen = [agent for agent in page if caller.covers(agent.endpoints, ports=False) and _matches(agent, wanted)]
-    enrol(transaction, rollout, [(agent, wanted.version) for agent in chosen])
-    return page[-1].id if len(page) == _PAGE else ""
+    caller: APICaller,
+    tenant: str,
+    version: str,
+    ended: Sequence[RolloutRecord],
+    only: int | None = None,
+) -> tuple[RolloutRecord, _Chooser]:
+    """End some rollouts of a version, and add the rollout that goes back from it; see :func:`.back_from`."""
+
+    def choose(transaction: Transaction, rollout: RolloutRecord, page: Sequence[AgentRecord]) -> None:
+        covered = [agent for agent in page if caller.covers(agent.endpoints, ports=False)]
+        enrol(transaction, rollout, covered, back_from(transaction, version, only))
+
+    for each in ended:
+        set_state(transaction, each.id, "undone")
+    size = max((each.size for each in ended), default=DEFAULT_GROUP)
+    return _add(transaction, caller, tenant, version, size, 0, ALL_GO_BACK if only is None else 1), choose
 
 
 def _matches(agent: AgentRecord, wanted: RolloutRequest) -> bool:
     labels = {*agent.labels, *(f"{name}={value}" for name, value in agent.labels.items())}
     return labels.issuperset(wanted.labels) and zlib.crc32(agent.id.encode()) % 100 < wanted.percent
-
-
-def _choose_back(undone: int, rollout: RolloutRecord, after: str, transaction: Transaction) -> str:
-    page = select_updates(transaction, f"{_TOUCHED} AND agent > ? ORDER BY agent LIMIT {_PAGE}", undone, after)
-    former = {each.agent: each.former for each in page}
-    agents = select_agents(transaction, f"id IN ({', '.join('?' * len(former))})", *former) if former else []
-    enrol(transaction, rollout, [(agent, former[agent.id]) for agent in agents])
-    return page[-1].agent if len(page) == _PAGE else ""
-
-
-def _begin(rollout_id: int, transaction: Transaction) -> bool:
-    """Let a rollout run unless it was paused meanwhile, forget those without agents, and return whether it has any."""
-    is_empty = "NOT EXISTS (SELECT 1 FROM agent_updates WHERE rollout = rollouts.id)"
-    is_settled = "(state <> 'choosing' OR id = ? OR created < ?)"
-    transaction.execute(f"DELETE FROM rollouts WHERE {is_settled} AND {is_empty}", rollout_id, transaction.now - 3600)
-    found = select_rollouts(transaction, "id = ?", rollout_id)
-    if found and found[0].state == "choosing":
-        _set_state(transaction, rollout_id, "running")
-    return bool(found)
-
-
-def _set_state(transaction: Transaction, rollout_id: int, state: RolloutState) -> None:
-    change_rollout(transaction, rollout_id, state=state, reason="", strikes=0, resumed=transaction.count_change())
-    advance(transaction, rollout_id)
 
 
 def latest_rollouts(transaction: Transaction, limit: int, before: int = 0) -> list[Rollout]:
@@ -285,22 +300,32 @@ def _describe_one(rollout_id: int, transaction: Transaction) -> Rollout:
     return _describe(transaction, _get(transaction, APICaller(), rollout_id))
 
 
+def _describe_some(ids: Sequence[int], transaction: Transaction) -> list[Rollout]:
+    """Describe those of some rollouts that still exist."""
+    return [_describe(transaction, each) for number in ids for each in select_rollouts(transaction, "id = ?", number)]
+
+
 def _describe(transaction: Transaction, rollout: RolloutRecord) -> Rollout:
     joined = "FROM agent_updates JOIN presence ON presence.agent = agent_updates.agent WHERE rollout = ?"
     counts: Counter[str] = Counter()
     grouped = f"SELECT agent_updates.state, online, count(*) {joined} GROUP BY agent_updates.state, online"
     for state, is_online, count in transaction.execute(grouped, rollout.id):
-        counts[OFFLINE if state == PENDING and not is_online else state] += count
-    problems = transaction.execute(
-        f"""SELECT presence.tenant, name, agent_updates.state, problem {joined} AND agent_updates.state IN (?, ?, ?)
-        ORDER BY agent_updates.state LIMIT {_NAMED}""",
-        *(rollout.id, FAILED, LOST, REFUSED),
-    )
+        counts[UpdateState.OFFLINE.value if state == UpdateState.PENDING and not is_online else state] += count
+
+    def problems_in(*states: UpdateState) -> list[UpdateProblem]:
+        rows = transaction.execute(
+            f"""SELECT presence.tenant, name, agent_updates.state, problem {joined} AND problem <> ''
+            AND agent_updates.state IN (?, ?, ?) ORDER BY agent_updates.state LIMIT {_NAMED}""",
+            *(rollout.id, *(each.value for each in states)),
+        )
+        return [UpdateProblem(full_name(tenant, name), *rest) for tenant, name, *rest in rows]
+
     return Rollout(
         **{name: getattr(rollout, name) for name in ("id", "tenant", "version", "state", "reason")},
         back=bool(rollout.back),
         by=rollout.subject,
         created=time_of(transaction.time(rollout.created, f"the rollout {rollout.id}")),
         agents=dict(counts),
-        problems=[UpdateProblem(full_name(tenant, name), *rest) for tenant, name, *rest in problems],
+        problems=problems_in(UpdateState.FAILED, UpdateState.LOST, UpdateState.REFUSED),
+        delays=problems_in(UpdateState.APPLIED, UpdateState.PENDING, UpdateState.WAITING),
     )

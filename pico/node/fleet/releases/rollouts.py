@@ -1,11 +1,12 @@
 """Rollouts, which ask a few agents at a time to update, and stop when agents fail.
 
-Every function takes a transaction, and runs in the database's thread. There is no leader: each node calls
-:func:`advance_all` under the database's lock, which writes nothing unless a step is due. Invariants:
+:mod:`.progress` decides about each agent's update; this module reads its inputs and carries out its effects. Every
+function takes a transaction, and runs in the database's thread. There is no leader: each node calls :func:`advance_all`
+under the database's lock, which writes nothing unless a step is due. Invariants:
 
-- An agent belongs to the latest rollout that has chosen it, and only its own report makes it count as updated.
-- No more agents have an unproven update than have proven it, apart from the first group.
-- A rollout that is not running withdraws every request that has not reached its trial.
+- An agent belongs to the latest rollout that has chosen it.
+- A rollout asks no more agents at once than have proven the version, apart from the first group.
+- A rollout that goes back leads to versions that are proven, so it begins with a whole group, and never stops.
 - Rollouts and requests are identified by the database's count of changes. Those from before an accepted restore are
   void, because the backup may lack the decision to stop them.
 - An offline agent costs no work. It gets a new revision of its instructions, and so checks in when it returns.
@@ -13,48 +14,44 @@ Every function takes a transaction, and runs in the database's thread. There is 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, Final, Literal
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, Literal
 
 import msgspec
 from msgspec.structs import replace
 
-from pico.node.fleet.database.transaction import Transaction
+from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
 from pico.node.fleet.history.events import EventData, NewEvent, make_id, record_events
 from pico.node.fleet.history.presence import open_tunnels
 from pico.node.fleet.membership.records import AgentRecord, select_agents
-from pico.node.fleet.remote.instructions import instruct, last_restore, read_instructions, read_report
-from pico.wire.check_in import (
-    APPLIED,
-    DOWNLOADING,
-    FAILED,
-    ON_TRIAL,
-    REFUSED,
-    WAITING,
-    Instructions,
-    Report,
-    UpdateReport,
-    UpdateRequest,
+from pico.node.fleet.releases.progress import (
+    NOT_BACK,
+    UNPROVEN,
+    Chosen,
+    Effect,
+    Reported,
+    Settled,
+    Statement,
+    TimePassed,
+    Transition,
+    TurnCame,
+    UpdateEvent,
+    UpdateRecord,
+    UpdateState,
+    decide,
+    way_back,
 )
-
-#: The states of an agent's update, besides those that the agent reports. An *applied* update counts as *updated* once
-#: it has settled. An agent is *lost* if it has not come back or has stopped responding.
-PENDING: Final = "pending"
-OFFLINE: Final = "offline"
-UNABLE: Final = "unable"
-REQUESTED: Final = "requested"
-UPDATED: Final = "updated"
-LOST: Final = "lost"
-
-#: The states in which a request can be withdrawn without interrupting a trial, and all states of an unproven update.
-_EARLY: Final = (REQUESTED, WAITING, DOWNLOADING)
-UNPROVEN: Final = (*_EARLY, ON_TRIAL, APPLIED)
-
-#: The seconds for which an agent may stay in a state. An update window opens at least once a day.
-_TIMEOUTS: Final = {REQUESTED: 1800, WAITING: 25 * 3600, DOWNLOADING: 6 * 3600, ON_TRIAL: 1800}
-
-#: Seconds for which an agent may be offline during or after its trial.
-MAX_ABSENCE: Final = 120
+from pico.node.fleet.remote.instructions import (
+    Stored,
+    instruct,
+    last_restore,
+    read_instructions,
+    read_report,
+    read_stored,
+    write_stored,
+)
+from pico.node.tokens.verify import Endpoints
+from pico.wire.check_in import CheckRequest, Report, UpdateReport, UpdateRequest
 
 FIRST_GROUP: Final = 3
 MAX_GROUP: Final = 1000
@@ -68,13 +65,21 @@ _MAX_STRIKES: Final = 50
 _MAX_ROLLOUTS: Final = 20
 _MAX_STEPS: Final = 200
 
+#: The value of ``back`` for a rollout that also takes the agents that only later report running its version, for
+#: example because they were offline while a backup was restored.
+ALL_GO_BACK: Final = 2
+
 RolloutState = Literal["choosing", "running", "paused", "stopped", "undone"]
+
+#: Returns the version that an agent should run, given its record and its report; empty to leave the agent alone.
+Target = Callable[[UpdateRecord, Statement], str]
 
 
 class RolloutRecord(msgspec.Struct, frozen=True):
     """A row of the table ``rollouts``.
 
-    :ivar back: 1 if the agents go back from ``version`` to the version that each of them had before.
+    :ivar back: not 0 if the agents go back from ``version`` to the version that each of them had before. See
+        :data:`ALL_GO_BACK`.
     :ivar scope: as JSON, the endpoints of the token that has started the rollout.
     :ivar size: the maximum number of agents that update at the same time.
     :ivar settle: the seconds for which an agent has to run the version before it counts as a success.
@@ -98,24 +103,9 @@ class RolloutRecord(msgspec.Struct, frozen=True):
     strikes: int = 0
     busy: int = 0
 
-
-class UpdateRecord(msgspec.Struct, frozen=True):
-    """A row of the table ``agent_updates``.
-
-    :ivar former: the version that the agent ran when it was asked; empty before that.
-    :ivar attempt: the ID of the latest request.
-    :ivar due: when the state times out, or the update has settled.
-    """
-
-    agent: str
-    tenant: str
-    rollout: int
-    version: str
-    state: str = PENDING
-    problem: str = ""
-    former: str = ""
-    attempt: str = ""
-    due: float = 0.0
+    @property
+    def has_too_many_strikes(self) -> bool:
+        return not self.back and self.strikes > min(self.successes, _MAX_STRIKES)
 
 
 def select_rollouts(transaction: Transaction, condition: str, *values: object) -> list[RolloutRecord]:
@@ -131,48 +121,104 @@ def select_rollouts(transaction: Transaction, condition: str, *values: object) -
     ]
 
 
-def select_updates(transaction: Transaction, condition: str, *values: object) -> list[UpdateRecord]:
+def _select_updates(transaction: Transaction, condition: str, *values: object) -> list[UpdateRecord]:
     columns = ", ".join(UpdateRecord.__struct_fields__)
     rows = transaction.execute(f"SELECT {columns} FROM agent_updates WHERE {condition}", *values)
-    return [UpdateRecord(*row) for row in rows]
+    return [replace(each, state=UpdateState(each.state)) for each in (UpdateRecord(*row) for row in rows)]
 
 
-def change_rollout(transaction: Transaction, rollout_id: int, **fields: object) -> None:
+def _write_updates(transaction: Transaction, updates: Sequence[UpdateRecord]) -> None:
+    names = UpdateRecord.__struct_fields__
+    assignments = ", ".join(f"{name} = excluded.{name}" for name in names[2:])
+    rows = [msgspec.to_builtins(msgspec.structs.astuple(each)) for each in updates]
+    transaction.insert("agent_updates", ", ".join(names), rows, f"(agent) DO UPDATE SET {assignments}")
+
+
+def _change_rollout(transaction: Transaction, rollout_id: int, **fields: object) -> None:
     assignments = ", ".join(f"{name} = ?" for name in fields)
     transaction.execute(f"UPDATE rollouts SET {assignments} WHERE id = ?", *fields.values(), rollout_id)
 
 
-def why_unable(report: Report) -> str:
-    """Say why an agent cannot update itself; empty if it can."""
-    return "runs a version that cannot update itself" if report.update is None else report.update.unable
+def _statement(agent: AgentRecord, report: Report) -> Statement:
+    return Statement(agent.version, report.update or UpdateReport(unable="runs a version that cannot update itself"))
 
 
-def enrol(transaction: Transaction, rollout: RolloutRecord, chosen: Sequence[tuple[AgentRecord, str]]) -> None:
-    """Take agents into a rollout, each with the version that it should run. An update to that version keeps its
-    progress.
-    """
-    if not chosen:
+def _offline_since(transaction: Transaction, agents: Sequence[str]) -> Mapping[str, float | None]:
+    """Return since when each of some agents has been offline; ``None`` for those that are online."""
+    query = f"SELECT agent, online, since FROM presence WHERE {_among(agents)}"
+    rows = transaction.execute(query, *agents) if agents else []
+    return dict.fromkeys(agents, 0.0) | {agent: None if online else since or 0.0 for agent, online, since in rows}
+
+
+def _among(agents: Sequence[str]) -> str:
+    return f"agent IN ({', '.join('?' * len(agents))})"
+
+
+def _in(*states: UpdateState) -> str:
+    return f"rollout = ? AND state IN ({', '.join(repr(each.value) for each in states)})"
+
+
+# The operators' commands
+
+
+def enrol(transaction: Transaction, rollout: RolloutRecord, agents: Sequence[AgentRecord], target: Target) -> None:
+    """Take agents into a rollout. An update to the same version keeps its progress."""
+    if not agents:
         return
-    ids = [agent.id for agent, _ in chosen]
-    among, rows = f"agent IN ({', '.join('?' * len(ids))})", []
-    earlier = {each.agent: each for each in select_updates(transaction, among, *ids)}
-    reports: dict[str, str] = dict(transaction.execute(f"SELECT agent, data FROM agent_reports WHERE {among}", *ids))
-    for agent, version in chosen:
-        update = UpdateRecord(agent.id, agent.tenant, rollout.id, version)
-        old, is_done = earlier.get(agent.id, update), agent.version == version
-        if old.version == version and (old.state in UNPROVEN or (old.state == UPDATED and is_done)):
-            update = replace(old, rollout=rollout.id)
-        elif is_done:
-            update = replace(update, state=UPDATED)
-        elif problem := why_unable(
-            transaction.decode(reports.get(agent.id, "{}"), Report, f"the report of {agent.id}")
-        ):
-            update = replace(update, state=UNABLE, problem=problem)
-        if old.attempt != update.attempt:
-            _withdraw(transaction, agent)
-        rows.append(msgspec.structs.astuple(update))
-    transaction.execute(f"DELETE FROM agent_updates WHERE {among}", *ids)
-    transaction.insert("agent_updates", ", ".join(UpdateRecord.__struct_fields__), rows)
+    ids, updates = [agent.id for agent in agents], []
+    earlier = {each.agent: each for each in _select_updates(transaction, _among(ids), *ids)}
+    rows = transaction.execute(f"SELECT agent, data FROM agent_reports WHERE {_among(ids)}", *ids)
+    reports: dict[str, str] = dict(rows)
+    offline_since = _offline_since(transaction, ids)
+    for agent in agents:
+        old = earlier.get(agent.id) or UpdateRecord(agent.id, agent.tenant)
+        said = _statement(agent, transaction.decode(reports.get(agent.id, "{}"), Report, f"the report of {agent.id}"))
+        if version := target(old, said):
+            event = Chosen(rollout.id, version, said, offline_since[agent.id] is None)
+            update, effects = decide(old, event, transaction.now, rollout.settle)
+            updates.append(update)
+            if Effect.WITHDRAW in effects and read_instructions(transaction, agent.id).update is not None:
+                instruct(transaction, agent, update=None)
+    _write_updates(transaction, updates)
+
+
+def back_from(transaction: Transaction, version: str, only: int | None = None) -> Target:
+    """Return the target for going back from a version.
+
+    :param only: the ID of the rollout whose agents go back; by default, all agents that run the version do.
+    """
+    with transaction.of_tenant(ALL_TENANTS):
+        states = {each.id: each.state for each in select_rollouts(transaction, "version = ? AND back = 0", version)}
+
+    def target(update: UpdateRecord, said: Statement) -> str:
+        if only not in (None, update.rollout):
+            return ""
+        # A rollout for all tenants continues when one tenant goes back, so that tenant's pending agents leave it.
+        staying = said.running if states.get(update.rollout, "undone") != "undone" else ""
+        return way_back(update, said, version, is_of_version=update.rollout in states) or staying
+
+    return target
+
+
+def begin(rollout_id: int, transaction: Transaction) -> bool:
+    """Let a rollout run unless it was paused meanwhile, forget those without agents, and return whether it has any."""
+    is_empty = "NOT EXISTS (SELECT 1 FROM agent_updates WHERE rollout = rollouts.id)"
+    is_settled = "(state <> 'choosing' OR id = ? OR created < ?)"
+    transaction.execute(f"DELETE FROM rollouts WHERE {is_settled} AND {is_empty}", rollout_id, transaction.now - 3600)
+    found = select_rollouts(transaction, "id = ?", rollout_id)
+    if found and found[0].state == "choosing":
+        set_state(transaction, rollout_id, "running")
+    return bool(found)
+
+
+def set_state(transaction: Transaction, rollout_id: int, state: RolloutState) -> None:
+    """Carry out an operator's decision about a rollout. Earlier failures no longer count against it."""
+    _change_rollout(transaction, rollout_id, state=state, reason="", strikes=0, resumed=transaction.count_change())
+    transaction.execute(f"UPDATE agent_updates SET due = 0 WHERE {_in(UpdateState.LOST)}", rollout_id)
+    _advance(transaction, rollout_id, _MAX_STEPS)
+
+
+# What happens by itself
 
 
 def forget_removed(transaction: Transaction, agent: AgentRecord) -> None:
@@ -181,37 +227,34 @@ def forget_removed(transaction: Transaction, agent: AgentRecord) -> None:
         transaction.execute("DELETE FROM agent_updates WHERE agent = ?", agent.id)
 
 
-def note_report(
-    transaction: Transaction, agent: AgentRecord, report: Report, instructions: Instructions
-) -> Instructions:
-    """Move an agent's update on during a check-in, and return its instructions without a request that is void."""
-    if instructions.update is not None and int(instructions.update.attempt) < last_restore(transaction):
-        instructions = instruct(transaction, agent, update=None)
-    said = report.update or UpdateReport(unable=why_unable(report))
-    for update in select_updates(transaction, "agent = ?", agent.id):
-        is_answer = bool(update.attempt) and (said.attempt, said.version) == (update.attempt, update.version)
-        is_silent = not update.attempt or said.unable  # No report will say that the agent has left the version.
-        has_moved = update.state in (APPLIED, UPDATED) and is_silent and agent.version != update.version
-        if is_answer and said.state in _next_states(update.state):
-            state, problem = said.state, said.problem
-        elif has_moved or update.state == OFFLINE or (update.state == UNABLE and not said.unable):
-            state, problem = PENDING, ""
-        else:
-            continue
-        step = _Step(transaction, update.rollout)
-        step.move(agent, update, state, problem)
-        step.save(busy=1)
-    return instructions
+def note_report(transaction: Transaction, agent: AgentRecord, report: Report) -> None:
+    """Move an agent's update on during a check-in, and withdraw a request that is void."""
+    request = read_instructions(transaction, agent.id).update
+    if request is not None and int(request.attempt) < last_restore(transaction):
+        instruct(transaction, agent, update=None)
+    event, updates = Reported(_statement(agent, report)), _select_updates(transaction, "agent = ?", agent.id)
+    if event.said.update.previous and _catch_up(transaction, agent, event.said, updates[0].rollout if updates else 0):
+        return
+    for update in updates:
+        if decide(update, event, transaction.now, settle=0).update != update:  # Most check-ins need no rollout.
+            step = _Step(transaction, update.rollout, budget=1)
+            step.apply(update, event)
+            step.save(busy=1)
 
 
-def _next_states(state: str) -> Sequence[str]:
-    """Return the reported states that can follow a state. A withdrawal may come too late to prevent a trial."""
-    if state in (FAILED, REFUSED):
-        return ()
-    if state in (APPLIED, UPDATED):
-        return (FAILED, REFUSED)
-    early = (WAITING, DOWNLOADING, ON_TRIAL) if state in UNPROVEN else ()
-    return [each for each in (*early, APPLIED, REFUSED, FAILED) if each != state]
+def _catch_up(transaction: Transaction, agent: AgentRecord, said: Statement, latest: int) -> bool:
+    """Take an agent into a rollout that goes back from its version, unless a later rollout has chosen the agent.
+
+    :param latest: the ID of the agent's rollout.
+    """
+    condition = f"id > ? AND back = {ALL_GO_BACK} AND version = ? AND tenant IN ('', ?) AND state <> 'choosing'"
+    for rollout in select_rollouts(transaction, f"{condition} ORDER BY id DESC", latest, said.running, agent.tenant):
+        scope = Endpoints(transaction.decode(rollout.scope, list[str], f"the rollout {rollout.id}"))
+        if all(each in scope for each in agent.endpoints):
+            enrol(transaction, rollout, [agent], lambda update, _: said.update.previous)
+            _change_rollout(transaction, rollout.id, busy=1)
+            return True
+    return False
 
 
 def advance_all(transaction: Transaction) -> None:
@@ -221,32 +264,26 @@ def advance_all(transaction: Transaction) -> None:
         f"SELECT id FROM rollouts WHERE busy = 1 ORDER BY random() LIMIT {_MAX_ROLLOUTS}"
     ):
         if budget > 0:
-            budget = advance(transaction, rollout_id, budget)
+            budget = _advance(transaction, rollout_id, budget)
 
 
-def advance(transaction: Transaction, rollout_id: int, budget: int = _MAX_STEPS) -> int:
+def _advance(transaction: Transaction, rollout_id: int, budget: int) -> int:
     """Take up to ``budget`` steps of one rollout, and return the rest of the budget."""
     step = _Step(transaction, rollout_id, budget)
     step.judge()
     step.ask()
-    states = (*UNPROVEN, PENDING) if step.is_running else UNPROVEN
-    step.save(busy=int(bool(select_updates(transaction, f"{_in(states)} LIMIT 1", rollout_id))))
+    states = (*UNPROVEN, UpdateState.PENDING) if step.is_running else UNPROVEN
+    step.save(busy=int(bool(_select_updates(transaction, f"{_in(*states)} LIMIT 1", rollout_id))))
     return step.budget
 
 
-def _in(states: Sequence[str]) -> str:
-    return f"rollout = ? AND state IN ({', '.join(map(repr, states))})"
-
-
-def _withdraw(transaction: Transaction, agent: AgentRecord) -> None:
-    if read_instructions(transaction, agent.id).update is not None:
-        instruct(transaction, agent, update=None)
-
-
 class _Step:
-    """Changes one rollout and its agents within a transaction."""
+    """Changes one rollout and its agents within a transaction.
 
-    def __init__(self, transaction: Transaction, rollout_id: int, budget: int = 0) -> None:
+    :ivar budget: the number of updates that may still be changed.
+    """
+
+    def __init__(self, transaction: Transaction, rollout_id: int, budget: int) -> None:
         self.budget = budget
         self._transaction = transaction
         [self._stored] = select_rollouts(transaction, "id = ?", rollout_id)
@@ -259,101 +296,122 @@ class _Step:
     def save(self, busy: int) -> None:
         fields = msgspec.structs.asdict(replace(self._rollout, busy=busy))
         if changed := {name: value for name, value in fields.items() if value != getattr(self._stored, name)}:
-            change_rollout(self._transaction, self._stored.id, **changed)
+            _change_rollout(self._transaction, self._stored.id, **changed)
 
     def judge(self) -> None:
-        """Look after the unproven updates, those that time out first."""
-        now = self._transaction.now
-        for update, is_online, since in self._select(UNPROVEN, f"ORDER BY due LIMIT {MAX_GROUP}"):
-            is_due, state, problem = update.due <= now, "", ""
-            if update.state in _EARLY and not (self.is_running and is_online):
-                state = PENDING
-            elif not is_online:
-                state, problem = LOST if since + MAX_ABSENCE <= now else "", "has not come back after the update"
-            elif is_due and update.state == APPLIED:
-                # An agent still counts as online for a while after its last tunnel has closed.
-                state = UPDATED if open_tunnels(self._transaction, update.agent) else ""
-            elif is_due and update.state == WAITING:
-                state = PENDING
-            elif is_due:
-                state, problem = LOST, f"has made no progress since the update was {update.state}"
-            if state and (agent := self._take(update)):
-                self.move(agent, update, state, problem)
+        """Look after the unproven updates, those that are due first."""
+        for update, since in self._select(UNPROVEN, MAX_GROUP):
+            has_settled = update.state is UpdateState.APPLIED and since is None and update.due <= self._transaction.now
+            if self.budget > 0:
+                self.apply(update, self._look_at_tunnels(update) if has_settled else TimePassed(self.is_running, since))
 
     def ask(self) -> None:
         """Ask as many pending agents as there is room for. Agents that wait for their window leave room in a group."""
         transaction, rollout = self._transaction, self._rollout
         if not self.is_running:
             return
-        counted = f"SELECT state, count(*) FROM agent_updates WHERE {_in(UNPROVEN)} GROUP BY state"
+        counted = f"SELECT state, count(*) FROM agent_updates WHERE {_in(*UNPROVEN)} GROUP BY state"
         counts: dict[str, int] = dict(transaction.execute(counted, rollout.id))
-        unproven = sum(counts.values())
-        room = min(max(FIRST_GROUP, rollout.successes) - unproven, rollout.size - unproven + counts.get(WAITING, 0))
-        for update, is_online, _ in self._select([PENDING], f"ORDER BY due LIMIT {_MAX_STEPS}") if room > 0 else ():
-            if room <= 0 or not (agent := self._take(update)):
-                continue
-            if agent.version == update.version:
-                self._write(update, state=UPDATED, problem="")
-            elif problem := why_unable(read_report(transaction, agent.id)):
-                self.move(agent, update, UNABLE, problem)
-            elif not is_online:
-                instruct(transaction, agent, update=None)
-                self.move(agent, update, OFFLINE)
-            else:
-                request = UpdateRequest(version=update.version, attempt=str(transaction.changes), by=rollout.subject)
-                instruct(transaction, agent, update=request)
-                self.move(agent, replace(update, attempt=request.attempt, former=agent.version), REQUESTED)
-                room -= 1
+        proven = MAX_GROUP if rollout.back else max(FIRST_GROUP, rollout.successes)
+        room = min(proven, rollout.size + counts.get(UpdateState.WAITING, 0)) - sum(counts.values())
+        for update, since in self._select([UpdateState.PENDING], _MAX_STEPS) if room > 0 else ():
+            if room > 0 and self.budget > 0 and (agent := self._find(update)):
+                said = _statement(agent, read_report(transaction, agent.id))
+                attempt = str(transaction.changes + 1)  # The request is the next change.
+                room -= self.apply(update, TurnCame(attempt, said, since is None)).state in UNPROVEN
 
-    def _select(self, states: Sequence[str], order: str) -> list[tuple[UpdateRecord, bool, float]]:
-        """Return updates, each with whether its agent is online, and since when that has been so."""
-        found = select_updates(self._transaction, f"{_in(states)} {order}", self._rollout.id)
-        ids = [each.agent for each in found]
-        query = f"SELECT agent, online, since FROM presence WHERE agent IN ({', '.join('?' * len(ids))})"
-        seen = {row[0]: (bool(row[1]), row[2] or 0) for row in self._transaction.execute(query, *ids)} if ids else {}
-        return [(each, *seen.get(each.agent, (False, 0))) for each in found]
+    def _select(self, states: Sequence[UpdateState], limit: int) -> list[tuple[UpdateRecord, float | None]]:
+        """Return updates in the order in which they are due, each with since when its agent has been offline."""
+        found = _select_updates(self._transaction, f"{_in(*states)} ORDER BY due LIMIT {limit}", self._rollout.id)
+        offline_since = _offline_since(self._transaction, [each.agent for each in found])
+        return [(each, offline_since[each.agent]) for each in found]
 
-    def _take(self, update: UpdateRecord) -> AgentRecord | None:
-        """Spend a step of the budget on an agent; ``None`` if there is none left, or the agent is gone."""
-        if self.budget <= 0:
-            return None
-        self.budget -= 1
+    def _look_at_tunnels(self, update: UpdateRecord) -> Settled:
+        tunnels = open_tunnels(self._transaction, update.agent)
+        worked = set((read_stored(self._transaction, update.agent) or Stored()).worked)
+        own = [each for each in tunnels if each.version == update.version]
+        worked -= {each.endpoint for each in own if each.seen == "success"}
+        broken = [
+            f"the service {each.endpoint} has been failing since the update: {each.problem}"
+            for each in own
+            if each.problem and each.endpoint in worked
+        ]
+        return Settled({each.version for each in tunnels}, next(iter(broken), ""))
+
+    def _find(self, update: UpdateRecord) -> AgentRecord | None:
+        """Return the agent of an update, or forget the update if the agent is gone."""
         found = select_agents(self._transaction, "id = ? AND removed IS NULL", update.agent)
         if not found:
             self._transaction.execute("DELETE FROM agent_updates WHERE agent = ?", update.agent)
         return found[0] if found else None
 
-    def move(self, agent: AgentRecord, update: UpdateRecord, state: str, problem: str = "") -> None:
-        """Put an update into another state, with all consequences."""
-        rollout = self._rollout
-        self._write(
-            update, state=state, problem=problem, due=self._transaction.now + _TIMEOUTS.get(state, rollout.settle)
-        )
-        if state in (PENDING, LOST):
-            _withdraw(self._transaction, agent)
-        about = EventData(agent.id, agent.tenant, agent.name, agent.labels, version=update.version, rollout=rollout.id)
-        if state == UPDATED:
-            self._rollout = replace(rollout, successes=rollout.successes + 1, strikes=max(0, rollout.strikes - 1))
-            self._record("agent.updated", about)
-        elif state in (FAILED, REFUSED, LOST):
-            self._record("agent.update_failed", replace(about, problem=problem))
-        # An agent that refuses a release has run none of it.
-        if state in (FAILED, LOST) and update.state != LOST:
-            self._strike(f"{agent.full_name}: {problem}")
+    def apply(self, update: UpdateRecord, event: UpdateEvent) -> UpdateRecord:
+        """Pass an event to the state machine, store the result and carry out its effects."""
+        transition = decide(update, event, self._transaction.now, self._rollout.settle)
+        if transition.update != update and (agent := self._find(update)):
+            self.budget -= 1
+            _write_updates(self._transaction, [transition.update])
+            self._carry_out(agent, transition)
+        return transition.update
 
-    def _strike(self, reason: str) -> None:
+    def _carry_out(self, agent: AgentRecord, transition: Transition) -> None:
+        transaction, update = self._transaction, transition.update
+        about = EventData(
+            agent.id, agent.tenant, agent.name, agent.labels, version=update.version, rollout=update.rollout
+        )
+        for effect in transition.effects:
+            rollout = self._rollout
+            match effect:
+                case Effect.ASK:
+                    request = UpdateRequest(version=update.version, attempt=update.attempt, by=rollout.subject)
+                    instruct(transaction, agent, update=request)
+                case Effect.WITHDRAW:
+                    instruct(transaction, agent, update=None)
+                case Effect.NOTE_SERVICES:
+                    self._note_services(agent, update.version)
+                case Effect.CHECK_SERVICES:
+                    instruct(transaction, agent, check=CheckRequest(id=make_id()))
+                case Effect.SUCCEED:
+                    self._rollout = replace(
+                        rollout, successes=rollout.successes + 1, strikes=max(0, rollout.strikes - 1)
+                    )
+                    self._record("agent.updated", about)
+                case Effect.RECORD_FAILURE:
+                    self._record("agent.update_failed", replace(about, problem=update.problem))
+                case Effect.BLAME:
+                    self._blame(f"{agent.full_name}: {update.problem}")
+                case Effect.PARDON:
+                    self._pardon()
+
+    def _note_services(self, agent: AgentRecord, version: str) -> None:
+        tunnels = [each for each in open_tunnels(self._transaction, agent.id) if each.version != version]
+        worked = tuple(sorted({each.endpoint for each in tunnels if each.seen == "success"}))
+        stored = read_stored(self._transaction, agent.id)
+        if tunnels and stored is not None and stored.worked != worked:
+            write_stored(self._transaction, agent, replace(stored, worked=worked))
+
+    def _blame(self, reason: str) -> None:
         rollout = self._rollout = replace(self._rollout, strikes=self._rollout.strikes + _STRIKES)
-        if self.is_running and rollout.strikes > min(rollout.successes, _MAX_STRIKES):
+        if self.is_running and rollout.has_too_many_strikes:
             self._rollout = replace(rollout, state="stopped", reason=reason)
             data = EventData(tenant=rollout.tenant, version=rollout.version, rollout=rollout.id, problem=reason)
             self._record("rollout.stopped", data)
+        elif self._waits_for_lost_agents:
+            self._rollout = replace(rollout, reason=reason)
 
-    def _write(self, update: UpdateRecord, **fields: Any) -> None:
-        new = replace(update, **fields)
-        self._transaction.execute(
-            "UPDATE agent_updates SET state = ?, problem = ?, former = ?, attempt = ?, due = ? WHERE agent = ?",
-            *(new.state, new.problem, new.former, new.attempt, new.due, new.agent),
-        )
+    def _pardon(self) -> None:
+        """Take back the strikes for an agent that has returned, and continue if only such agents were in the way."""
+        rollout = self._rollout = replace(self._rollout, strikes=max(0, self._rollout.strikes - _STRIKES))
+        if self._waits_for_lost_agents and not rollout.has_too_many_strikes:
+            self._rollout = replace(rollout, state="running", reason="")
+        elif self._waits_for_lost_agents:
+            latest = f"{_in(UpdateState.LOST)} ORDER BY due DESC LIMIT 1"
+            for agent in filter(None, map(self._find, _select_updates(self._transaction, latest, rollout.id))):
+                self._rollout = replace(rollout, reason=f"{agent.full_name}: {NOT_BACK}")
+
+    @property
+    def _waits_for_lost_agents(self) -> bool:
+        return self._rollout.state == "stopped" and self._rollout.reason.endswith(NOT_BACK)
 
     def _record(self, kind: str, data: EventData) -> None:
         record_events(self._transaction, [NewEvent(make_id(), kind, self._transaction.now, data)])

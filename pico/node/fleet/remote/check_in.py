@@ -10,7 +10,7 @@ restore, the agent's own copy of its instructions decides, at its next check-in:
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
@@ -41,17 +41,27 @@ from pico.wire.check_in import CHECK_LIFETIME, REFUSED, Instructions, ManagedSer
 
 
 def check_in(
-    removals: Removals, transaction: Transaction, agent: AgentRecord, report: Report, is_new: bool
+    removals: Removals,
+    on_report: Callable[[Transaction, AgentRecord, Report], None],
+    transaction: Transaction,
+    agent: AgentRecord,
+    report: Report,
+    is_new: bool,
 ) -> Instructions | None:
-    """Store a report if it has changed, and return the instructions for a process that follows them."""
+    """Store a report if it has changed, and return the instructions for a process that follows them.
+
+    :param on_report: may change the instructions before they are returned.
+    """
     _store_report(transaction, agent, report)
     if is_new or (report.revision == 0 and read_stored(transaction, agent.id) is None):
         # The second case is an agent that has joined through a node of 0.2.0.
         _give_first_services(transaction, agent)
+    if report.revision is not None:
+        record_timed_targets(transaction, agent, report)
+        _undo_restore(removals, transaction, agent, report.revision, [each.service for each in report.services])
+    on_report(transaction, agent, report)
     if report.revision is None:
         return None
-    record_timed_targets(transaction, agent, report)
-    _undo_restore(removals, transaction, agent, report.revision, [each.service for each in report.services])
     instructions = read_instructions(transaction, agent.id)
     is_recent = transaction.now < instructions.now + CHECK_LIFETIME
     return replace(instructions, now=transaction.now, check=instructions.check if is_recent else None)
@@ -63,8 +73,10 @@ def _store_report(transaction: Transaction, agent: AgentRecord, report: Report) 
     is_damaged = len(transaction.problems) > problems
     del transaction.problems[problems:]  # The new report repairs it.
     if report.revision is None:
-        # Another process with the same identity may follow instructions.
+        # Another process with the same identity may follow instructions. A new revision makes it report again.
         report = replace(former, url=report.url, update=report.update)
+        if former.update is not None and not former.update.unable and report.update != former.update:
+            instruct(transaction, agent)
     if report == former and not is_damaged:
         return
     write_report(transaction, agent, report)

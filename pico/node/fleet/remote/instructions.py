@@ -30,10 +30,12 @@ class Stored(msgspec.Struct, frozen=True, omit_defaults=True):
 
     :ivar instructions: their field ``now`` is the time of the last change.
     :ivar trusted: the count of changes up to which restores have been dealt with.
+    :ivar worked: the endpoints whose services were seen to work before the agent's latest update.
     """
 
     instructions: Instructions = Instructions(revision=0)
     trusted: int = 0
+    worked: tuple[str, ...] = ()
 
 
 def read_stored(transaction: Transaction, agent: str) -> Stored | None:
