@@ -85,6 +85,11 @@ class Operator:
     def wait_for_version(self, name: str, version: str) -> None:
         eventually(lambda: self._test.fleet("show", name)["version"] == version, f"version {version}", interval=0.5)
 
+    def go_back(self, name: str, version: str, former: str) -> None:
+        self._test.fleet("update", version, "--back")
+        eventually(lambda: self.rollout(version)["agents"] == {"updated": 1}, "going back", timeout=240, interval=1)
+        self.wait_for_version(name, former)
+
     def update(self, name: str, version: str, files: dict[str, bytes]) -> None:
         def outcome() -> dict | None:
             rollout = self.rollout(version)

@@ -109,6 +109,17 @@ class CheckInTests(ManagedTestCase):
         self.instruct(WEB, revision=1, seconds=2)
         self.assertEqual((self.endpoints, self.report.revision), (["web"], 1))
 
+    def test_successor_gets_the_instructions_before_a_process_that_has_waited_longer(self):
+        first, waiting, successor = self.start(), self.start(), self.start()
+        successor.check_in.is_guest = True
+        self.net.advance(2)
+        first.stopService()
+        waiting.check_in.pause()
+        waiting.check_in.resume()  # Its next attempt comes at the worst moment.
+        successor.check_in.inherit()
+        self.net.advance(30)
+        self.assertEqual([each.check_in.is_following for each in (waiting, successor)], [False, True])
+
     def test_second_process_takes_over_when_the_first_stops(self):
         self.instruct(DB)
         first = self.start()
@@ -246,6 +257,19 @@ class ServiceStateTests(ManagedTestCase):
         self.use("web", None)
         self.net.advance(3)
         self.assertEqual(self.told(), ["web: service fails: connection refused", "web: service works"])
+
+    def test_repeated_internal_errors_count_as_a_failure_until_they_stop(self):
+        self.start("", listeners="db/tcp://22")
+        self.host.nameResolver.resolveHostName, told = lambda *arguments, **options: 1 / 0, []
+        for _ in range(3):
+            told.append(self.told())
+            self.use("db")
+            self.net.advance(300)
+        self.assertEqual((told, len(self.flushLoggedErrors(ZeroDivisionError))), ([[]] * 3, 3))
+        self.net.advance(310)
+        self.assertEqual(
+            self.told(), ["db: service fails: the agent has internal errors; see its log", "db: service works"]
+        )
 
     def test_new_tunnel_is_told_and_a_flapping_service_is_damped(self):
         self.start("", listeners="db/tcp://22")
