@@ -270,6 +270,10 @@ def _forwarded_lines(forwarded: Sequence[Header], address: bytes, host: bytes, s
     names = {header.name for header in others}
     if host and b"x-forwarded-host" not in names:
         lines.append(b"X-Forwarded-Host: " + host)
+    # Many services take the port only from this header. A URL without a port has the default port of its scheme.
+    _, colon, port = (header_value(others, b"x-forwarded-host") or host).partition(b",")[0].strip().rpartition(b":")
+    if colon and port.isdigit() and b"x-forwarded-port" not in names:
+        lines.append(b"X-Forwarded-Port: " + port)
     if b"x-forwarded-proto" not in names:
         lines.append(b"X-Forwarded-Proto: https" if secure else b"X-Forwarded-Proto: http")
     return lines

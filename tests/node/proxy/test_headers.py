@@ -117,6 +117,26 @@ class RequestLinesTests(SynchronousTestCase):
             ],
         )
 
+    def test_service_learns_the_port_in_the_url_of_the_client(self) -> None:
+        for host, lines, trusted, ports in (
+            (b"e.x:8443", [], False, [b"8443"]),
+            (b"[::1]:8000", [b"X-Forwarded-Port: 1"], False, [b"8000"]),
+            (b"e.x", [b"X-Forwarded-Port: 1", b"X-Forwarded-Host: a:2"], False, []),
+            (b"[::1]", [], False, []),
+            (b"8000", [], False, []),
+            (b"e.x:8000", [b"X-Forwarded-Port: 443"], True, [b"443"]),
+            (b"e.x:8000", [b"X-Forwarded-Host: a:8443, b:1"], True, [b"8443"]),
+            (b"e.x:8000", [b"X-Forwarded-Host: a"], True, []),
+        ):
+            head = request_head(
+                b"\r\n".join([b"GET / HTTP/1.1", b"Host: " + host, *lines, b"", b""]), HeaderCache(header_rule)
+            )
+            proxies = TRUSTED if trusted else UNTRUSTED
+            found = request_lines(head, E, peer="192.0.2.1", secure=False, trusted_proxies=proxies)
+            self.assertEqual(
+                [line[18:] for line in found if line.startswith(b"X-Forwarded-Port")], ports, (host, lines)
+            )
+
     def test_only_trailers_is_passed_on_of_te(self) -> None:
         self.assertIn(b"TE: trailers", self._lines(b"TE: gzip, trailers"))
         self.assertNotIn(b"TE: gzip", self._lines(b"TE: gzip"))
