@@ -261,7 +261,11 @@ class ForwardedUDPPort:
 
     def __init__(self, service: ClientEndpoint, address: Address, clock: IReactorTime) -> None:
         self._protocol = UDPPort(
-            partial(_Opening, self), settings=_SETTINGS, deadlines=Deadlines(clock), dropped=lambda reason: None
+            partial(_Opening, self),
+            settings=_SETTINGS,
+            deadlines=Deadlines(clock),
+            dropped=lambda reason: None,
+            admits=lambda host: True,
         )
         self.address = address
         self.failure = ""

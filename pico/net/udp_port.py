@@ -310,7 +310,7 @@ class UDPPort(DatagramProtocol):
         settings: UDPSettings,
         deadlines: Deadlines,
         dropped: Callable[[str], object],
-        admits: Callable[[str], bool] = lambda _: True,
+        admits: Callable[[str], bool],
     ) -> None:
         """:param admits: whether the client at an address may have a session."""
         self._admits = admits

@@ -84,6 +84,7 @@ class UDPPortFixture:
             settings=settings,
             deadlines=Deadlines(self.node),
             dropped=lambda reason: self.dropped.update([reason]),
+            admits=lambda host: True,
         )
         self.listening = self.node.listenUDP(PORT, self.port, "", MAX_SIZE)
 

@@ -29,7 +29,7 @@ class SSHUser:
     :ivar name: the user's name for logs, such as the comment of a key or the subject of a token.
     :ivar tenant: the tenant that owns the user's endpoints; empty for the default tenant.
     :ivar token: the token with which the in-process agent authenticates; empty if agents need no token.
-    :ivar allows: returns whether the client may forward the given endpoint and port.
+    :ivar allows: returns whether the client may forward the given endpoint and port; by default, none.
     :ivar expires: when the login expires and the connection is closed, on the node's clock.
     :ivar address: the address from which the client has logged in.
     :ivar command: the arguments that the client's key prescribes; empty if the client chooses them.
@@ -39,7 +39,7 @@ class SSHUser:
     name: str
     tenant: str = ""
     token: str = attrs.field(default="", repr=False)
-    allows: Callable[[str, int], bool] = lambda endpoint, port: True
+    allows: Callable[[str, int], bool] = lambda endpoint, port: False
     expires: float = inf
     address: str = ""
     command: str = attrs.field(default="", repr=False)

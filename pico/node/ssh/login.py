@@ -244,7 +244,7 @@ class CredentialChecker(SSHLogin):
         return access is SSHAccess.ANYONE or (access is SSHAccess.THIS_MACHINE and is_local(peer))
 
     async def check_none(self, user: str, peer: str) -> SSHUser | None:
-        return SSHUser(user, address=peer) if self._needs_no_login(peer) else None
+        return SSHUser(user, allows=lambda endpoint, port: True, address=peer) if self._needs_no_login(peer) else None
 
     async def check_key(self, user: str, key: bytes, peer: str) -> SSHUser | None:
         return self._keys.find(key, peer)

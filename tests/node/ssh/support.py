@@ -55,6 +55,10 @@ NODE = [
 ]
 
 
+def allow_all(endpoint: str, port: int) -> bool:
+    return True
+
+
 def make_key() -> Key:
     return Key(ed25519.Ed25519PrivateKey.generate())
 
@@ -68,7 +72,7 @@ class Login(SSHLogin):
     def __init__(self, *, open_to_all: bool = True) -> None:
         self.open_to_all = open_to_all
         self.keys: list[Key] = []
-        self.user = SSHUser("ada", tenant="t", token="token")
+        self.user = SSHUser("ada", allows=allow_all, tenant="t", token="token")
 
     async def check_none(self, user: str, peer: str) -> SSHUser | None:
         return self.user if self.open_to_all else None

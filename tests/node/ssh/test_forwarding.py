@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.access.page import MARK
 from pico.node.ssh.interfaces import SSHLimits, SSHUser
 from tests.agent.connect.support import refusal
-from tests.node.ssh.support import OK, Client, Login, Session, SSHNetwork
+from tests.node.ssh.support import OK, Client, Login, Session, SSHNetwork, allow_all
 
 
 class _Refused(SSHChannel):
@@ -229,7 +229,7 @@ class SessionTests(SynchronousTestCase):
         self.assertEqual(len(client.connection.services), 1)
         # The next user of the endpoint decides anew.
         login = Login()
-        login.user = SSHUser("eve", tenant="t", token="token")
+        login.user = SSHUser("eve", allows=allow_all, tenant="t", token="token")
         network = SSHNetwork(login=login)
         network.forward(session=Session("ask", terminal=True))
         self.assertIn(b" 401 ", visit(entered))
@@ -309,7 +309,7 @@ class SessionTests(SynchronousTestCase):
 
     def test_command_of_a_key_applies_without_a_session_and_cannot_be_changed(self) -> None:
         login = Login()
-        login.user = SSHUser("ada", command="password")
+        login.user = SSHUser("ada", allows=allow_all, command="password")
         network = SSHNetwork(login=login)
         network.forward()
         self.assertIn(b" 401 ", network.request().received)
@@ -420,7 +420,7 @@ class EndTests(SynchronousTestCase):
 
     def test_login_that_expires_ends_the_connection(self) -> None:
         login = Login()
-        login.user = SSHUser("ada", expires=60.0)
+        login.user = SSHUser("ada", allows=allow_all, expires=60.0)
         network = SSHNetwork(login=login)
         client = network.forward()
         network.advance(59 - network.clock.seconds())

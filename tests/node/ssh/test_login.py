@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.node.ssh.client import HOLD
 from pico.node.ssh.interfaces import SSHLimits, SSHUser
 from pico.testing import RecordingProtocol
-from tests.node.ssh.support import OK, SSH_PORT, Client, Login, SSHNetwork, make_key
+from tests.node.ssh.support import OK, SSH_PORT, Client, Login, SSHNetwork, allow_all, make_key
 
 
 def _network(**limits: object) -> SSHNetwork:
@@ -129,7 +129,7 @@ class LimitTests(SynchronousTestCase):
         network = SSHNetwork(limits=SSHLimits(max_connections=3))
         clients = []
         for name in ("many", "many", "many", "one"):
-            network.login.user = SSHUser(name)
+            network.login.user = SSHUser(name, allows=allow_all)
             clients.append(network.forward())
         self.assertEqual([client.lost for client in clients], [True, False, False, False])
         self.assertIn("others need room", clients[0].reason)
