@@ -88,6 +88,10 @@ class TokenExpired(RemoteProtocolError):
     """A token has expired."""
 
 
+class TokenRevoked(RemoteProtocolError):
+    """An operator has revoked a token."""
+
+
 class TokenOutdated(RemoteProtocolError):
     """A joined agent's token is no longer accepted, but the agent can get a new one."""
 

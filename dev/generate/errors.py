@@ -32,7 +32,9 @@ _MODULES = {
 #: Functions and classes that take a status and texts.
 _REFUSING = {
     "RemoteProtocolError",
+    "Refusal",
     "TokenExpired",
+    "TokenRevoked",
     "UnknownKey",
     "refusal",
     "_refuse",

@@ -55,13 +55,15 @@ def take_parameter(head: RequestHead, name: bytes) -> bytes:
     return values[0] if values else b""
 
 
-def without_node_cookies(line: bytes) -> bytes:
-    """Return a Cookie header line without the nodes' cookies, which services must not see; empty if none remain."""
+def without_node_cookies(line: bytes, keep: bytes = AGENT_COOKIE.encode("ascii")) -> bytes:
+    """Return a Cookie header line without the nodes' cookies, which services must not see; empty if none remain.
+
+    :param keep: the name of the only cookie of Pico that stays.
+    """
     if line.find(OWN_COOKIES) < 0:
         return line
     pairs = [(pair.partition(b"=")[0].strip(), pair.strip()) for pair in line.partition(b":")[2].split(b";")]
-    agents = AGENT_COOKIE.encode("ascii")
-    kept = [pair for name, pair in pairs if pair and (name == agents or not name.startswith(OWN_COOKIES))]
+    kept = [pair for name, pair in pairs if pair and (name == keep or not name.startswith(OWN_COOKIES))]
     return b"Cookie: " + b"; ".join(kept) if kept else b""
 
 

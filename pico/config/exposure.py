@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from pico.config.addresses import is_local, parse_address
+from pico.config.addresses import ServiceAddress, is_local, is_own_name, parse_address, parse_public_url, parse_service
 from pico.config.cluster import GOSSIP_PORT
 from pico.config.sections import TLS
 from pico.config.server import ServerConfig
@@ -208,6 +208,41 @@ def with_addresses(config: ServerConfig) -> ServerConfig:
     # Clients and agents of a node with a domain have a port that is open.
     closed_ports = config.closed_ports or (() if config.domain else tuple(closed))
     return replace(config, proxy=proxy, upstream=upstream, admin=admin, cluster=cluster, closed_ports=closed_ports)
+
+
+def login_address(config: ServerConfig) -> ServiceAddress:
+    """Return the address of the cluster's login pages.
+
+    :raises ConfigError: the address cannot be determined, or is not secure enough for browsers to store login cookies.
+    """
+    proxy = with_addresses(config).proxy
+    if config.login.url:
+        try:
+            address = parse_service(config.login.url)
+        except ValueError as error:
+            raise ConfigError(f"login.url: {error}") from None
+    elif config.domain:
+        public = parse_public_url(proxy.public_url)
+        address = ServiceAddress("https", config.domain, public.port)
+    elif proxy.public_url:
+        public = parse_public_url(proxy.public_url)
+        address = ServiceAddress(public.scheme, f"login.{public.host}", public.port)
+    else:
+        port = parse_address(proxy.bind_addr).port
+        if proxy.tls.enabled or not port:
+            raise ConfigError("login.url: missing; set an address of this cluster, such as https://login.example.com")
+        address = ServiceAddress("http", "login.localhost", port)
+    if address.scheme != "https" and not is_own_name(address.host):
+        raise ConfigError(
+            f"login.url: browsers keep no login of {address}; use https://, and set proxy.tls, or proxy.public_url if "
+            "something in front of the node adds TLS"
+        )
+    return address
+
+
+def login_host(config: ServerConfig) -> str:
+    """Return the host of :func:`login_address`; empty if the node has no logins."""
+    return login_address(config).host if config.login.issuer else ""
 
 
 def open_ports(config: ServerConfig, addresses: Mapping[str, str] | None = None) -> Sequence[OpenPort]:

@@ -117,6 +117,7 @@ class PrivateUse:
     :ivar client: the client's IP address.
     :ivar protocol: ``tcp``, ``udp``, ``upgrade`` (such as a WebSocket) or ``http``.
     :ivar transferred: returns the bytes received from the client and sent to it so far. It still works after the end.
+    :ivar age: the seconds between the start of the use and its report.
     """
 
     key: EndpointKey
@@ -127,6 +128,7 @@ class PrivateUse:
     client: str
     protocol: str
     transferred: Callable[[], tuple[int, int]]
+    age: float = 0.0
 
 
 class PrivateObserver:
@@ -135,13 +137,15 @@ class PrivateObserver:
     """
 
     def opened(self, use: PrivateUse) -> None:
-        """Called when a TCP connection, UDP session or upgraded connection opens, or its endpoint becomes private."""
+        """Called when a TCP connection, UDP session or upgraded connection opens, when a response turns out to be long,
+        or when the endpoint of either becomes private.
+        """
 
     def closed(self, use: PrivateUse) -> None:
         """Called once with each object that :meth:`opened` was given."""
 
     def requested(self, use: PrivateUse) -> None:
-        """Called when a plain HTTP request that was sent to an agent has ended."""
+        """Called when an HTTP request that was sent to an agent has ended, unless it was reported as open."""
 
 
 class ISelector(Interface):

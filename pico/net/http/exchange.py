@@ -160,6 +160,7 @@ class Exchange(Requester):
     :ivar request_id: identifies the request in logs; set by the gateway, empty if there is none.
     :ivar backend: the backend that the request was last sent to; ``None`` before the first attempt.
     :ivar connection: the connection over which the request was last sent, also after the exchange has ended.
+    :ivar attempt: what the gateway remembers about its decision to allow the request; ``None`` until it sets this.
     :ivar caller: the client's verified identity; set by the gateway.
     :ivar tried: the backends that failed.
     :ivar declined: the status with which a backend reported that it could not serve the request; otherwise 0.
@@ -189,6 +190,7 @@ class Exchange(Requester):
         "_request_paused",
         "_rewritten",
         "_trailers",
+        "attempt",
         "attempts",
         "backend",
         "bytes_in",
@@ -229,6 +231,7 @@ class Exchange(Requester):
         self._request_paused = False
         self._rewritten: tuple[bytes, list[bytes]] | None = None
         self._trailers: Sequence[bytes] = ()
+        self.attempt: object = None
         self.attempts = 0
         self.backend: Backend | None = None
         self.bytes_in = 0

@@ -16,6 +16,7 @@ from twisted.python.failure import Failure
 from pico.base.names import DEFAULT_TENANT, EndpointKey
 from pico.net.http.client import FailureKind, never_processed
 from pico.net.splice import Splice, SpliceEnd
+from pico.node.tokens.audit import log_refusal
 from pico.tunnel.opening import AcceptedStream
 from pico.tunnel.stream import TunnelStream
 from pico.tunnel.stream_pool import StreamPool
@@ -26,6 +27,7 @@ from pico.wire.link_streams import (
     NoticeType,
     Preamble,
     Verdict,
+    split_client,
 )
 
 #: The maximum number of tunnels that are tried for one stream. The other node may then retry.
@@ -207,6 +209,9 @@ class Relay(AcceptedStream):
         """Try another tunnel of the endpoint, because the chosen tunnel could not open a stream."""
         if self._upstream is None:
             return
+        if self._upstream.private and self.preamble.caller is None and not self._tried:
+            client, detail = split_client(self.preamble.client)[0], "another node has taken the endpoint for public"
+            log_refusal("gossip", client, "token required", detail, endpoint=self.preamble.key.name)
         self._tried.append(self._upstream)
         self._verdict = _VERDICTS.get(kind, Verdict.FAILED)
         self._try_next()

@@ -22,7 +22,6 @@ from pico.node.proxy.logout import LOGOUT_TARGET
 from pico.node.proxy.middleware import ErrorResponses, Middleware
 from pico.node.tokens.verify import Endpoints
 from pico.wire.http1.events import ResponseHead
-from pico.wire.link_streams import Preamble, split_client
 
 if TYPE_CHECKING:
     from pico.access.gate import Gate  # most nodes do not need it
@@ -226,11 +225,9 @@ class Access(Middleware):
         if exchange.rule:
             self._errors.count("path" if exchange.status == 400 else "authorization")
 
-    def refusal_of(self, preamble: Preamble) -> str:
+    def refusal_of(self, key: EndpointKey, client: str, has_token: bool) -> str:
         """Return the access rule that refuses a TCP or UDP client, or an empty string if the client is allowed."""
-        client, _ = split_client(preamble.client)
-        gates, has_token = self._gates_of(preamble.key), preamble.caller is not None
-        return next(filter(None, (gate.refusal_of(client, has_token=has_token) for gate in gates)), "")
+        return next(filter(None, (gate.refusal_of(client, has_token=has_token) for gate in self._gates_of(key))), "")
 
     def _gates_of(self, key: EndpointKey) -> Sequence[Gate]:
         found = self._found.get(key)

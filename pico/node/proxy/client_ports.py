@@ -35,6 +35,8 @@ from pico.net.http.transport import IStreamTransport, hand_over
 from pico.net.ports import listen_tcp, listen_udp
 from pico.net.proxied import LoadBalancers, ProxiedPort
 from pico.net.udp_port import MAX_SIZE, REASONS, UDPPort, UDPSession, UDPSettings, host_of
+from pico.node.proxy.attempt import AllowList, Attempt
+from pico.node.proxy.domains import route_to
 from pico.node.proxy.streams import ClientStream, ConnectedClients, RawStreams, TCPClient
 from pico.node.tokens.audit import log_refusal
 from pico.node.upstream.assigned_ports import AssignedPorts
@@ -89,6 +91,12 @@ class PortRule:
         except ValueError:
             return False  # The client is on a Unix socket.
         return any(address in network for network in self.allowed)
+
+    def attempt(self, key: EndpointKey, kind: Kind, port: str, client: str) -> Attempt:
+        """Describe a client of this port to the authorizer."""
+        setting = UDP_SETTING if kind is Kind.UDP else TCP_SETTING
+        advice = f"to allow this client, add its address or network to the port's allow list in {setting}"
+        return Attempt(kind, route_to(key.tenant, key.endpoint), port, client, AllowList(self.allows, advice))
 
 
 class PortList(metaclass=ABCMeta):
@@ -257,11 +265,9 @@ class TCPPorts(PortList, ConnectedClients):
         host = str(getattr(client, "host", ""))
         if rule is None or key is None:
             reason, detail = "no endpoint", "no agent has this port"
-        elif not rule.allows(host):
-            reason, detail = (
-                "not allowed",
-                f"to allow this client, add its address or network to the port's allow list in {TCP_SETTING}",
-            )
+        elif self._streams.authorizer.authenticate(attempt := rule.attempt(key, Kind.TCP, f"port {port}", host)):
+            transport.abortConnection()
+            return
         elif self._by_port[port] >= rule.max_connections:
             reason, detail = "too many connections", f"{rule.max_connections} (max_connections in {TCP_SETTING})"
         elif not self._reserve_slot(key.tenant, self.max_connections):
@@ -269,6 +275,7 @@ class TCPPorts(PortList, ConnectedClients):
         else:
             connection = TCPClient(
                 self._streams,
+                attempt,
                 Preamble(
                     key, Kind.TCP, format_address(client), self._ids.make(), server=format_address(transport.getHost())
                 ),
@@ -320,8 +327,9 @@ _CHECK_INTERVAL: Final = 0.05
 #: The reason for dropping a datagram that exceeds its tenant's ``max_bytes_per_second``.
 _LIMIT: Final = "limit"
 
-#: A placeholder endpoint without upstreams, for a session whose port has lost its endpoint.
+#: An endpoint without upstreams for a session whose port has lost its endpoint, and the settings of a removed port.
 _NONE: Final = EndpointKey(DEFAULT_TENANT, "")
+_CLOSED: Final = PortRule(None, ())
 
 
 class UDPPorts(PortList):
@@ -371,7 +379,9 @@ class UDPPorts(PortList):
         streams = self._streams
         rule = self._rules.get(port)
         protocol = UDPPort(
-            lambda session: _Opening(streams, self._endpoint_of(port) or _NONE, port, protocol, session),
+            lambda session: _Opening(
+                streams, self._rules.get(port) or _CLOSED, self._endpoint_of(port) or _NONE, port, protocol, session
+            ),
             settings=_settings_of(rule) if rule is not None else UDPSettings(),
             deadlines=streams.deadlines,
             dropped=self._drop,
@@ -384,13 +394,9 @@ class UDPPorts(PortList):
     def _admits(self, port: int, host: str) -> bool:
         """Return whether a client may start a session. Refusals are silent, because the address may be spoofed."""
         key, rule = self._endpoint_of(port), self._rules.get(port)
-        if rule is None or key is None:
-            reason, detail = "no endpoint", "no agent has this port"
-        elif rule.allows(host):
-            return True
-        else:
-            reason, detail = "not allowed", f"add the client's address to the port's allow list in {UDP_SETTING}"
-        log_refusal(f"port {port}/udp", host, reason, detail, endpoint=key.name if key is not None else None)
+        if rule is not None and key is not None:
+            return self._streams.authorizer.authenticate(rule.attempt(key, Kind.UDP, f"port {port}/udp", host)) is None
+        log_refusal(f"port {port}/udp", host, "no endpoint", "no agent has this port")
         return False
 
     def count_over_limit(self) -> None:
@@ -405,14 +411,15 @@ class _Opening:
     """Opens the tunnel stream of a UDP session, and records the stream's statistics when it ends."""
 
     def __init__(
-        self, streams: RawStreams, key: EndpointKey, port: int, protocol: UDPPort, session: UDPSession
+        self, streams: RawStreams, rule: PortRule, key: EndpointKey, port: int, protocol: UDPPort, session: UDPSession
     ) -> None:
         server = format_address(protocol.transport.getHost()) if protocol.transport is not None else ""
         client = format_host_port((host_of(session.address), session.address[1]))
         preamble = Preamble(key, Kind.UDP, client, session.id, server=server)
         self._datagrams = DatagramStream(session.respond, self._lost, on_retire=self._leave)
         self._session = session
-        self._stream = ClientStream(streams, preamble, self, via=f"port {port}/udp")
+        attempt = rule.attempt(key, Kind.UDP, f"port {port}/udp", host_of(session.address))
+        self._stream = ClientStream(streams, attempt, preamble, self, via=attempt.port)
         self._stream.on_leave = self._datagrams.retire
 
     def start(self) -> None:

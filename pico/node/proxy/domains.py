@@ -77,13 +77,16 @@ NO_NAME: Final = HostRoute(DEFAULT_TENANT, ())
 class Domains:
     """The domains of all tenants."""
 
-    __slots__ = ("_below", "_exact", "_hosts", "_known", "_shared", "_suffixes")
+    __slots__ = ("_below", "_exact", "_hosts", "_known", "_shared", "_suffixes", "login_host")
 
-    def __init__(self, domains: Iterable[tuple[str, TenantId, Sequence[str]]]) -> None:
+    def __init__(self, domains: Iterable[tuple[str, TenantId, Sequence[str]]], login_host: str = "") -> None:
         """:param domains: for each tenant, the name of the setting, the tenant's ID, and its domains in the syntax of
             ``proxy.domains``.
+        :param login_host: the host at which visitors log in. It names no endpoint, because an endpoint there could log
+            visitors in without asking them.
         :raises ConfigError: two tenants have the same domain, or two kinds of hosts would name the same endpoints.
         """
+        self.login_host = login_host
         #: The tenant and endpoint of each host that is configured without a wildcard.
         self._exact: dict[str, tuple[TenantId, str]] = {}
         #: The tenant and endpoint of each wildcard domain, keyed by its suffix (empty for ``*``). An empty endpoint
@@ -183,6 +186,8 @@ class Domains:
     def _find(self, host: bytes) -> HostRoute:
         name = name_of_host(host)
         route = self._find_name(name)
+        if route.endpoints and name == self.login_host:
+            return HostRoute(route.tenant, ())
         plain, key = split_device_host(name)
         if not key or name in self._exact:
             return route

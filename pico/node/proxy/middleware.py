@@ -1,7 +1,7 @@
 """Middleware: the steps that a request passes on a node before it reaches its endpoint.
 
 The proxy port calls its middleware in order, and has only the steps that the configuration needs, usually none. To add
-a step, subclass :class:`Middleware`, and create it in ``Clients._install_middleware`` in
+a step, subclass :class:`Middleware`, and create it in ``Clients._install_policy`` in
 :mod:`pico.node.server.clients`.
 """
 
@@ -11,17 +11,18 @@ from collections.abc import Sequence
 from math import ceil
 from typing import Final, Literal
 
+import attrs
+
 from pico.base.names import TenantId
 from pico.base.native import mypyc_attr
 from pico.config.server import ServerConfig, tenant_limits
-from pico.errors import RemoteProtocolError
 from pico.net.http.exchange import Exchange, Stage
 from pico.net.http.responses import SHARED_LINES, Response, preflight_response
+from pico.node.proxy.attempt import PROTECTED_HOST, Refusal
 from pico.node.proxy.domains import HostRoute
 from pico.node.proxy.headers import TrustedProxies
 from pico.node.proxy.metrics import ProxyMetrics
 from pico.node.proxy.responses import respond_with_error
-from pico.node.tokens.audit import log_refusal
 from pico.wire.http1.events import ResponseHead
 
 #: The burst that the rate limit allows, as the number of seconds' worth of requests.
@@ -85,8 +86,7 @@ class Middleware:
     def request(self, exchange: Exchange, route: HostRoute) -> Response | Literal[Stage.PENDING] | None:
         """Allow, answer or delay a request before an upstream is chosen.
 
-        :param route: the request's candidate endpoints. The middleware that authenticates the client sets
-            ``exchange.endpoint`` to the first candidate.
+        :param route: the request's candidate endpoints. ``exchange.endpoint`` is the first of them.
         :return: ``None`` to continue; a response to send instead of forwarding the request; or :attr:`Stage.PENDING` if
             the middleware will call :meth:`pico.node.proxy.port.ProxyPort.decided` within ``proxy.timeout``.
         """
@@ -133,6 +133,10 @@ class Middleware:
         """
         return lines
 
+    def own_response(self, exchange: Exchange, response: Response) -> Response:
+        """Return what to send instead of a response that the node has made itself for a request to an endpoint."""
+        return response
+
     def finished(self, exchange: Exchange) -> None:
         """Called when the exchange has ended, whatever this middleware has decided."""
 
@@ -172,14 +176,19 @@ class ErrorResponses:
         self._proxy_metrics.refused(label)
         return respond_with_error(exchange, status, error, detail, template=self.page, lines=lines, close=close)
 
-    def unauthorized(self, exchange: Exchange, error: RemoteProtocolError, endpoint: str) -> Response:
-        """Log and refuse a request whose token is not accepted. A CORS preflight request is answered instead."""
-        preflight = preflight_response(exchange.head)
-        if preflight is not None:
-            return preflight
-        client = self.trusted.client_of(exchange.peer_host, exchange.head.headers)
-        log_refusal("proxy", client, error.reason, error.detail, endpoint=endpoint, sender=error.sender)
-        return self.refusal(exchange, error.code, error.reason, error.detail, label="authorization", lines=SHARED_LINES)
+    def unauthorized(self, exchange: Exchange, refusal: Refusal) -> Response:
+        """Answer a request that the authorizer has refused. A CORS preflight request without a token is allowed."""
+        status, reason, detail = refusal.status, refusal.reason, refusal.detail
+        if refusal is PROTECTED_HOST or refusal.rule:
+            exchange.rule = refusal.rule
+            return self.refusal(exchange, status, reason, detail, label="authorization" if refusal.rule else "endpoint")
+        response = preflight_response(exchange.head) or self.refusal(
+            exchange, status, reason, detail, label="authorization", lines=SHARED_LINES
+        )
+        if not refusal.challenge:
+            return response
+        lines = [refusal.challenge if line == b"WWW-Authenticate: Bearer" else line for line in response.lines]
+        return attrs.evolve(response, lines=lines)
 
 
 class TenantLimits(Middleware):

@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final, cast
 
-import attrs
 from twisted.internet.interfaces import IAddress, IProtocol, IProtocolFactory
 from twisted.logger import Logger
 from zope.interface import implementer
@@ -26,7 +25,9 @@ from pico.net.first_message import FirstMessage
 from pico.net.http.headers import RequestIds
 from pico.net.http.transport import IStreamTransport, hand_over, hand_to
 from pico.net.tls_on_demand import UNKNOWN_NAME
+from pico.node.proxy.attempt import AllowList, Attempt
 from pico.node.proxy.client_ports import PortRule, parse_allowed
+from pico.node.proxy.domains import HostRoute
 from pico.node.proxy.streams import ConnectedClients, RawStreams, TCPClient
 from pico.node.tokens.audit import log_refusal
 from pico.node.upstream.known_endpoints import KnownEndpoints
@@ -34,6 +35,8 @@ from pico.wire.client_hello import ClientHello, ClientHelloReader, Malformed
 from pico.wire.link_streams import Kind, Preamble
 
 SECTION: Final = "proxy.tls_passthrough"
+
+_ADVICE: Final = f"to allow this client to use TLS passthrough, add its address or network to {SECTION}.allow"
 
 _log: Final = Logger(namespace="proxy")
 
@@ -82,13 +85,19 @@ class Passthrough(ConnectedClients):
         for key in keys:
             self._known.add(key)
 
-    def find(self, host: str) -> EndpointKey | None:
-        """Return the passthrough endpoint of a host, or ``None`` if the node should terminate TLS itself."""
-        keys = self._endpoints_of(host)
-        for key in keys:
-            if key in self.streams.private.keys:
-                continue  # No client of this kind has a token.
+    def _attempt(self, transport: IStreamTransport, host: str) -> Attempt:
+        keys, address = self._endpoints_of(host), str(getattr(transport.getPeer(), "host", ""))
+        route = HostRoute(keys[0].tenant, [key.endpoint for key in keys])
+        return Attempt(Kind.TCP, route, "proxy", address, AllowList(self._allows, _ADVICE))
+
+    def find(self, transport: IStreamTransport, host: str) -> EndpointKey | None:
+        """Return the passthrough endpoint of a client's host, or ``None`` if the node should terminate TLS itself."""
+        authorizer = self.streams.authorizer
+        for key in self._endpoints_of(host):
             protocol = self._protocol_of(key)
+            # A client of any other private endpoint can still send its token, once the node has terminated TLS.
+            if key in authorizer.private and (protocol != TLS or authorizer.hides(self._attempt(transport, host), key)):
+                continue
             if protocol is not None:
                 if protocol == TLS:
                     return key
@@ -104,28 +113,21 @@ class Passthrough(ConnectedClients):
 
     def connect(self, transport: IStreamTransport, key: EndpointKey, host: str) -> None:
         """Splice a client's connection to an endpoint's service, or abort the connection if the client is refused."""
-        client = transport.getPeer()
-        address = str(getattr(client, "host", ""))
-        if not self._allows(address):
-            detail = f"to allow this client to use TLS passthrough, add its address or network to {SECTION}.allow"
-            log_refusal("proxy", address, "not allowed", detail, endpoint=key.name)
+        client, attempt = transport.getPeer(), self._attempt(transport, host)
+        if self.streams.authorizer.authenticate(attempt) is not None:
             transport.abortConnection()
             return
         if not self._reserve_slot(key.tenant, self.max_connections):
-            log_refusal("proxy", address, "too many connections", "see proxy.http.max_connections", endpoint=key.name)
+            detail = "see proxy.http.max_connections"
+            log_refusal("proxy", attempt.client, "too many connections", detail, endpoint=key.name)
             transport.abortConnection()
             return
         preamble = Preamble(
             key, Kind.TCP, format_address(client), self._ids.make(), server=format_address(transport.getHost())
         )
-        # An agent of *.previews also serves names that have rules of their own.
-        named = attrs.evolve(preamble, key=self._endpoints_of(host)[0])
-        rule = self.streams.refusal_of(named) if named != preamble else ""
-        if rule:
-            log_refusal("proxy", address, "access denied", f"by {rule}", endpoint=named.key.name)
-            transport.abortConnection()
-            return
-        connection = TCPClient(self.streams, preamble, via=host, idle_timeout=self._idle_timeout, on_ended=self._remove)
+        connection = TCPClient(
+            self.streams, attempt, preamble, via=host, idle_timeout=self._idle_timeout, on_ended=self._remove
+        )
         self._add(key.tenant, connection)
         hand_over(transport, connection.protocol)
         connection.start()
@@ -170,7 +172,7 @@ class _Hello(FirstMessage[ClientHello | Malformed]):
 
     def message_received(self, message: ClientHello | Malformed) -> None:
         host = message.name if isinstance(message, ClientHello) else ""
-        key = self._port.passthrough.find(host) if host else None
+        key = self._port.passthrough.find(self.transport, host) if host else None
         if key is not None:
             self._port.passthrough.connect(self.transport, key, host)
         elif self._port.https is not None:

@@ -1,7 +1,8 @@
 """The proxy port: accepts clients, routes their requests to upstreams and retries them.
 
-:meth:`ProxyPort.route` routes a request that the middleware (:mod:`pico.node.proxy.middleware`) allows. If the request
-fails, :mod:`pico.net.http.exchange` decides whether to retry it, and :meth:`ProxyPort.reroute` chooses the upstream.
+:meth:`ProxyPort.route` routes a request that the authorizer (:mod:`pico.node.proxy.authorizer`) and the middleware
+(:mod:`pico.node.proxy.middleware`) allow. If the request fails, :mod:`pico.net.http.exchange` decides whether to retry
+it, and :meth:`ProxyPort.reroute` chooses the upstream.
 """
 
 from __future__ import annotations
@@ -25,7 +26,6 @@ from pico.base.names import (
     TIMEOUT_HEADER,
     TUNNEL_PATHS,
     EndpointKey,
-    TenantId,
 )
 from pico.config.proxy import Proxy
 from pico.errors import RemoteProtocolError
@@ -37,7 +37,8 @@ from pico.net.http.headers import REQUEST_ID_LINE, RequestIds, header_value, rec
 from pico.net.http.responses import Response, error_response, page_response
 from pico.net.http.server import HTTPServerProtocol, RequestHandler, ServerSettings, host_of
 from pico.net.http1.server import HTTP1ServerProtocol
-from pico.node.interfaces import Identity, IVerifier
+from pico.node.proxy.attempt import HIDDEN, Attempt, Refusal, RequestAttempt, attempt_of
+from pico.node.proxy.authorizer import Policy
 from pico.node.proxy.client_connections import ClientConnections
 from pico.node.proxy.domains import NO_ROUTE, Domains, HostRoute, key_of, name_of_host, route_to
 from pico.node.proxy.headers import (
@@ -51,6 +52,7 @@ from pico.node.proxy.headers import (
 from pico.node.proxy.logout import LOGOUT_TARGET, logout_response, logs_out_at_agent
 from pico.node.proxy.metrics import ProxyMetrics
 from pico.node.proxy.middleware import ErrorResponses, Middleware
+from pico.node.proxy.oauth import METADATA_PATH
 from pico.node.proxy.responses import NO_PAGES, ErrorPages, failure_response, failure_to_log
 from pico.node.proxy.sticky import StickyVisitors
 from pico.node.proxy.streams import RawStreams
@@ -61,12 +63,9 @@ from pico.node.proxy.tcp_over_websocket import (
     make_preamble,
     stream_failure,
 )
-from pico.node.proxy.tokens import OTHER_HOST, Tokens, has_lost_token, identify, permitted
-from pico.node.tokens.audit import log_refusal
-from pico.node.tokens.authorized_connections import AuthorizedConnections
 from pico.wire.http1.events import RequestHead, ResponseHead
 from pico.wire.http1.headers import HeaderCache
-from pico.wire.link_streams import Kind, Preamble
+from pico.wire.http1.parser import REASONS
 from pico.wire.websocket.handshake import refusal_lines
 
 _log: Final = Logger(namespace="proxy")
@@ -108,20 +107,20 @@ class ProxyPort(Gateway):
 
     :ivar clients: the clients' connections.
     :ivar domains: maps hosts to endpoints.
-    :ivar authorized: the upgraded connections, which close when their token expires or is revoked.
-    :ivar errors: creates error responses. The middleware shares this attribute and ``upgrades``.
     :ivar sticky: keeps visitors on their agents.
     :ivar on_error: called with each failed request and its path, from which secrets have been removed.
-    :ivar with_rules: the endpoints whose agents have access rules, and so need the clients' addresses.
     :ivar is_down: returns whether an agent of an endpoint reports that its service is down.
     :ivar logout_answered: see :meth:`pico.node.proxy.logout.Logouts.agent_answered`.
     """
+
+    #: This has no default, so no request is routed before :meth:`use_policy` has been called.
+    _middleware: tuple[Middleware, ...]
 
     def __init__(
         self,
         streams: RawStreams,
         *,
-        verifier: IVerifier,
+        errors: ErrorResponses,
         settings: ProxySettings,
         cache: HeaderCache,
         proxy_metrics: ProxyMetrics,
@@ -137,6 +136,7 @@ class ProxyPort(Gateway):
         self.streams = streams
         self._selector = streams.selector
         self._usage = streams.usage
+        self._authorizer = streams.authorizer
         self._private = streams.private
         self._cache = cache
         self._clock = clock
@@ -152,25 +152,19 @@ class ProxyPort(Gateway):
         self.sticky = StickyVisitors(streams.pending, deadlines)
         self._sticky_endpoints = self.sticky.endpoints
         self.on_error: Callable[[Exchange, str], None] | None = None
-        self.with_rules: set[EndpointKey] = set()
+        #: The endpoints whose agents have access rules, and so need the clients' addresses.
+        self._with_rules = streams.authorizer.with_rules
         self.is_down: Callable[[EndpointKey], bool] = lambda key: False
         self.logout_answered: Callable[[Exchange, ResponseHead], Response | None] = lambda exchange, head: None
         self.passing_tags = OF_REQUESTS
-        self.errors = ErrorResponses(proxy_metrics)
-        #: The upgrade requests whose token an access rule has accepted, by connection. The rule's gate closes them.
-        self._by_rule: dict[HTTPServerProtocol, tuple[Exchange, Identity]] = {}
-        self.authorized: AuthorizedConnections[HTTPServerProtocol] = AuthorizedConnections(
-            verifier, _token_expired, _token_revoked, deadlines=deadlines
-        )
+        self.errors = errors
         #: See :attr:`ServerSettings.own_lines`. All connections share them, so that a reload changes them everywhere.
         self._own_lines: list[bytes] = []
         self._head_memory = HeadMemory()
         #: The requests that a middleware keeps pending, each with its route and the middleware that is still to run.
         self._undecided: dict[Exchange, tuple[HostRoute, Iterator[Middleware]]] = {}
-        self.upgrades: dict[Exchange, tuple[EndpointKey, Identity]] = {}
-        #: When the middleware last checked all requests in progress again.
-        self._checked = -inf
-        self.use_middleware((), Tokens(verifier, self.errors, self.upgrades, self.other_site))
+        #: The exchanges that have switched to another protocol, and so are no longer among their servers' handlers.
+        self._switched: set[Exchange] = set()
         self.configure(settings)
 
     def configure(self, settings: ProxySettings) -> None:
@@ -189,42 +183,30 @@ class ProxyPort(Gateway):
         self.errors.page = settings.pages.error
         self.errors.trusted = settings.trusted
 
-    def use_middleware(self, middleware: Sequence[Middleware], tokens: Tokens) -> None:
-        """Run this middleware, in order, on new requests.
+    def use_policy(self, policy: Policy) -> None:
+        """Apply these settings to the new clients of all entry points."""
+        self._authorizer.policy = policy
+        self._middleware = policy.middleware
 
-        :param tokens: authenticates upgrades and TCP and UDP clients, even if it is not part of ``middleware``.
+    def review(self) -> None:
+        """Abort the requests and connections of all entry points that are no longer allowed, and record the others if
+        their endpoint has become private.
         """
-        self._middleware = tuple(middleware)
-        self._tokens = tokens
-
-    def close_refused(self) -> None:
-        """Abort the requests, upgraded connections, TCP connections and UDP sessions that are no longer allowed."""
-        handlers = [handler for server in self.clients.open for handler in server.handlers]
-        in_transit = {each for each in handlers if isinstance(each, Exchange) and each.in_transit}
-        for exchange in in_transit.union(self.upgrades):
-            # Requests for the node's own pages have no endpoint.
-            if exchange.endpoint.endpoint and self._refuses(exchange):
-                _log.info(
-                    "{endpoint}: connection of {client} closed: the access rules refuse it now",
-                    endpoint=exchange.endpoint.name,
-                    client=self._client_of(exchange),
-                )
-                exchange.server.abort()
-            elif exchange.stage is Stage.SWITCHED and exchange.caller is not None:
-                self._private.upgraded(exchange, exchange.caller, self._client_of(exchange))
-        for stream in list(self.streams.open):
-            if stream.is_stranger or stream.refusal():
-                stream.abort()
-            else:
-                stream.report()
-        # Other requests are checked again when their response begins.
-        self._checked = self._clock.seconds()
+        exchanges = self._exchanges()
+        self._authorizer.review(exchanges)
+        for exchange in exchanges:
+            if exchange.response is not None and exchange.stage is not Stage.ENDED:
+                self._private.responding(exchange)
+        for stream in self.streams.open:
+            stream.report()
 
     def collect_usage(self) -> dict[str, tuple[int, int, int, int]]:
         """Return what the clients of all ports have used since the last call; see :meth:`UsageMeter.collect`."""
+        return self._usage.collect(self._exchanges(), self.streams.progress())
+
+    def _exchanges(self) -> set[Exchange]:
         handlers = [handler for server in self.clients.open for handler in server.handlers]
-        exchanges = {each for each in handlers if isinstance(each, Exchange)}
-        return self._usage.collect(exchanges.union(self.upgrades), self.streams.progress())
+        return {each for each in handlers if isinstance(each, Exchange)} | self._switched
 
     def endpoints_of(self, host: str) -> Sequence[EndpointKey]:
         """Return the candidate endpoints of a lower-case host. The first candidate that is served wins."""
@@ -264,27 +246,12 @@ class ProxyPort(Gateway):
         """The limits of new connections."""
         return self._settings.server
 
-    def admitted_by_rule(self, exchange: Exchange, identity: Identity) -> None:
-        """Remember the token of an upgrade request that an access rule has accepted, for :meth:`identities`."""
-        self._by_rule[exchange.server] = exchange, identity
-
-    def identities(self) -> list[Identity]:
-        """Return the identity of each upgraded connection, including the identities that only a rule has checked."""
-        found = self.authorized.identities()
-        for server, (exchange, identity) in self._by_rule.items():
-            of_port = self.authorized.identity_of(server)
-            if exchange.in_transit and of_port is not None and of_port.token is None:
-                found.append(identity)
-        return found
-
     # Application
 
     def connection_made(self, server: HTTPServerProtocol) -> None:
         self.clients.connection_idle(server)
 
     def connection_lost(self, server: HTTPServerProtocol) -> None:
-        self.authorized.remove(server)
-        self._by_rule.pop(server, None)
         self.clients.connection_closed(server)
 
     def request_received(self, server: HTTPServerProtocol, head: RequestHead) -> RequestHandler | None:
@@ -307,55 +274,30 @@ class ProxyPort(Gateway):
     def _stream_requested(self, server: HTTPServerProtocol, head: RequestHead) -> RequestHandler | None:
         """Begin a TCP connection or UDP session over a WebSocket."""
         self._idle.pop(server, None)
-        endpoint = ""
         try:
-            endpoint = endpoint_of_path(head.path)
-            owner = self.domains.find(head.host or b"").tenant
-            identity = self._tokens.identify(owner, head)
+            route = route_to(self.domains.find(head.host or b"").tenant, endpoint_of_path(head.path))
             address = self._settings.trusted.client_of(server.peer_host, head.headers)
-            preamble = make_preamble(
-                server, head, key_of(owner, endpoint), received_id(head) or self._ids.make(), address
-            )
-            if self._tokens.optional is not None and head.fields.has_credentials:
-                needed, now = self._needs_token(preamble), self._clock.seconds()
-                identity = self._tokens.offered(owner, head, endpoint, address, now, needed=needed) or identity
-            used = permitted(identity, endpoint)
-            key = key_of(owner or identity.tenant, endpoint)
-            preamble = attrs.evolve(preamble, key=key, caller=identity.caller if identity.authorization else None)
-            client = WebSocketClient(self.streams, server, head, preamble)
+            key, request_id = key_of(route.tenant, route.endpoints[0]), received_id(head) or self._ids.make()
+            preamble = make_preamble(server, head, key, request_id, address)
+            attempt = Attempt(preamble.kind, route, "proxy", address, head.fields.value)
+            refusal = self._authorizer.authenticate(attempt)
+            client = WebSocketClient(self.streams, server, head, attempt, preamble) if refusal is None else None
         except RemoteProtocolError as error:
-            if error.code == 502:
-                server.respond(stream_failure(head, FailureKind.NO_BACKEND))
-                return None
-            refused = "authorization" if error.code == 401 else "endpoint"
-            if error.code == 401:
-                log_refusal(
-                    "proxy", server.peer_host, error.reason, error.detail, endpoint=endpoint, sender=error.sender
-                )
-            self._proxy_metrics.refused(refused)
+            self._proxy_metrics.refused("endpoint")
             lines = refusal_lines(error.code)
             server.respond(error_response(error.code, error.reason, error.detail, lines=lines, close=True))
             return None
-        # Until the connection is lost, whether or not there will be a stream.
-        self._authorize(server, used, key, identity, inf)
-        return client.start()
-
-    def _needs_token(self, preamble: Preamble) -> bool:
-        """Return whether a TCP or UDP client would be refused without a token."""
-        streams = self.streams
-        return preamble.key in self._private.keys or bool(
-            streams.refusal_of(preamble) or streams.refusal_without_token(preamble)
-        )
+        if client is not None:
+            return client.start()
+        if refusal is HIDDEN:
+            refusal = self._authorizer.explain_absence(attempt)
+        if refusal is not None:
+            self._proxy_metrics.refused("authorization" if refusal.status == 401 else "endpoint")
+        server.respond(stream_failure(head, FailureKind.NO_BACKEND, refusal))
+        return None
 
     def _client_of(self, exchange: Exchange) -> str:
         return self._settings.trusted.client_of(exchange.peer_host, exchange.head.headers)
-
-    def _authorize(
-        self, server: HTTPServerProtocol, key: EndpointKey, reached: EndpointKey, identity: Identity, verified: float
-    ) -> None:
-        """Track a connection, so that it is closed when its token expires or is revoked."""
-        expires = not self._settings.section.auth.disable_disconnect_on_expiry
-        self.authorized.add(server, key, identity, reached=reached, expires=expires, verified=verified)
 
     # Gateway
 
@@ -368,60 +310,47 @@ class ProxyPort(Gateway):
             )
         if head.path[1:2] in (b"_", b"p") and head.path.startswith(_OWN_PATHS if self._shared_host else _RESERVED):
             return self._own_path(exchange)
-        return self._route_to_endpoint(exchange)
+        found = self._route_to_endpoint(exchange)
+        return self._own_response(exchange, found) if self._middleware and isinstance(found, Response) else found
 
     def _route_to_endpoint(self, exchange: Exchange) -> Backend | Response | Literal[Stage.PENDING]:
         head = exchange.head
-        route = self._route_of_host(head)
+        route = by_host = self._route_of_host(head)
         try:
             named = named_endpoint(head)
         except RemoteProtocolError as error:
             # Ambiguous requests close the connection: what the client sends next may be ambiguous, too.
             return self.errors.refusal(exchange, error.code, error.reason, error.detail, label="endpoint", close=True)
         if named:
-            if (self.with_rules or self._tokens.resources or self._private.keys) and self._is_protected(route, named):
-                detail = "it has access rules; leave out x-pico-endpoint to reach it, or send the host of the other one"
-                return self.errors.refusal(exchange, 421, OTHER_HOST, detail, label="endpoint")
             route = route_to(route.tenant, named)
         if not route.endpoints:
             return self._missing_endpoint(exchange, route)
-        if head.fields.has_credentials and self._tokens.optional is not None:
-            response = self._use_optional_token(exchange, route)
-            if response is not None:
-                return response
-        if self._middleware or head.upgrade is not None:
-            # A reload may require a token while another protocol is in use.
-            return self._run_middleware(exchange, route, iter((*self._middleware, self._tokens)))
-        return self._choose(exchange, route)
+        attempt = exchange.attempt = RequestAttempt(exchange, route, by_host, self.errors.trusted)
+        policy = self._authorizer.policy
+        if policy.resources and head.path.startswith(METADATA_PATH) and head.method in (b"GET", b"HEAD"):
+            key = policy.oauth_key_of(route)
+            if key is not None:
+                return policy.resources[key].metadata()
+        refusal = self._authorizer.authenticate(attempt)
+        if refusal is not None:
+            return self._refuse(exchange, refusal)
+        if attempt.token is not None:
+            exchange.caller = attempt.token.caller
+        if not self._middleware:
+            return self._choose(exchange, route)
+        exchange.endpoint = attempt.key = key_of(attempt.tenant, route.endpoints[0])
+        return self._run_middleware(exchange, route, iter(self._middleware))
 
-    def _use_optional_token(self, exchange: Exchange, route: HostRoute) -> Response | None:
-        """Let a token that the port does not require select the tenant, and open what is closed to other clients."""
-        tokens, name, client = self._tokens, route.endpoints[0], self._client_of(exchange)
-        if tokens.resources and tokens.uses_oauth(route):
-            return None
-        needed = self._is_closed(route.tenant, route.endpoints, client)
-        try:
-            identity = tokens.offered(route.tenant, exchange.head, name, client, exchange.started, needed=needed)
-            if identity is not None:
-                tokens.permit(exchange, route, identity)
-        except RemoteProtocolError as error:
-            if error.code != 502:
-                return self.errors.unauthorized(exchange, error, name)
-            return self._no_endpoint(exchange, key_of(route.tenant, name))
-        return None
+    def _refuse(self, exchange: Exchange, refusal: Refusal) -> Response:
+        attempt = attempt_of(exchange)
+        if refusal is HIDDEN:
+            return self._no_endpoint(exchange, key_of(attempt.tenant, attempt.route.endpoints[0]))
+        return self.errors.unauthorized(exchange, refusal)
 
-    def _is_closed(self, tenant: TenantId, endpoints: Sequence[str], client: str) -> bool:
-        """Return whether one of these endpoints is private, or refuses a client's address at its public ports."""
-        for endpoint in endpoints:
-            key = key_of(tenant, endpoint)
-            if key in self._private.keys or self.streams.port_refusal(key, Kind.HTTP, client):
-                return True
-        return False
-
-    def _is_stranger(self, exchange: Exchange) -> bool:
-        """Return whether a request is for a private endpoint, and has no token for it."""
-        caller = exchange.caller
-        return (caller is None or not caller.has_token) and exchange.endpoint in self._private.keys
+    def _own_response(self, exchange: Exchange, response: Response) -> Response:
+        for step in self._middleware if exchange.attempt is not None else ():
+            response = step.own_response(exchange, response)
+        return response
 
     def _no_endpoint(self, exchange: Exchange, key: EndpointKey) -> Response:
         exchange.endpoint = key
@@ -446,54 +375,6 @@ class ProxyPort(Gateway):
             forwarded = header_value(head.headers, b"x-forwarded-host").partition(b",")[0].strip()
         return self.domains.routed_host(exchange.endpoint, forwarded, head.host or b"")
 
-    def _refuses(self, exchange: Exchange) -> bool:
-        """Return whether the current middleware refuses a request in progress."""
-        if self._is_stranger(exchange):
-            return True
-        route, optional = self._route_taken(exchange), self._tokens.optional
-        if optional is not None and self._has_optional_token(exchange):
-            owner = self._route_of_host(exchange.head).tenant
-            needed = exchange.endpoint.tenant != owner or exchange.endpoint in self._private.keys
-            if needed and has_lost_token(exchange, route, lambda head: identify(optional, owner, head)):
-                return True
-        return any(step.refuses(exchange, route) for step in self._middleware)
-
-    def _has_optional_token(self, exchange: Exchange) -> bool:
-        """Return whether the node has accepted one of its own tokens, although the port does not require it."""
-        caller, tokens = exchange.caller, self._tokens
-        if caller is None or not caller.has_token or tokens.optional is None:
-            return False
-        return not (tokens.resources and tokens.uses_oauth(self._route_taken(exchange)))
-
-    def _route_taken(self, exchange: Exchange) -> HostRoute:
-        """Return the tenant and candidate endpoints from which a request's endpoint was chosen: those of its host, or
-        only the endpoint itself if the request was not routed by its host.
-        """
-        key, route = exchange.endpoint, self._route_of_host(exchange.head)
-        by_host = key.endpoint in route.endpoints and not named_endpoint(exchange.head)
-        return route if by_host else route_to(key.tenant, key.endpoint)
-
-    def name_of(self, exchange: Exchange) -> str:
-        """Return the endpoint name that a request asked for, even if a wildcard endpoint serves that name."""
-        return self._route_taken(exchange).endpoints[0]
-
-    def other_site(self, head: RequestHead, key: EndpointKey) -> str:
-        """Detect a request for the endpoint ``key`` whose Host header belongs to another endpoint that is being served.
-        Return that other endpoint's name, or an empty string.
-        """
-        route = self._route_of_host(head)
-        if key.endpoint in route.endpoints[:1]:
-            return ""
-        keys = (key_of(route.tenant or key.tenant, endpoint) for endpoint in route.endpoints)
-        return route.endpoints[0] if any(map(self._pending_requests.is_known, keys)) else ""
-
-    def _is_protected(self, route: HostRoute, named: str) -> bool:
-        """Return whether a host's endpoint is private or has rules or OAuth, and is not the endpoint ``named``."""
-        if named in route.endpoints[:1]:
-            return False
-        keys = [key_of(route.tenant, endpoint) for endpoint in route.endpoints]
-        return any(key in self.with_rules or key in self._tokens.resources or key in self._private.keys for key in keys)
-
     def _run_middleware(
         self, exchange: Exchange, route: HostRoute, middleware: Iterator[Middleware]
     ) -> Backend | Response | Literal[Stage.PENDING]:
@@ -516,15 +397,15 @@ class ProxyPort(Gateway):
         if undecided is not None:
             found = response or self._run_middleware(exchange, *undecided)
             if isinstance(found, Response):
-                exchange.answer(found)
+                exchange.answer(self._own_response(exchange, found))
             elif isinstance(found, Backend):
                 exchange.resume(found)
 
     def _choose(self, exchange: Exchange, route: HostRoute) -> Backend | Response | Literal[Stage.PENDING]:
-        tenant = route.tenant or exchange.endpoint.tenant
+        attempt, authorizer = attempt_of(exchange), self._authorizer
         for endpoint in route.endpoints:
-            key = exchange.endpoint = key_of(tenant, endpoint)
-            if self._private.keys and self._is_stranger(exchange):
+            key = exchange.endpoint = key_of(attempt.tenant, endpoint)
+            if authorizer.hides(attempt, key):
                 continue
             upstream = self.sticky.route(exchange) if self._sticky_endpoints and key in self._sticky_endpoints else None
             if upstream is None:
@@ -534,13 +415,11 @@ class ProxyPort(Gateway):
                     continue
                 upstream = Stage.PENDING
             # An agent for TCP passes requests on like any other bytes. A pending request may still get such an agent.
-            if getattr(upstream, "protocol", True) and exchange.caller is None:
-                exchange.rule = self.streams.port_refusal(key, Kind.HTTP, self._client_of(exchange))
-                if exchange.rule:
-                    if upstream is Stage.PENDING:
-                        self._stop_waiting(exchange)
-                    detail = "the allow list of this endpoint's port does not contain your address; send a token"
-                    return self.errors.refusal(exchange, 403, "access denied", detail, label="authorization")
+            refusal = authorizer.authorize(attempt, key, as_bytes=bool(getattr(upstream, "protocol", True)))
+            if refusal is not None:
+                if upstream is Stage.PENDING:
+                    self._stop_waiting(exchange)
+                return self._refuse(exchange, refusal)
             for step in self._middleware:
                 response = step.reached(exchange, route)
                 if response is not None:
@@ -550,7 +429,7 @@ class ProxyPort(Gateway):
                         self._undecided[exchange] = route, iter(())
                     return response
             return upstream
-        return self._no_endpoint(exchange, key_of(tenant, route.endpoints[0]))
+        return self._no_endpoint(exchange, key_of(attempt.tenant, route.endpoints[0]))
 
     def reroute(
         self, exchange: Exchange, failed: Backend, kind: FailureKind
@@ -599,19 +478,16 @@ class ProxyPort(Gateway):
             self._pending_requests.cancel(exchange)
 
     def rewrite_request(self, exchange: Exchange) -> tuple[bytes, list[bytes]]:
-        tokens = self._tokens
         lines = request_lines(
             exchange.head,
             exchange.endpoint,
             peer=exchange.peer_host,
             secure=self._secure,
             trusted_proxies=self._settings.trusted,
-            needs_token=exchange.endpoint not in tokens.resources
-            if tokens.required
-            else exchange.caller is not None and self._has_optional_token(exchange),
+            needs_token=self._authorizer.has_own_token(attempt_of(exchange)),
         )
         lines = [REQUEST_ID_LINE + exchange.request_id, *lines]
-        if self.with_rules and exchange.endpoint in self.with_rules:
+        if self._with_rules and exchange.endpoint in self._with_rules:
             # Not among the lines above, which requests share.
             client = self._client_of(exchange)
             lines += lines_for_rules(exchange.head, client, self.routed_host(exchange))
@@ -625,14 +501,7 @@ class ProxyPort(Gateway):
         return exchange.head.path, lines
 
     def rewrite_response(self, exchange: Exchange, head: ResponseHead) -> list[bytes] | Response | None:
-        if self._private.keys and (head.status >= 200 or head.status == 101) and self._is_stranger(exchange):
-            return self._no_endpoint(exchange, exchange.endpoint)  # It has become private since the request was sent.
-        if head.status == 101:
-            if exchange.caller is not None:
-                self._private.upgraded(exchange, exchange.caller, self._client_of(exchange))
-            key, identity = self.upgrades[exchange]
-            self._authorize(exchange.server, key, exchange.endpoint, identity, exchange.started)
-        elif head.status == 100:
+        if head.status == 100:
             if header_value(head.headers, READING_HEADER):
                 return None
             seconds = header_value(head.headers, TIMEOUT_HEADER)
@@ -643,31 +512,41 @@ class ProxyPort(Gateway):
             exchange.responded = self._clock.seconds()
         if exchange.head.path == LOGOUT_TARGET:
             return self.logout_answered(exchange, head) if head.status >= 200 else None
+        is_final = head.status >= 200 or head.status == 101
+        refusal = self._authorizer.review_response(exchange) if is_final else None
+        if refusal is not None:
+            return self._refuse(exchange, refusal)
         lines = response_lines(head, exchange.endpoint)
-        if (
-            exchange.caller is not None
-            and lines is not None
-            and head.status >= 200
-            and self._has_optional_token(exchange)
-        ):
+        if lines is None:
+            return None
+        attempt, policy = attempt_of(exchange), self._authorizer.policy
+        if attempt.token is not None and head.status >= 200 and policy.optional and attempt.oauth_key is None:
             lines = private_lines(lines)
-        if self._middleware and lines is not None:
-            if exchange.started <= self._checked and head.status >= 200 and self._refuses(exchange):
-                detail = "the rules of this endpoint do not permit this request any more"
-                return self.errors.refusal(exchange, 403, "access denied", detail, label="authorization")
+        if self._sticky_endpoints and is_final:
+            lines = self.sticky.response_lines(exchange, lines, secure=self._secure)
+        if self._middleware:
             lines = lines.copy()  # They are shared with other responses.
             for step in self._middleware:
                 found = step.response(exchange, head, lines)
                 if isinstance(found, Response):
-                    return found
+                    return self._own_response(exchange, found)
                 lines = found
-        if self._sticky_endpoints and lines is not None and (head.status >= 200 or head.status == 101):
-            return self.sticky.response_lines(exchange, lines, secure=self._secure)
+        if head.status == 101:
+            self._switched.add(exchange)
+            self._authorizer.watch(exchange)
+            self._private.open_exchange(exchange, "upgrade")
+        elif attempt.token is not None and is_final:
+            self._private.responding(exchange)
         return lines
 
     def failure_response(self, exchange: Exchange, kind: FailureKind) -> Response:
-        if kind is FailureKind.NO_BACKEND and self.is_down(exchange.endpoint) and not self._is_stranger(exchange):
-            kind = FailureKind.DECLINED
+        if kind is FailureKind.NO_BACKEND:
+            attempt = attempt_of(exchange)
+            if self.is_down(exchange.endpoint) and not self._authorizer.hides(attempt, exchange.endpoint):
+                kind = FailureKind.DECLINED
+            elif (refusal := self._authorizer.explain_absence(attempt)) is not None:
+                exchange.failure = FailureKind.REFUSED
+                return self.errors.unauthorized(exchange, refusal)
         return failure_response(exchange, kind, self._settings.pages)
 
     def refusal_response(self, exchange: Exchange, status: int, reason: str) -> Response:
@@ -679,10 +558,17 @@ class ProxyPort(Gateway):
         self._idle[exchange.server] = now
         for step in self._middleware:
             step.finished(exchange)
-        if exchange.head.upgrade is not None:
-            self.upgrades.pop(exchange, None)
-        if exchange.caller is not None and exchange.caller.has_token and (self._private.keys or exchange.status == 101):
-            self._private.finished(exchange, exchange.caller, self._client_of(exchange))
+        attempt = exchange.attempt
+        if isinstance(attempt, RequestAttempt):
+            if attempt.is_watched:
+                self._switched.discard(exchange)
+                self._authorizer.release(exchange)
+            if attempt.token is not None:
+                self._private.finished(exchange, now)
+            if exchange.failure is FailureKind.REFUSED:
+                # The middleware has refused it, unless the authorizer has logged a reason already.
+                reason = "access denied" if exchange.rule else REASONS.get(exchange.status, b"").decode().lower()
+                self._authorizer.note_refusal(attempt, Refusal(exchange.status, reason, "", None, exchange.rule))
         self._proxy_metrics.finished(exchange, now)
         self._usage.add_exchange(exchange)
         if self._access_log.wants(exchange.status):
@@ -716,7 +602,7 @@ class ProxyPort(Gateway):
 
     def _own_path(self, exchange: Exchange) -> Backend | Response | Literal[Stage.PENDING]:
         head = exchange.head
-        if logs_out_at_agent(head) and any(map(self.with_rules.__contains__, self._keys_of_host(head))):
+        if logs_out_at_agent(head) and any(map(self._with_rules.__contains__, self._keys_of_host(head))):
             found = self._route_to_endpoint(exchange)
             if not isinstance(found, Response):
                 return found
@@ -748,6 +634,9 @@ class ProxyPort(Gateway):
         here = _THIS_MACHINE.fullmatch(host)
         if route is NO_ROUTE and self._shared_host and name_of_host(host) == self._shared_host:
             return self._at_shared_host(exchange)
+        if route is not NO_ROUTE and host and name_of_host(host) == self.domains.login_host:
+            detail = "visitors of all endpoints log in at this host, so no endpoint can have it; send x-pico-endpoint"
+            return self.errors.refusal(exchange, 404, "not found", detail, label="path")
         if route is NO_ROUTE:
             return self.errors.refusal(
                 exchange,
@@ -779,15 +668,6 @@ class ProxyPort(Gateway):
             f"This server runs Pico, which makes services on other machines reachable. Each has an address such as "
             f"https://NAME.{domain}.",
         )
-
-
-def _token_expired(server: HTTPServerProtocol) -> None:
-    _token_revoked(server, "its token has expired")
-
-
-def _token_revoked(server: HTTPServerProtocol, reason: str) -> None:
-    _log.info("upgraded connection of {client} closed: {reason}", client=server.peer_host, reason=reason)
-    server.abort()
 
 
 classImplements(ProxyPort, IProtocolFactory)

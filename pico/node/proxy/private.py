@@ -3,41 +3,49 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import cast
+from typing import Final, cast
 
-from pico.base.names import EndpointKey
+from pico.net.deadlines import Deadlines
 from pico.net.http.exchange import Exchange, Stage
-from pico.node.interfaces import PrivateObserver, PrivateUse
+from pico.node.interfaces import Identity, PrivateObserver, PrivateUse
+from pico.node.proxy.attempt import Attempt, attempt_of
+from pico.node.proxy.authorizer import Authorizer
 from pico.tunnel.stream_pool import StreamPool
-from pico.wire.link_streams import Caller
+from pico.wire.http1.events import Framing
+
+#: A response is long if it lasts from one sweep to the next. This is the interval of the sweeps in seconds.
+SWEEP_INTERVAL: Final = 1.0
 
 
 class PrivateUses:
-    """The private endpoints, and the connections to them.
+    """The connections to private endpoints. A long response counts as a connection, and a short one as a request.
 
-    :ivar keys: the private endpoints of all nodes; see :class:`pico.node.upstream.privacy.Privacy`.
     :ivar observer: is told about each use.
     """
 
-    def __init__(self) -> None:
-        self.keys: set[EndpointKey] = set()
+    def __init__(self, authorizer: Authorizer, deadlines: Deadlines) -> None:
         self.observer = PrivateObserver()
+        self._authorizer = authorizer
+        self._clock = deadlines.clock
+        self._keys = authorizer.private
         self._open: dict[object, PrivateUse] = {}
+        #: The responses that are not long yet, and whether a sweep has seen each of them.
+        self._responses: dict[Exchange, bool] = {}
+        self._sweeper = deadlines.watch(self._sweep)
+        self._is_sweeping = False
 
     def opened(
         self,
         connection: object,
-        key: EndpointKey,
+        attempt: Attempt,
         agent: str,
-        caller: Caller,
-        client: str,
         protocol: str,
+        started: float,
         transferred: Callable[[], tuple[int, int]],
     ) -> None:
         """Report an open connection, unless its endpoint is public or it has been reported before."""
-        if key in self.keys and connection not in self._open:
-            agent_id, _, name = agent.partition(" ")
-            use = PrivateUse(key, agent_id, name, caller.subject, caller.token_id, client, protocol, transferred)
+        if attempt.token is not None and attempt.key in self._keys and connection not in self._open:
+            use = _make_use(attempt, agent, protocol, self._clock.seconds() - started, transferred)
             self._open[connection] = use
             self.observer.opened(use)
 
@@ -46,28 +54,59 @@ class PrivateUses:
         if use is not None:
             self.observer.closed(use)
 
-    def upgraded(self, exchange: Exchange, caller: Caller, client: str) -> None:
-        """Report a connection that switches to another protocol."""
+    def open_exchange(self, exchange: Exchange, protocol: str) -> None:
+        """Report an upgraded connection or a long response."""
 
         def transferred() -> tuple[int, int]:
             splice = exchange.splice if exchange.stage is Stage.SWITCHED else None
             more_in, more_out = (splice.left.received, splice.right.received) if splice is not None else (0, 0)
             return exchange.bytes_in + more_in, exchange.bytes_out + more_out
 
-        if exchange.endpoint in self.keys:
-            self.opened(exchange, exchange.endpoint, _agent_of(exchange), caller, client, "upgrade", transferred)
+        if exchange.endpoint in self._keys:
+            self.opened(exchange, attempt_of(exchange), _agent_of(exchange), protocol, exchange.started, transferred)
 
-    def finished(self, exchange: Exchange, caller: Caller, client: str) -> None:
-        """Report the end of a request or an upgraded connection."""
+    def responding(self, exchange: Exchange) -> None:
+        """Note that a response has begun, or that its endpoint may have become private."""
+        if exchange.stage is Stage.SWITCHED:
+            self.open_exchange(exchange, "upgrade")
+        elif exchange.endpoint in self._keys and exchange not in self._responses:
+            self._responses[exchange] = False
+            if not self._is_sweeping:
+                self._is_sweeping = True
+                self._sweeper.set(SWEEP_INTERVAL)
+
+    def _sweep(self) -> None:
+        responses, self._responses = self._responses, {}
+        for exchange, was_seen in responses.items():
+            head = exchange.response
+            if not was_seen:
+                self._responses[exchange] = True
+            elif head is not None and not attempt_of(exchange).is_watched:
+                self._authorizer.watch(exchange, expires=head.framing is not Framing.LENGTH)
+                self.open_exchange(exchange, "http")
+        self._is_sweeping = bool(self._responses)
+        if self._is_sweeping:
+            self._sweeper.set(SWEEP_INTERVAL)
+
+    def finished(self, exchange: Exchange, now: float) -> None:
+        """Report the end of a request or an upgraded connection whose client has a token."""
+        if self._responses:
+            self._responses.pop(exchange, None)
         if self._open and exchange in self._open:
             self.closed(exchange)
-        elif exchange.connection is not None and exchange.endpoint in self.keys:
-            agent_id, _, name = _agent_of(exchange).partition(" ")
-            sizes = exchange.bytes_in, exchange.bytes_out
-            key, subject = exchange.endpoint, caller.subject
-            self.observer.requested(
-                PrivateUse(key, agent_id, name, subject, caller.token_id, client, "http", lambda: sizes)
-            )
+        elif exchange.connection is not None and self._keys and exchange.endpoint in self._keys:
+            sizes, age = (exchange.bytes_in, exchange.bytes_out), now - exchange.started
+            self.observer.requested(_make_use(attempt_of(exchange), _agent_of(exchange), "http", age, lambda: sizes))
+
+
+def _make_use(
+    attempt: Attempt, agent: str, protocol: str, age: float, transferred: Callable[[], tuple[int, int]]
+) -> PrivateUse:
+    agent_id, _, name = agent.partition(" ")
+    caller = cast(Identity, attempt.token).caller
+    return PrivateUse(
+        attempt.key, agent_id, name, caller.subject, caller.token_id, attempt.client, protocol, transferred, age
+    )
 
 
 def _agent_of(exchange: Exchange) -> str:

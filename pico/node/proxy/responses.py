@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import attrs
 
+from pico.base.names import authorization_of
 from pico.errors import RemoteProtocolError
 from pico.net.http.client import FailureKind
 from pico.net.http.exchange import Exchange
-from pico.net.http.headers import header_value
 from pico.net.http.responses import Response, error_response
-from pico.wire.http1.events import RequestHead
 from pico.wire.jwt import read_token
 
 
@@ -151,7 +150,7 @@ def failure_response(exchange: Exchange, kind: FailureKind, pages: ErrorPages) -
         kind = FailureKind.CONNECT_TIMEOUT
     failure = FAILURES[kind]
     detail = f"{failure.detail}: {exchange.violation}" if exchange.violation else failure.detail
-    if kind is FailureKind.NO_BACKEND and has_token_of_tenant(exchange.head):
+    if kind is FailureKind.NO_BACKEND and has_token_of_tenant(exchange.head.fields.value):
         detail += TENANT_ADVICE
     return respond_with_error(
         exchange,
@@ -164,12 +163,10 @@ def failure_response(exchange: Exchange, kind: FailureKind, pages: ErrorPages) -
     )
 
 
-def has_token_of_tenant(head: RequestHead) -> bool:
+def has_token_of_tenant(header: Callable[[bytes], bytes]) -> bool:
     """Return whether a request's unverified token names a tenant. This reveals nothing about the tenant's agents."""
-    headers = head.headers
-    value = header_value(headers, b"x-pico-authorization") or header_value(headers, b"authorization")
     try:
-        claims = read_token(value.rpartition(b" ")[2])["claims"]
+        claims = read_token(authorization_of(header).rpartition(b" ")[2])["claims"]
     except RemoteProtocolError:
         return False
     grant = claims.get("pico") if isinstance(claims, dict) else None

@@ -1,8 +1,8 @@
 """Opens raw streams to agents for TCP and UDP clients, however these clients reach the node.
 
-A port creates a :class:`ClientStream` for each client. The stream finds an upstream of the endpoint, tries other
-upstreams after a refusal, and waits like a request if the endpoint has just lost its last upstream. Finished streams
-are counted and logged.
+A port creates a :class:`ClientStream` for each client. The stream asks the authorizer, finds an upstream of the
+endpoint, tries other upstreams after a refusal, and waits like a request if the endpoint has just lost its last
+upstream. Finished streams are counted and logged.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import enum
 from collections.abc import Callable
 from typing import Final, Protocol, cast
 
+import attrs
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IProtocol
 from twisted.logger import Logger
@@ -28,6 +29,8 @@ from pico.net.splice import Splice, SpliceEnd
 from pico.net.waiters import Waiters
 from pico.node.fair_table import FairTable
 from pico.node.interfaces import ISelector
+from pico.node.proxy.attempt import HIDDEN, Attempt, Refusal
+from pico.node.proxy.authorizer import Authorizer
 from pico.node.proxy.middleware import RequestLimits
 from pico.node.proxy.pending import PendingRequests
 from pico.node.proxy.private import PrivateUses
@@ -35,7 +38,7 @@ from pico.node.proxy.responses import FAILURES
 from pico.node.proxy.usage import UsageMeter
 from pico.tunnel.stream import TunnelStream
 from pico.tunnel.stream_pool import StreamPool
-from pico.wire.link_streams import Kind, Preamble, split_client
+from pico.wire.link_streams import Preamble
 
 _log: Final = Logger(namespace="proxy")
 
@@ -66,15 +69,14 @@ class RawStreams:
     """The settings, metrics and services that the raw streams of all ports share.
 
     :ivar limits_of: returns a tenant's request limits at a given time, against which streams count as requests.
-    :ivar refusal_of: returns the rule or setting that refuses a TCP or UDP client; empty if the client is allowed.
-    :ivar port_refusal: returns the setting whose allow lists refuse a client's IP address at all public ports of an
-        endpoint; empty if one allows it, or if there is no such port.
     :ivar open: the streams that have not ended.
     """
 
     def __init__(
         self,
         *,
+        authorizer: Authorizer,
+        limits_of: Callable[[TenantId, float], RequestLimits | None],
         selector: ISelector,
         pending: PendingRequests,
         proxy: Proxy,
@@ -87,10 +89,9 @@ class RawStreams:
         self.configure(proxy, access_log)
         self.deadlines = deadlines
         self._gone_check: Deadline = deadlines.watch(self._drop_gone)
-        self.limits_of: Callable[[TenantId, float], RequestLimits | None] = lambda tenant, now: None
-        self.refusal_of: Callable[[Preamble], str] = lambda preamble: ""
-        self.port_refusal: Callable[[EndpointKey, Kind, str], str] = lambda key, kind, client: ""
-        self.private = PrivateUses()
+        self.authorizer = authorizer
+        self.limits_of = limits_of
+        self.private = PrivateUses(authorizer, deadlines)
         self.node_id = node_id
         self.open: dict[ClientStream, None] = {}
         self.pending = pending
@@ -115,11 +116,6 @@ class RawStreams:
         self.timeout = proxy.timeout
         self.attempts = proxy.attempts
         self.access_log = access_log
-
-    def refusal_without_token(self, preamble: Preamble) -> str:
-        """Return the setting that refuses a tokenless client of ``pico forward`` at the endpoint's ports."""
-        client, _ = split_client(preamble.client)
-        return "" if preamble.caller is not None else self.port_refusal(preamble.key, preamble.kind, client)
 
     def progress(self) -> list[tuple[str, int, int]]:
         """Return the endpoint's name, and the bytes received and sent so far, of each stream that has been opened."""
@@ -154,6 +150,8 @@ class ClientStream:
 
     :ivar endpoint: the endpoint to connect to. :class:`~pico.node.proxy.pending.PendingRequests` reads this attribute,
         ``tried`` and ``declined``.
+    :ivar attempt: describes the client to the authorizer, which decides the tenant and the caller in ``preamble``.
+    :ivar refusal: why the authorizer has refused the client; ``None`` if it has not, or if the client must not know.
     :ivar leaving: whether the upstream or this node is about to shut down.
     :ivar on_leave: called when ``leaving`` is set.
     :ivar preamble: the endpoint, protocol and client address with which the stream is opened.
@@ -162,12 +160,13 @@ class ClientStream:
 
     on_leave: Callable[[], None] | None = None
 
-    def __init__(self, streams: RawStreams, preamble: Preamble, user: StreamUser, *, via: str) -> None:
+    def __init__(
+        self, streams: RawStreams, attempt: Attempt, preamble: Preamble, user: StreamUser, *, via: str
+    ) -> None:
         """:param via: the port, path or host through which the client connected, for the access log."""
         self._agent = ""
         self._deadline: Deadline = streams.deadlines.watch(self._timed_out)
         self._limits: RequestLimits | None = None
-        self._refusal = ""
         self._stage = _Stage.OPENING
         self._stream: TunnelStream | None = None
         self._started = streams.clock.seconds()
@@ -175,6 +174,8 @@ class ClientStream:
         self._upstream: StreamPool | None = None
         #: The client's handler. It is cleared when the stream ends, to break the reference cycle.
         self._user: StreamUser | None = user
+        self.attempt = attempt
+        self.refusal: Refusal | None = None
         self.via = via
         self.declined = 0
         self.endpoint: EndpointKey = preamble.key
@@ -191,40 +192,27 @@ class ClientStream:
     def start(self) -> None:
         """Find an upstream, possibly synchronously. Call once."""
         self._streams.open[self] = None
-        streams, key = self._streams, self.endpoint
-        self._refusal = self.refusal()
-        if self._refusal:
-            self.fail(FailureKind.REFUSED)
-            return
-        if self.is_stranger:
-            self.fail(FailureKind.NO_BACKEND)
+        streams, attempt = self._streams, self.attempt
+        refusal = streams.authorizer.admit(self, self.endpoint.endpoint)
+        key = self.endpoint = EndpointKey(attempt.tenant, self.endpoint.endpoint)
+        self.preamble = attrs.evolve(self.preamble, key=key, caller=attempt.token.caller if attempt.token else None)
+        if refusal is not None:
+            self.refusal = None if refusal is HIDDEN else refusal
+            self.fail(FailureKind.NO_BACKEND if refusal is HIDDEN else FailureKind.REFUSED)
             return
         # Clients of endpoints that do not exist must not use up the tenant's rate.
         limits = self._limits = streams.limits_of(key.tenant, self._started) if streams.pending.is_known(key) else None
         if limits is not None and limits.begin(self, self._started):
+            streams.authorizer.note_refusal(attempt, Refusal(429, "too many requests", ""))
             self.fail(FailureKind.LIMITED)
         else:
             self._open_next(None)
 
-    @property
-    def is_stranger(self) -> bool:
-        """Whether the endpoint is private, and the client has no token."""
-        return self.preamble.caller is None and self.endpoint in self._streams.private.keys
-
-    def refusal(self) -> str:
-        """Return the rule or setting that refuses the client now; empty if there is none."""
-        streams = self._streams
-        # The ports check their own clients. A refusal must not reveal a private endpoint.
-        by_path = self.via.startswith("/") and not self.is_stranger
-        return streams.refusal_of(self.preamble) or (streams.refusal_without_token(self.preamble) if by_path else "")
-
     def report(self) -> None:
         """Report an open stream if its endpoint is private."""
-        preamble, user = self.preamble, self.connected_user
-        if preamble.caller is not None and user is not None:
-            client, protocol = split_client(preamble.client)[0], preamble.kind.name.lower()
-            private = self._streams.private
-            private.opened(self, self.endpoint, self._agent, preamble.caller, client, protocol, user.transferred)
+        user, protocol = self.connected_user, self.preamble.kind.name.lower()
+        if user is not None:
+            self._streams.private.opened(self, self.attempt, self._agent, protocol, self._started, user.transferred)
 
     def cancel(self) -> None:
         """Stop opening the stream, because the client has disconnected. This does nothing once the stream is open."""
@@ -246,7 +234,8 @@ class ClientStream:
         """Close the stream, or stop opening it: its client is not permitted any more."""
         if self._stage in (_Stage.OPENING, _Stage.PENDING):
             self._give_up()
-            self.fail(FailureKind.NO_BACKEND if self.is_stranger else FailureKind.REFUSED)
+            is_hidden = self._streams.authorizer.hides(self.attempt, self.endpoint)
+            self.fail(FailureKind.NO_BACKEND if is_hidden else FailureKind.REFUSED)
         elif self.splice is not None:
             self.splice.abort()
         elif self._stream is not None:
@@ -308,10 +297,12 @@ class ClientStream:
     def fail(self, kind: FailureKind) -> None:
         """Give up opening the stream, log the failure, and tell the client's handler."""
         failure = FAILURES[kind]
-        if kind is not FailureKind.NO_BACKEND:
+        if kind is FailureKind.NO_BACKEND:
+            self.refusal = self._streams.authorizer.explain_absence(self.attempt)
+        else:
             _log.warn("{endpoint}: {failure}", endpoint=self.endpoint.name, failure=failure.detail)
         user = self._user
-        self._end(kind.value, failure.status, 0, 0)
+        self._end(kind.value, (self.refusal or failure).status, 0, 0)
         if user is not None:
             user.stream_failed(kind)
 
@@ -353,6 +344,7 @@ class ClientStream:
         self._stage = _Stage.ENDED
         self._user = self.on_leave = self.splice = self._stream = None
         del streams.open[self]
+        streams.authorizer.release(self)
         streams.private.closed(self)
         self._deadline.cancel()
         if self._limits is not None:
@@ -380,7 +372,7 @@ class ClientStream:
             seconds=round(streams.clock.seconds() - self._started, 6),
             retries=len(self.tried),
             ended=ended,
-            rule=self._refusal,
+            rule=self.refusal.rule if self.refusal is not None else "",
             subject=caller.subject if caller is not None else "",
             token_id=caller.token_id if caller is not None else "",
             request_id=self.preamble.request_id.decode("ascii"),
@@ -398,6 +390,7 @@ class TCPClient:
     def __init__(
         self,
         streams: RawStreams,
+        attempt: Attempt,
         preamble: Preamble,
         *,
         via: str,
@@ -415,7 +408,7 @@ class TCPClient:
         self._on_ended = on_ended
         self._passed = 0
         self._splice = Splice(self._ended, self._broken)
-        self._stream = ClientStream(streams, preamble, self, via=via)
+        self._stream = ClientStream(streams, attempt, preamble, self, via=via)
         self._via = via
         self.protocol = cast(IProtocol, self._splice.left)
 

@@ -27,6 +27,7 @@ from pico.net.http.responses import Response, error_response
 from pico.net.http.server import HTTPServerProtocol
 from pico.net.splice import Splice, SpliceEnd
 from pico.net.websocket import LEAVING, HalfCloseableWebSocket, WebSocketTransport
+from pico.node.proxy.attempt import Attempt, Refusal
 from pico.node.proxy.responses import FAILURES, TENANT_ADVICE, has_token_of_tenant
 from pico.node.proxy.streams import ClientStream, RawStreams
 from pico.tunnel.stream import TunnelStream
@@ -76,10 +77,12 @@ def make_preamble(
     )
 
 
-def stream_failure(head: RequestHead, kind: FailureKind) -> Response:
+def stream_failure(head: RequestHead, kind: FailureKind, refusal: Refusal | None) -> Response:
     """Return the response to a request whose stream cannot be opened."""
+    if refusal is not None and not refusal.rule:
+        return error_response(refusal.status, refusal.reason, refusal.detail, close=True)
     failure = FAILURES[kind]
-    advice = TENANT_ADVICE if kind is FailureKind.NO_BACKEND and has_token_of_tenant(head) else ""
+    advice = TENANT_ADVICE if kind is FailureKind.NO_BACKEND and has_token_of_tenant(head.fields.value) else ""
     return error_response(failure.status, failure.error, failure.detail + advice, lines=failure.lines, close=True)
 
 
@@ -91,6 +94,7 @@ class WebSocketClient:
         streams: RawStreams,
         server: HTTPServerProtocol,
         head: RequestHead,
+        attempt: Attempt,
         preamble: Preamble,
     ) -> None:
         """:raises RemoteProtocolError: the request does not ask for a WebSocket."""
@@ -105,7 +109,7 @@ class WebSocketClient:
         self._pings = streams.deadlines.watch(self._keep_alive)
         self._splice = Splice(self._ended, self._broken)
         path = head.path.partition(b"?")[0].decode("latin-1")
-        self._stream = ClientStream(streams, preamble, self, via=path)
+        self._stream = ClientStream(streams, attempt, preamble, self, via=path)
 
     def start(self) -> WebSocketClient | None:
         """Start looking for an upstream that can carry the client's TCP or UDP stream.
@@ -144,7 +148,7 @@ class WebSocketClient:
     def stream_failed(self, kind: FailureKind) -> None:
         """Send the client an error response with the reason why the stream could not be opened."""
         self._answered = True
-        self._server.respond(stream_failure(self._head, kind))
+        self._server.respond(stream_failure(self._head, kind, self._stream.refusal))
 
     def transferred(self) -> tuple[int, int]:
         return self._splice.left.received, self._splice.right.received

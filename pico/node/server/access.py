@@ -26,6 +26,7 @@ from pico.net.http.exchange import Exchange
 from pico.net.http.headers import client_scheme
 from pico.node.interfaces import Identity
 from pico.node.proxy.access import Tables
+from pico.node.proxy.attempt import attempt_of
 from pico.node.proxy.domains import name_of_host
 from pico.node.proxy.port import ProxyPort
 from pico.node.proxy.tokens import identify
@@ -82,6 +83,12 @@ def _derive(keys: Sequence[bytes]) -> Sequence[bytes]:
     return [hmac.digest(key, b"pico visitors 1", "sha256") for key in keys]
 
 
+def _note_token(exchange: Exchange, identity: Identity) -> None:
+    """Tell the authorizer about a token that only an access rule has asked for."""
+    attempt = attempt_of(exchange)
+    attempt.token = attempt.token or identity
+
+
 class Gates:
     """Creates a node's gates, the objects that each enforce one set of access rules, and holds the sessions and
     authenticators that they share.
@@ -99,7 +106,7 @@ class Gates:
         self._node = node
         self._tokens = TokenHolders()
         self._tokens.check = check_token
-        self._tokens.on_upgrade = port.admitted_by_rule
+        self._tokens.on_admitted = _note_token
         self._secrets = VisitorSecrets(node.config.state_dir)
         threads = make_threads(node.reactor, node.clock, os.urandom)
         sealer = Sealer(*self._secrets.find(node.config))

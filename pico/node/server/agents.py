@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 
 from pico.base.names import TenantId
 from pico.config.server import ServerConfig, tenant_limits
@@ -10,18 +11,26 @@ from pico.config.tenants import Tenant
 from pico.net.http.server import ServerSettings
 from pico.net.tls_on_demand import IssuedCertificates
 from pico.node.cluster.remote import RemoteUpstream
+from pico.node.fleet.membership.removals import Removals
 from pico.node.proxy.headers import TrustedProxies
 from pico.node.server.base import Node, Part, stream_pool_settings
 from pico.node.server.cluster import Cluster
 from pico.node.server.listener import make_listener
 from pico.node.server.tokens import PortVerifiers
 from pico.node.upstream.admission import TunnelLimits
-from pico.node.upstream.port import UpstreamPort, UpstreamPortSettings
+from pico.node.upstream.known_endpoints import KnownEndpoints
+from pico.node.upstream.port import TunnelChecks, UpstreamPort, UpstreamPortSettings
+from pico.node.upstream.privacy import Privacy
+from pico.node.upstream.protection import Protection
 from pico.node.upstream.rebalancer import Rebalancer
 from pico.tunnel.bandwidth import TenantBandwidths
 from pico.tunnel.session import TunnelSettings
 from pico.wire.http1.events import HTTP1Limits
 from pico.wire.yamux.stream import YamuxLimits
+
+#: The files in ``state_dir`` that list the endpoints which were private, or had access rules, when last served.
+_PRIVATE_ENDPOINTS = "private-endpoints.json"
+_GUARDED_ENDPOINTS = "endpoints-with-rules.json"
 
 
 class Agents(Part):
@@ -29,6 +38,8 @@ class Agents(Part):
 
     :ivar port: the upstream port. Other parts set attributes on it that tell agents how clients reach an endpoint.
     :ivar bandwidths: the tenants' limits, which apply to this node's tunnels and to what it sends to other nodes.
+    :ivar privacy: knows which endpoints are private.
+    :ivar protection: knows which endpoints have agents with access rules.
     """
 
     def __init__(
@@ -37,6 +48,7 @@ class Agents(Part):
         verifiers: PortVerifiers,
         cluster: Cluster,
         issued: IssuedCertificates | None,
+        removals: Removals,
     ) -> None:
         config = node.config
         self._cluster = cluster
@@ -51,9 +63,21 @@ class Agents(Part):
             clock=node.clock,
             metrics=node.metrics,
         )
+        self.bandwidths = TenantBandwidths(node.clock, _rates(config))
+        known = _known_endpoints(node, _PRIVATE_ENDPOINTS, "are private")
+        self.privacy = Privacy(node.registry, node.table, known, node.deadlines)
+        known = _known_endpoints(node, _GUARDED_ENDPOINTS, "had access rules")
+        self.protection = Protection(node.registry, node.members, node.facts, node.deadlines, node.time_of_day, known)
+        checks = TunnelChecks(
+            closing_of=removals.closing_of,
+            check_without_rules=self.protection.check_agent_without_rules,
+            on_grant=self.privacy.tunnel_changed,
+            bandwidth_of=self.bandwidths.of,
+        )
         self.port = UpstreamPort(
             node.registry,
             verifier=verifiers.tunnels,
+            checks=checks,
             settings=upstream_settings(config, node.id),
             cache=node.cache,
             deadlines=node.deadlines,
@@ -63,8 +87,6 @@ class Agents(Part):
         )
         self.port.client_of = TrustedProxies(config.proxy.trusted_proxies).client_of
         self.port.traffic.of_other_processes = node.view.tunnels_of_other_processes
-        self.bandwidths = TenantBandwidths(node.clock, _rates(config))
-        self.port.bandwidth_of = self.bandwidths.of
         cluster.remotes.on_opened = self._remote_opened
         cluster.remotes.on_closed = self.port.traffic.remote_closed
         node.registry.on_down = cluster.publish_down
@@ -75,6 +97,7 @@ class Agents(Part):
         self.port.traffic.remote_opened(remote)
 
     def open(self) -> None:
+        self.protection.start()
         self.listener.open()
         self.undrain()
         if self._shares_database:
@@ -114,8 +137,15 @@ class Agents(Part):
             self.port.hold()
 
     async def close(self) -> None:
+        self.privacy.stop()
+        self.protection.stop()
         await self.listener.close()
         self.port.close()
+
+
+def _known_endpoints(node: Node, name: str, which: str) -> KnownEndpoints:
+    path = Path(node.config.state_dir) / name if node.config.state_dir else None
+    return KnownEndpoints(path, node.clock, saver=node.saver, which=which)
 
 
 def upstream_settings(config: ServerConfig, node_id: str = "") -> UpstreamPortSettings:

@@ -17,6 +17,7 @@ from pico.base.metrics import Metrics
 from pico.base.names import DEFAULT_TENANT, EndpointKey, NodeId, TenantId
 from pico.base.state_files import Saver
 from pico.config.cluster import make_node_id
+from pico.config.exposure import login_host
 from pico.config.server import ServerConfig
 from pico.net.deadlines import Deadlines
 from pico.net.handshakes import HandshakeQueue
@@ -304,4 +305,4 @@ def http_limits(config: ServerConfig) -> HTTP1Limits:
 def make_domains(config: ServerConfig) -> Domains:
     """Combine the domains of all tenants; raise :class:`ConfigError` if two conflict."""
     tenants = [(f"tenants[{n}].domains", TenantId(each.id), each.domains) for n, each in enumerate(config.tenants)]
-    return Domains([("proxy.domains", DEFAULT_TENANT, config.proxy.domains), *tenants])
+    return Domains([("proxy.domains", DEFAULT_TENANT, config.proxy.domains), *tenants], login_host(config))

@@ -31,7 +31,6 @@ from pico.node.cluster.member_table import Status
 from pico.node.proxy.domains import Domains
 from pico.node.server.base import Node, Part, make_domains
 from pico.node.server.cluster import Cluster
-from pico.node.server.logins import login_address
 from pico.wire.link_handshake import Purpose
 
 #: The maximum number of certificates that the status lists.
@@ -69,13 +68,13 @@ class Permissions:
     :ivar domains: returns the currently configured domains.
     :ivar is_served: returns whether any node has a tunnel for an endpoint.
     :ivar owner_of: returns the owner of an endpoint, see :meth:`pico.node.upstream.registry.Selector.owner`.
-    :ivar own: the node's own hosts, which get a certificate without having an endpoint.
+    :ivar domain: the node's own host. Like the login host, it gets a certificate without having an endpoint.
     :ivar wildcards: whether to order wildcard certificates. A host that a wildcard covers need not be served.
     """
 
     domains: Callable[[], Domains]
     is_served: Callable[[EndpointKey], bool]
-    own: Sequence[str] = ()
+    domain: str = ""
     wildcards: bool = False
     owner_of: Callable[[EndpointKey], str | None] = lambda key: ""
 
@@ -87,7 +86,7 @@ class Permissions:
             for domain in (name.partition(".")[2], name):
                 if domains.has_wildcard(domain):
                     return Permission(f"*.{domain}")
-        if name in self.own:
+        if name in (self.domain, domains.login_host):
             return Permission(name)
         route = domains.find(name.encode("ascii"))
         # Certificates are published, so device addresses get none of their own.
@@ -102,7 +101,8 @@ class Permissions:
         The result is empty if no one else shares the CA's rate limits for the host's domain.
         """
         domains = self.domains()
-        route = domains.find(name.encode("ascii")) if is_public_host(name) and name not in self.own else None
+        is_own = name in (self.domain, domains.login_host)
+        route = domains.find(name.encode("ascii")) if is_public_host(name) and not is_own else None
         if route is None or (route.tenant and not domains.is_shared(registered_domain(name))):
             return ""
         owners = (self.owner_of(EndpointKey(route.tenant, each)) for each in route.endpoints)
@@ -126,13 +126,11 @@ class Certificates(Part):
         self._cluster = cluster
         if uses_automatic_certificates(config):
             selector = cluster.selector
-            # These hosts belong to the node, not to an endpoint.
-            own = [config.domain, login_address(config).host if config.login.issuer else ""]
             permissions = Permissions(
                 lambda: self._domains,
                 # Services that use TLS themselves have their own certificates.
                 lambda key: selector.protocol(key) not in (None, TLS),
-                own=list(filter(None, own)),
+                domain=config.domain,
                 wildcards=config.acme.challenge in WILDCARD_CHALLENGES,
                 owner_of=selector.owner,
             )

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -24,26 +23,23 @@ from pico.node.cluster.member_table import EndpointChanges
 from pico.node.facts import FactKey, FactKind
 from pico.node.interfaces import Identity
 from pico.node.proxy.access import Access, Tables, make_tables
+from pico.node.proxy.attempt import attempt_of
+from pico.node.proxy.authorizer import Authorizer, Policy
 from pico.node.proxy.domains import access_lines, key_of
 from pico.node.proxy.headers import TrustedProxies
 from pico.node.proxy.logout import Logouts
 from pico.node.proxy.metrics import ProxyMetrics
-from pico.node.proxy.middleware import HSTS, Middleware, TenantLimits
-from pico.node.proxy.oauth import OAuth
+from pico.node.proxy.middleware import HSTS, ErrorResponses, Middleware, TenantLimits
 from pico.node.proxy.pending import PendingRequests
 from pico.node.proxy.port import ProxyPort, ProxySettings
 from pico.node.proxy.responses import ErrorPages
 from pico.node.proxy.streams import RawStreams
-from pico.node.proxy.tokens import Tokens, check_other_site, permitted
+from pico.node.proxy.tokens import OptionalTokens, TokenResponses, check_other_site, check_permitted
 from pico.node.server.agents import Agents
 from pico.node.server.base import Node, Part, http_limits, make_domains
 from pico.node.server.cluster import Cluster
-from pico.node.server.tokens import AllowAll, AllowAnonymous, PortVerifiers
-from pico.node.upstream.known_endpoints import KnownEndpoints
-from pico.node.upstream.privacy import Privacy
-from pico.node.upstream.protection import Protection
+from pico.node.server.tokens import AllowAll, PortVerifiers
 from pico.node.upstream.sharing import SharingNotices
-from pico.wire.link_streams import Preamble
 
 if TYPE_CHECKING:
     from pico.access.authenticators.login import Accounts
@@ -54,14 +50,11 @@ if TYPE_CHECKING:
 #: all connections.
 _CLOSING_DELAY = 1.0
 
-#: The files in ``state_dir`` that list the endpoints which were private, or had access rules, when last served.
-_PRIVATE_ENDPOINTS = "private-endpoints.json"
-_GUARDED_ENDPOINTS = "endpoints-with-rules.json"
-
 
 class Clients(Part):
     """Connects the clients of the proxy port to endpoints.
 
+    :ivar authorizer: decides who may reach which endpoint, for all entry points.
     :ivar metrics: the metrics of the proxy port.
     :ivar port: the proxy port. Its listener belongs to :class:`~pico.node.server.client_listeners.ClientListeners`.
     :ivar pending: the waiting requests for endpoints that have just lost their last upstream.
@@ -92,23 +85,26 @@ class Clients(Part):
         self._domain = public.host if public else ""
         self._agents.public_port = public.port if public else 0
         self._agents.proxy_secure = public.scheme == "https" if public else config.proxy.tls.enabled
-        self.port = self._make_port(verifiers, metrics)
-        known = self._known(_PRIVATE_ENDPOINTS, "are private")
-        self._privacy = Privacy(node.registry, node.table, known, node.deadlines)
-        self._privacy.on_private = self._close_refused_soon
-        self._agents.on_grant = self._privacy.tunnel_changed
+        self._privacy, self._protection = agents.privacy, agents.protection
+        self._privacy.observers.append(self._review_soon)
+        self.authorizer = Authorizer(
+            private=self._privacy.keys,
+            with_rules=self._protection.with_clients,
+            is_known=self.pending.is_known,
+            deadlines=node.deadlines,
+        )
+        errors = ErrorResponses(metrics)
+        self._limits = TenantLimits(errors, config)
+        self.port = self._make_port(errors, metrics)
         self.private = self.port.streams.private
-        self.private.keys = self._privacy.keys
         self.port.sticky.choose = cluster.selector.choose_agent
-        self._limits = TenantLimits(self.port.errors, config)
-        self.port.streams.limits_of = self._limits.of
         self.port.domains = make_domains(config)
         self._verifiers = verifiers
         self._logouts = logouts = Logouts(node.facts, node.time_of_day)
         self.port.logout_answered = logouts.agent_answered
         #: Whether any session has been logged out. Until then, requests skip the check for logouts.
         self._has_ended_sessions = any(node.facts.items([FactKind.ENDED_SESSION]))
-        self._closing = node.deadlines.watch(self.port.close_refused)
+        self._closing = node.deadlines.watch(self.port.review)
         self._next_closing = 0.0
         node.facts.observers.append(self._facts_changed)
         self._access = Access(self.port.errors, self._make_gate, lambda host: self.port.domains.find(host), logouts.end)
@@ -123,24 +119,17 @@ class Clients(Part):
         # Agents show how clients reach them.
         self._agents.access_lines = self.access_lines
         self._sharing_notices = SharingNotices(node.registry, node.members, node.deadlines.turn)
-        known = self._known(_GUARDED_ENDPOINTS, "had access rules")
-        self._protection = Protection(node.registry, node.members, node.facts, node.deadlines, node.time_of_day, known)
-        self.port.with_rules = self._protection.with_clients
-        self._agents.check_without_rules = self._protection.check_agent_without_rules
         node.registry.on_unguarded = lambda key: self._protection.update(EndpointChanges(lost=[key]))
         self.port.is_down = lambda key: key in node.registry.down or node.table.is_down(key)
         node.endpoint_changed.observers.append(self._endpoint_changed)
         node.others_changed.observers.append(self._others_changed)
 
-    def _known(self, name: str, which: str) -> KnownEndpoints:
-        node = self._node
-        path = Path(node.config.state_dir) / name if node.config.state_dir else None
-        return KnownEndpoints(path, node.clock, saver=node.saver, which=which)
-
-    def _make_port(self, verifiers: PortVerifiers, metrics: ProxyMetrics) -> ProxyPort:
+    def _make_port(self, errors: ErrorResponses, metrics: ProxyMetrics) -> ProxyPort:
         node, config = self._node, self._node.config
         settings = proxy_settings(config)
         streams = RawStreams(
+            authorizer=self.authorizer,
+            limits_of=self._limits.of,
             selector=self._cluster.selector,
             pending=self.pending,
             proxy=config.proxy,
@@ -151,7 +140,7 @@ class Clients(Part):
         )
         port = ProxyPort(
             streams,
-            verifier=verifiers.clients,
+            errors=errors,
             settings=settings,
             cache=node.cache,
             proxy_metrics=metrics,
@@ -182,27 +171,14 @@ class Clients(Part):
         )
         return lines if self._login is None else [*lines, b"x-pico-proxy-login: yes"]
 
-    def _install_middleware(self) -> None:
-        """Install on the proxy port the middleware that the current configuration needs."""
+    def _install_policy(self) -> None:
+        """Give the authorizer and the proxy port the current settings, with only the middleware that they need."""
         port, verifiers = self.port, self._verifiers
         resources, hsts = verifiers.resources, port.server_settings.own_lines
         required = verifiers.config.proxy.auth.for_everyone
-        tokens = Tokens(
-            verifiers.clients,
-            port.errors,
-            port.upgrades,
-            port.other_site,
-            required=required,
-            resources=resources,
-            optional=verifiers.optional,
-        )
         middleware: list[Middleware] = []
-        if hsts:
-            middleware.append(HSTS(hsts))
-        if resources:
-            middleware.append(OAuth(resources, tokens, port.errors, self.private.keys))
-        if resources or not isinstance(verifiers.clients, AllowAll):
-            middleware.append(tokens)
+        if required or resources:
+            middleware.append(TokenResponses(required, resources))
         if self._has_ended_sessions:
             middleware.append(self._logouts)
         access = self._access
@@ -210,14 +186,21 @@ class Clients(Part):
             middleware.append(access)
         if self._login is not None:
             middleware.append(self._login)
+        if hsts:
+            middleware.append(HSTS(hsts))
         if self._limits.is_needed:
             middleware.append(self._limits)
-        port.use_middleware(middleware, tokens)
-
-        def refusal_of(preamble: Preamble) -> str:
-            return "proxy.oauth" if preamble.key in resources else access.refusal_of(preamble)
-
-        port.streams.refusal_of = refusal_of
+        optional = verifiers.optional
+        policy = Policy(
+            verifier=None if isinstance(verifiers.clients, AllowAll) else verifiers.clients,
+            optional=OptionalTokens(optional, self._node.clock) if optional is not None else None,
+            resources=resources,
+            stream_rule=access.refusal_of,
+            middleware=middleware,
+            required=required,
+            ends_with_token=not verifiers.config.proxy.auth.disable_disconnect_on_expiry,
+        )
+        port.use_policy(policy)
 
     def _make_gate(self, rules: Rules, of_tenant: bool) -> Gate:
         if self._gates is None:
@@ -233,9 +216,10 @@ class Clients(Part):
         If the ``Host`` header names another endpoint that has access rules, the token must permit that endpoint too.
         See :class:`pico.node.tokens.authenticator.TokenHolders`.
         """
-        name, key = self.port.name_of(exchange), exchange.endpoint
-        permitted(identity, name)
-        other = self.port.other_site(exchange.head, key)
+        attempt, key = attempt_of(exchange), exchange.endpoint
+        name = attempt.route.endpoints[0]
+        check_permitted(identity, name)
+        other = self.authorizer.other_site(attempt, key.tenant, key.endpoint)
         if other and self._access.has_rules(key_of(key.tenant, other)):
             check_other_site(identity, other)
         return name
@@ -248,7 +232,7 @@ class Clients(Part):
         self._login, self._accounts = login, accounts
         if self._gates is not None:
             self._gates.use_accounts(accounts)
-        self._install_middleware()
+        self._install_policy()
 
     def _facts_changed(self, keys: Sequence[FactKey]) -> None:
         """Start refusing sessions that were logged out, and schedule the closing of their connections."""
@@ -256,10 +240,10 @@ class Clients(Part):
             return
         if not self._has_ended_sessions:
             self._has_ended_sessions = True
-            self._install_middleware()
-        self._close_refused_soon()
+            self._install_policy()
+        self._review_soon()
 
-    def _close_refused_soon(self) -> None:
+    def _review_soon(self) -> None:
         now = self._node.clock.seconds()
         if now >= self._next_closing:
             self._next_closing = now + _CLOSING_DELAY
@@ -293,9 +277,6 @@ class Clients(Part):
 
     # Part
 
-    def open(self) -> None:
-        self._protection.start()
-
     def prepare(self, config: ServerConfig) -> Callable[[], None]:
         # A reload cannot turn TLS on or off.
         as_started = replace(config.proxy, tls=self._node.config.proxy.tls)
@@ -316,8 +297,8 @@ class Clients(Part):
             if self._gates is not None:
                 # This includes gates that were just created for the node's first rules.
                 self._gates.configure(config)
-            self._install_middleware()
-            self.port.close_refused()
+            self._install_policy()
+            self.port.review()
             self.pending.configure(config.proxy)
 
         return commit
@@ -327,13 +308,8 @@ class Clients(Part):
         if self._gates is not None:
             self._gates.use_verifiers(verifiers)
             self._access.check_connections()
-        self._install_middleware()
-        optional = AllowAnonymous(verifiers.optional) if verifiers.optional is not None else None
-        self.port.authorized.use_verifier(
-            optional if isinstance(verifiers.clients, AllowAll) else verifiers.clients,
-            {key: resource.verifier for key, resource in verifiers.resources.items()},
-        )
-        self.port.close_refused()
+        self._install_policy()
+        self.port.review()
 
     def drain(self) -> None:
         self.port.clients.stop_keep_alive()
@@ -343,8 +319,6 @@ class Clients(Part):
 
     async def close(self) -> None:
         self._closing.cancel()
-        self._privacy.stop()
-        self._protection.stop()
         self.port.sticky.stop()
 
 

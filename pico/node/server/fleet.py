@@ -113,7 +113,6 @@ class Fleet(Part):
         ledger.chores += [close_expired, advance_all]
         ledger.observers.append(forget_removed)
         agents.port.observers.append(self._tunnel_changed)
-        agents.port.managed.closing_of = removals.closing_of
         node.facts.observers.append(self._facts_changed)
         node.others_changed.observers.append(self._others_changed)
         self._joining = Joining(ledger, tokens, removals, node.clock, node.metrics)

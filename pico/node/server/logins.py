@@ -10,8 +10,8 @@ from urllib.parse import urlsplit
 from twisted.logger import Logger
 
 from pico.base.names import is_host
-from pico.config.addresses import ServiceAddress, is_local, is_own_name, parse_address, parse_public_url, parse_service
-from pico.config.exposure import with_domain
+from pico.config.addresses import is_local
+from pico.config.exposure import login_address
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError
 from pico.net.web_client import MAX_REDIRECTS, WebClient
@@ -33,37 +33,6 @@ _log: Final = Logger(namespace="login")
 #: The timeout in seconds for connecting to the identity provider, and the maximum size of its responses in bytes.
 _CONNECT_TIMEOUT: Final = 5.0
 _MAX_ANSWER: Final = 1024 * 1024
-
-
-def login_address(config: ServerConfig) -> ServiceAddress:
-    """Return the address of the cluster's login pages.
-
-    :param config: the configuration with default addresses filled in.
-    :raises ConfigError: the address cannot be determined, or is not secure enough for browsers to store login cookies.
-    """
-    proxy = config.proxy
-    if config.login.url:
-        try:
-            address = parse_service(config.login.url)
-        except ValueError as error:
-            raise ConfigError(f"login.url: {error}") from None
-    elif config.domain:
-        public = parse_public_url(with_domain(config).proxy.public_url)
-        address = ServiceAddress("https", config.domain, public.port)
-    elif proxy.public_url:
-        public = parse_public_url(proxy.public_url)
-        address = ServiceAddress(public.scheme, f"login.{public.host}", public.port)
-    else:
-        port = parse_address(proxy.bind_addr).port
-        if proxy.tls.enabled or not port:
-            raise ConfigError("login.url: missing; set an address of this cluster, such as https://login.example.com")
-        address = ServiceAddress("http", "login.localhost", port)
-    if address.scheme != "https" and not is_own_name(address.host):
-        raise ConfigError(
-            f"login.url: browsers keep no login of {address}; use https://, and set proxy.tls, or proxy.public_url if "
-            "something in front of the node adds TLS"
-        )
-    return address
 
 
 def check_trust(issuer: str, trusted: Sequence[str]) -> None:
@@ -179,7 +148,7 @@ class Logins(Part):
                 time_of_day=node.time_of_day,
                 random_bytes=os.urandom,
             )
-            login = LoginMiddleware(host, pages, self._sessions, port.with_rules, port.errors)
+            login = LoginMiddleware(host, pages, self._sessions, self._clients.authorizer.with_rules)
             self._clients.use_login(login, Accounts(login.person_of, login.begin))
             if self._shown != (accounts.name, flow.callback):
                 self._shown = accounts.name, flow.callback

@@ -181,7 +181,7 @@ def _assemble(
     cluster = Cluster(node, static_cluster, briefing)
     facts = SharedFacts(node, cluster)
     certificates = Certificates(node, cluster, authorities)
-    agents = Agents(node, verifiers, cluster, certificates.issued)
+    agents = Agents(node, verifiers, cluster, certificates.issued, removals)
     fleet = Fleet(node, verifiers, cluster, facts, agents, removals, members)
     clients = Clients(node, verifiers, cluster, agents)
     monitoring = Monitoring(node, fleet, certificates, agents, clients)

@@ -95,7 +95,7 @@ class Operators(Part):
             facts,
             self._forwarder,
             tunnels=agents.port.identities,
-            clients=clients.port.identities,
+            clients=clients.authorizer.identities,
         )
         gossip = GossipView(membership, clock=node.clock, forget=config.cluster.node_expiry) if membership else None
         sessions = DashboardSessions(

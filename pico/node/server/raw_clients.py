@@ -94,8 +94,7 @@ class RawClients(Part):
             self.listener = PortListener(node, factory, setting, address, max_unsent=http.max_unsent_bytes)
 
         self._streams = port.streams
-        if not proxy.tls.client_cas:  # A client with a certificate is no stranger.
-            port.streams.port_refusal = self._port_refusal
+        clients.authorizer.port_refusal = self._port_refusal
         agents.port.port_for = self._port_for
         agents.bandwidths.on_drop = self.udp.count_over_limit
         node.endpoint_changed.observers.append(self._endpoint_changed)
@@ -181,6 +180,8 @@ class RawClients(Part):
 
     def _port_refusal(self, key: EndpointKey, kind: Kind, client: str) -> str:
         """Return the setting that refuses a client at all of an endpoint's public ports; empty if there is none."""
+        if self._node.config.proxy.tls.client_cas:
+            return ""  # A client with a certificate is no stranger.
         if kind is Kind.UDP:
             return UDP_SETTING if self.udp.refuses(key, client) else ""
         if self.tcp.refuses(key, client):

@@ -22,7 +22,7 @@ from twisted.internet.interfaces import IReactorTCP, IReactorTime
 from twisted.logger import Logger
 from zope.interface import implementer
 
-from pico.base.names import DEFAULT_TENANT, EndpointKey, TenantId, authorization_of
+from pico.base.names import DEFAULT_TENANT, EndpointKey, TenantId
 from pico.base.state_files import StateFile, write_private
 from pico.config.addresses import parse_public_url
 from pico.config.auth import Auth, ClientAuth, KeySet
@@ -165,17 +165,6 @@ class AllowAll:
 
     def verify(self, header: Callable[[bytes], bytes]) -> Identity:
         return _ANONYMOUS
-
-
-@implementer(IVerifier)
-@attrs.frozen
-class AllowAnonymous:
-    """Accepts a client without a token, and verifies the token of any other client."""
-
-    _verifier: IVerifier
-
-    def verify(self, header: Callable[[bytes], bytes]) -> Identity:
-        return self._verifier.verify(header) if authorization_of(header) else _ANONYMOUS
 
 
 @attrs.frozen

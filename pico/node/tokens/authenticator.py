@@ -12,11 +12,10 @@ from pico.errors import RemoteProtocolError
 from pico.net.http.exchange import Exchange
 from pico.node.interfaces import Identity
 from pico.node.tokens.authorized_connections import is_withdrawal
-from pico.wire.http1.events import RequestHead
 
 #: A function that authenticates a request to a tenant's endpoint and returns the client's identity. It raises
 #: :class:`pico.errors.RemoteProtocolError` if the request is refused.
-Identify = Callable[[TenantId, RequestHead], Identity]
+Identify = Callable[[TenantId, Callable[[bytes], bytes]], Identity]
 
 
 class TokenHolders(Authenticator[TokenAuth]):
@@ -26,12 +25,12 @@ class TokenHolders(Authenticator[TokenAuth]):
     :ivar check: returns the name of the requested endpoint, which may be a name that a wildcard endpoint covers. It
         raises :class:`pico.errors.RemoteProtocolError` if the token does not permit that endpoint, or the other
         endpoint that the ``Host`` header names.
-    :ivar on_upgrade: is called for each upgrade request that a token has admitted.
+    :ivar on_admitted: is called for each request that a token has admitted.
     """
 
     identify: Identify
     check: Callable[[Exchange, Identity], str]
-    on_upgrade: Callable[[Exchange, Identity], None]
+    on_admitted: Callable[[Exchange, Identity], None]
 
     def recognize(self, visit: Visit, auth_method: TokenAuth) -> Admission | None:
         name = self._permitted(visit)
@@ -39,8 +38,7 @@ class TokenHolders(Authenticator[TokenAuth]):
             return None
         identity = self._identify(visit)
         visit.exchange.caller = identity.caller
-        if visit.exchange.head.upgrade is not None:
-            self.on_upgrade(visit.exchange, identity)
+        self.on_admitted(visit.exchange, identity)
         value = visit.exchange.head.fields.value
         # Only one of the headers has the token of Pico. The other one may be for the service.
         removed = () if any(map(value, TOKEN_HEADERS)) else (b"authorization",)
@@ -64,7 +62,7 @@ class TokenHolders(Authenticator[TokenAuth]):
         head, tenant = visit.exchange.head, visit.scope.tenant
         if not authorization_of(head.fields.value):
             raise RemoteProtocolError(401, "token required", "send one of Pico, as in Authorization: Bearer TOKEN")
-        identity = self.identify(TenantId(tenant), head)
+        identity = self.identify(TenantId(tenant), head.fields.value)
         if identity.tenant != tenant:
             raise RemoteProtocolError(401, "endpoint not permitted", "get a token for this endpoint")
         return identity

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from itertools import islice
 from math import inf
 from typing import Generic, TypeVar
@@ -13,7 +13,7 @@ import attrs
 from pico.base.names import EndpointKey
 from pico.errors import RemoteProtocolError, TokenExpired, TokenOutdated
 from pico.net.deadlines import Deadline, Deadlines
-from pico.node.interfaces import Identity, IVerifier
+from pico.node.interfaces import Identity
 
 #: The number of connections that are checked again in one reactor iteration. Each check may verify a signature.
 MAX_CHECKS = 50
@@ -43,14 +43,14 @@ def is_withdrawal(error: RemoteProtocolError) -> bool:
 
 
 class AuthorizedConnections(Generic[_Connection]):
-    """Tracks the token that authorized each long-lived connection: an agent's tunnel, or a client's WebSocket.
+    """Tracks the token that authorized each long-lived connection: an agent's tunnel, or a client's connection.
 
     A connection is tracked until :meth:`remove` is called, even after it was reported as expired or revoked.
     """
 
     def __init__(
         self,
-        verifier: IVerifier,
+        verify: Callable[[_Connection, Identity], Identity],
         on_expired: Callable[[_Connection], None],
         on_revoked: Callable[[_Connection, str], None],
         *,
@@ -59,8 +59,9 @@ class AuthorizedConnections(Generic[_Connection]):
         ask_to_renew: Callable[[_Connection], None] = lambda connection: None,
         on_outdated: Callable[[_Connection, bool], None] = lambda connection, outdated: None,
     ) -> None:
-        """:param on_expired: called with a connection whose token has expired.
-        :param on_revoked: called with a connection whose token the verifier no longer accepts, and the reason.
+        """:param verify: verifies the credentials of a connection's identity again, like :meth:`IVerifier.verify`.
+        :param on_expired: called with a connection whose token has expired.
+        :param on_revoked: called with a connection that ``verify`` refuses, and the reason.
         :param time_of_day: returns the seconds since the epoch. Only this clock advances while the machine is
             suspended.
         :param ask_to_renew: called with the connection of a joined agent that should send a new token.
@@ -70,15 +71,14 @@ class AuthorizedConnections(Generic[_Connection]):
         self._on_outdated = on_outdated
         #: When each connection with an outdated token is closed, on the reactor's clock.
         self._renewing: dict[_Connection, float] = {}
-        self._verifier: IVerifier | None = verifier
-        self._verifier_since = -inf
-        self._verifiers: Mapping[EndpointKey, IVerifier] = {}
+        self._verify = verify
+        self._changed = -inf
         self._on_expired = on_expired
         self._on_revoked = on_revoked
         self._clock = deadlines.clock
         self._deadlines = deadlines
         self._time_of_day = time_of_day
-        self._connections: dict[_Connection, tuple[EndpointKey, EndpointKey, Identity]] = {}
+        self._connections: dict[_Connection, tuple[EndpointKey, Identity]] = {}
         #: When each connection's token expires, both as a deadline and in seconds since the epoch.
         self._ends: dict[_Connection, tuple[Deadline, float]] = {}
         #: The connections to check in the next reactor iteration, and the connections whose check is postponed because
@@ -97,22 +97,20 @@ class AuthorizedConnections(Generic[_Connection]):
         key: EndpointKey,
         identity: Identity,
         *,
-        reached: EndpointKey | None = None,
         expires: bool = True,
         verified: float = inf,
     ) -> None:
         """Start tracking a connection that was authorized for the endpoint ``key``, or for no endpoint if the key
         has no name.
 
-        :param reached: the endpoint that actually serves the connection, if that differs from ``key``.
         :param expires: whether to report the connection when its token expires.
         :param verified: when the token was verified, on the reactor's clock, if that happened before this call. The
-            token is checked again if the verifier has been replaced since.
+            token is checked again if :meth:`check_all` has been called since.
         """
-        if verified <= self._verifier_since:
+        if verified <= self._changed:
             self._unchecked[connection] = None
             self._deadlines.call_soon(self._check_some)
-        self._connections[connection] = (key, reached or key, identity)
+        self._connections[connection] = (key, identity)
         if expires and identity.expires < inf:
             end = self._deadlines.watch(lambda: self._on_expired(connection))
             left = max(identity.expires - self._clock.seconds(), 0.001)
@@ -127,8 +125,8 @@ class AuthorizedConnections(Generic[_Connection]):
     def remove(self, connection: _Connection) -> None:
         """Forget a connection that has ended."""
         ended = self._connections.pop(connection, None)
-        if ended is not None and ended[2].token is not None:
-            ended[2].token.last_used = self._time_of_day()
+        if ended is not None and ended[1].token is not None:
+            ended[1].token.last_used = self._time_of_day()
         self._unchecked.pop(connection, None)
         self._postponed.pop(connection, None)
         self._renewing.pop(connection, None)
@@ -143,11 +141,11 @@ class AuthorizedConnections(Generic[_Connection]):
 
         :return: the new identity, if it authorizes the connection.
         """
-        key, _, former = self._connections.get(connection, (None, None, None))
-        if key is None or former is None or former.member is None or self._verifier is None:
+        key, former = self._connections.get(connection, (None, None))
+        if key is None or former is None or former.member is None:
             return None
         try:
-            found = self._verifier.verify(attrs.evolve(former, authorization=authorization).header)
+            found = self._verify(connection, attrs.evolve(former, authorization=authorization))
         except RemoteProtocolError:
             return None
         if found.member is None or found.subject != former.subject:
@@ -164,22 +162,16 @@ class AuthorizedConnections(Generic[_Connection]):
 
     def identities(self) -> list[Identity]:
         """Return the identity of each tracked connection."""
-        return [identity for _, _, identity in self._connections.values()]
+        return [identity for _, identity in self._connections.values()]
 
     def identity_of(self, connection: _Connection) -> Identity | None:
         """Return the identity of a connection, or ``None`` if the connection is not tracked."""
         found = self._connections.get(connection)
-        return found[2] if found is not None else None
+        return found[1] if found is not None else None
 
-    def use_verifier(self, verifier: IVerifier | None, others: Mapping[EndpointKey, IVerifier] = {}) -> None:
-        """Switch to a new verifier, and report the connections that it refuses, within a few reactor iterations.
-
-        :param verifier: the new verifier; ``None`` permits all connections.
-        :param others: the verifiers of endpoints that have their own verifier.
-        """
-        self._verifier = verifier
-        self._verifiers = others
-        self._verifier_since = self._clock.seconds()
+    def check_all(self) -> None:
+        """Report the connections that are refused after a change, within a few reactor iterations."""
+        self._changed = self._clock.seconds()
         self._check_all()
 
     def _check_clocks(self) -> None:
@@ -231,12 +223,9 @@ class AuthorizedConnections(Generic[_Connection]):
 
         :return: ``False`` if the check was postponed because the issuer's keys are not available.
         """
-        key, reached, identity = self._connections[connection]
-        verifier = self._verifiers.get(reached, self._verifier)
-        if verifier is None:
-            return True
+        key, identity = self._connections[connection]
         try:
-            found = verifier.verify(identity.header)
+            found = self._verify(connection, identity)
         except TokenExpired:
             return True  # Already reported, or allowed to outlive its token.
         except RemoteProtocolError as error:

@@ -18,7 +18,7 @@ from jwt import get_algorithm_by_name
 from pico.base.log.text import expression_of
 from pico.base.names import DEFAULT_TENANT, TENANT_RULE, TenantId, is_tenant
 from pico.config.text import format_duration
-from pico.errors import RemoteProtocolError, TokenExpired
+from pico.errors import RemoteProtocolError, TokenExpired, TokenRevoked
 from pico.node.tokens.keys import ED25519_ALGORITHMS, Key
 from pico.node.tokens.revocations import Revocations, Subject
 from pico.wire.jwt import decode_segment
@@ -266,12 +266,12 @@ def _check_origin(claims: _Claims, policy: Policy) -> None:
 def _check_revocation(token: Token, policy: Policy) -> None:
     if token.subject and token.subject in policy.revoked:
         advice = "revoked_tokens of the node lists its subject, so get a token with another subject"
-        raise RemoteProtocolError(401, "invalid token", f"its jti or sub is revoked; {advice}")
+        raise TokenRevoked(401, "invalid token", f"its jti or sub is revoked; {advice}")
     if token.id and token.id in policy.revoked:
-        raise RemoteProtocolError(401, "invalid token", "its jti or sub is revoked; get a new token")
+        raise TokenRevoked(401, "invalid token", "its jti or sub is revoked; get a new token")
     if policy.revocations.covers(Subject(token.tenant, token.subject), token.issued):
         advice = "get a new token" if token.issued is not None else "get a new token that has the claim iat"
-        raise RemoteProtocolError(401, "invalid token", f"an operator has revoked it; {advice}")
+        raise TokenRevoked(401, "invalid token", f"an operator has revoked it; {advice}")
 
 
 def _without_root(url: str) -> str:

@@ -26,15 +26,17 @@ class ServiceTimes(NamedTuple):
 
 
 class ManagedTunnels:
-    """The tunnels of managed services.
-
-    :ivar closing_of: takes a tenant, an agent's ID and an endpoint, and returns when that service was last closed.
-    """
+    """The tunnels of managed services."""
 
     def __init__(
-        self, end: Callable[[TunnelUpstream], None], deadlines: Deadlines, time_of_day: Callable[[], float]
+        self,
+        closing_of: Callable[[str, str, str], int],
+        end: Callable[[TunnelUpstream], None],
+        deadlines: Deadlines,
+        time_of_day: Callable[[], float],
     ) -> None:
-        self.closing_of: Callable[[str, str, str], int] = lambda tenant, agent, endpoint: 0
+        """:param closing_of: returns when the service of a tenant, an agent's ID and an endpoint was last closed."""
+        self._closing_of = closing_of
         self._end = end
         self._deadlines = deadlines
         self._time_of_day = time_of_day
@@ -51,7 +53,7 @@ class ManagedTunnels:
         times = ServiceTimes(*map(int, values))
         if 0 < times.expires <= self._time_of_day():
             raise RemoteProtocolError(410, "service expired", "an operator can expose it again")
-        if times.since and times.since < self.closing_of(key.tenant, agent, key.endpoint):
+        if times.since and times.since < self._closing_of(key.tenant, agent, key.endpoint):
             raise RemoteProtocolError(410, "service closed", "an operator has closed or changed it")
         return times
 
@@ -69,6 +71,6 @@ class ManagedTunnels:
         """Look for services that were closed."""
         for tunnel, (timer, since) in list(self._tunnels.items()):
             key = tunnel.key
-            if since and since < self.closing_of(key.tenant, tunnel.agent.member_id, key.endpoint):
+            if since and since < self._closing_of(key.tenant, tunnel.agent.member_id, key.endpoint):
                 self._tunnels[tunnel] = timer, 0
                 timer.set(_CLOSING_DELAY)

@@ -156,6 +156,22 @@ class _Stage(enum.Enum):
     DRAINING = "draining"
 
 
+@attrs.frozen
+class TunnelChecks:
+    """What other parts of the node decide about a tunnel. None of these has a default, which would permit everything.
+
+    :ivar closing_of: see :class:`ManagedTunnels`.
+    :ivar check_without_rules: raises RemoteProtocolError if an agent without access rules cannot be accepted for now.
+    :ivar on_grant: called with a tunnel before it is registered, when its token was renewed, and when it has closed.
+    :ivar bandwidth_of: returns the limit on a tenant's bandwidth.
+    """
+
+    closing_of: Callable[[str, str, str], int]
+    check_without_rules: Callable[[EndpointKey, ConnectingAgent], None]
+    on_grant: Callable[[TunnelUpstream], None]
+    bandwidth_of: Callable[[TenantId], Bandwidth | None]
+
+
 @implementer(IProtocolFactory, ITunnels)
 class UpstreamPort(Application):
     """The protocol factory of the upstream port, and the HTTP application that upgrades requests to tunnels.
@@ -170,9 +186,6 @@ class UpstreamPort(Application):
         RemoteProtocolError if clients cannot reach the endpoint.
     :ivar observers: are called with a tunnel that has opened or closed, or whose agent has reported on its service.
     :ivar managed: the tunnels of managed services.
-    :ivar bandwidth_of: returns the limit on a tenant's bandwidth.
-    :ivar check_without_rules: raises RemoteProtocolError if an agent without access rules cannot be accepted for now.
-    :ivar on_grant: called with a tunnel before it is registered, when its token was renewed, and when it has closed.
     :ivar client_of: returns the address of an agent from the peer's address and the headers of a trusted proxy.
     """
 
@@ -181,6 +194,7 @@ class UpstreamPort(Application):
         registry: Registry,
         *,
         verifier: IVerifier,
+        checks: TunnelChecks,
         settings: UpstreamPortSettings,
         cache: HeaderCache,
         deadlines: Deadlines,
@@ -191,6 +205,7 @@ class UpstreamPort(Application):
         """:param cache: the header cache for agents' requests, and for the responses that come through tunnels."""
         self._registry = registry
         self._verifier = verifier
+        self._checks = checks
         self._settings = settings
         self._cache = cache
         self._clock = clock = deadlines.clock
@@ -208,7 +223,7 @@ class UpstreamPort(Application):
         self._upstreams: dict[TunnelUpstream, bool] = {}
         self._tenants = TenantTunnels()
         self._authorized = AuthorizedConnections[TunnelUpstream](
-            verifier,
+            lambda upstream, identity: self._verifier.verify(identity.header),
             self._token_expired,
             self._token_revoked,
             deadlines=deadlines,
@@ -218,7 +233,7 @@ class UpstreamPort(Application):
         #: The control tunnels, and how many of them each agent has.
         self._controls: set[TunnelUpstream] = set()
         self._control_counts: Counter[str] = Counter()
-        self.managed = ManagedTunnels(self._service_ended, deadlines, time_of_day)
+        self.managed = ManagedTunnels(checks.closing_of, self._service_ended, deadlines, time_of_day)
         self._notices = AgentNotices(registry, self._renew, self._tell_observers)
         self.fleet: Application | None = None
         self.proxy_port = 0
@@ -226,11 +241,8 @@ class UpstreamPort(Application):
         self.public_port = 0
         self.tls_port = 0
         self.access_lines: Callable[[EndpointKey], Sequence[bytes]] = lambda key: ()
-        self.bandwidth_of: Callable[[TenantId], Bandwidth | None] = lambda tenant: None
         self.port_for: Callable[[TunnelUpstream], int] = lambda tunnel: 0
-        self.check_without_rules: Callable[[EndpointKey, ConnectingAgent], None] = lambda key, agent: None
         self.client_of: Callable[[str, Sequence[Header]], str] = lambda peer, headers: peer
-        self.on_grant: Callable[[TunnelUpstream], None] = lambda tunnel: None
         self.observers: list[Callable[[TunnelUpstream], None]] = []
         self._next_number = 1
         self._next_warning = -inf
@@ -358,7 +370,7 @@ class UpstreamPort(Application):
             agent = read_agent(head, address, identity, known)
             self._check_capacity(key, agent, is_internal=server in self._internal)
             if key.endpoint and not agent.has_rules:
-                self.check_without_rules(key, agent)
+                self._checks.check_without_rules(key, agent)
         except RemoteProtocolError as error:
             if step in ("authorization", "endpoint"):
                 log_refusal("upstream", host, error.reason, error.detail, endpoint=endpoint, sender=error.sender)
@@ -421,7 +433,7 @@ class UpstreamPort(Application):
         Load the verifier's keys first. Until they are loaded, existing tunnels stay but new agents are told to retry.
         """
         self._verifier = verifier
-        self._authorized.use_verifier(verifier)
+        self._authorized.check_all()
 
     def identities(self) -> list[Identity]:
         """Return the identity of the agent of each tunnel."""
@@ -541,9 +553,9 @@ class UpstreamPort(Application):
             on_room=upstream.open_waiting,
         )
         upstream.session = session
-        upstream.bandwidth = self.bandwidth_of(key.tenant)
+        upstream.bandwidth = self._checks.bandwidth_of(key.tenant)
         upstream.stall_check = self._internal.get(server)
-        self.on_grant(upstream)
+        self._checks.on_grant(upstream)
         if not agent.is_piko:
             lines = [*lines, *self._lines_for(upstream, access)]
         self._handshakes.pop(server)
@@ -663,7 +675,7 @@ class UpstreamPort(Application):
         ports = may_get_port(identity, former.capabilities)
         agent = upstream.agent = attrs.evolve(former, identity=identity, may_get_port=ports)
         if upstream.key.endpoint and (agent.is_private, agent.may_get_port) != (former.is_private, former.may_get_port):
-            self.on_grant(upstream)
+            self._checks.on_grant(upstream)
             if agent.is_private != former.is_private:
                 upstream.notify(f"this endpoint is now {'private' if upstream.private else 'public'}")
             if agent.may_get_port and upstream.available and (port := self.port_for(upstream)):
@@ -694,7 +706,7 @@ class UpstreamPort(Application):
         self._authorized.remove(upstream)
         self._notices.closed(upstream)
         upstream.stop()
-        self.on_grant(upstream)
+        self._checks.on_grant(upstream)
         self._tell_observers(upstream)
         server.switched_lost()
         detail = upstream.end or describe_disconnect(reason, "the agent closed it")

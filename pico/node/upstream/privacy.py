@@ -29,13 +29,13 @@ class Privacy:
     """Marks this node's tunnels as private, and knows the private endpoints of all nodes.
 
     :ivar keys: the endpoints that do not exist for clients without a token.
-    :ivar on_private: called when an endpoint is added to ``keys``.
+    :ivar observers: are called when an endpoint is added to ``keys``.
     """
 
     def __init__(self, registry: Registry, table: MemberTable, known: KnownEndpoints, deadlines: Deadlines) -> None:
         """:param known: the endpoints that have not been public since they were private, each with its agent's ID."""
         self.keys = set(known)
-        self.on_private: Callable[[], None] = lambda: None
+        self.observers: list[Callable[[], None]] = []
         self._registry = registry
         self._table = table
         self._known = known
@@ -90,7 +90,8 @@ class Privacy:
             self.keys.discard(key)
         elif key not in self.keys:
             self.keys.add(key)
-            self.on_private()
+            for observer in self.observers:
+                observer()
         changed = any(each.private != private for each in registered)
         for tunnel in tunnels:
             tunnel.set_private(private)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from twisted.internet.address import IPv4Address
 from zope.interface import implementer
@@ -12,20 +12,47 @@ from pico.base.metrics import Metrics
 from pico.base.names import EndpointKey, NodeId
 from pico.config.proxy import Proxy
 from pico.config.sections import AccessLog, Log
+from pico.net.deadlines import Deadlines
 from pico.net.http.access_log import AccessLogger
 from pico.net.http.headers import REQUEST_ID_LINE, RequestIds
 from pico.net.http.server import ServerSettings
 from pico.node.interfaces import ISelector, IVerifier
+from pico.node.proxy.authorizer import Authorizer, Policy
 from pico.node.proxy.headers import TrustedProxies, header_rule
 from pico.node.proxy.metrics import ProxyMetrics
-from pico.node.proxy.middleware import Middleware
+from pico.node.proxy.middleware import ErrorResponses, Middleware
+from pico.node.proxy.oauth import ProtectedResource
 from pico.node.proxy.pending import PendingRequests
 from pico.node.proxy.port import ProxyPort, ProxySettings
 from pico.node.proxy.streams import RawStreams
-from pico.node.proxy.tokens import Tokens
-from pico.node.server.tokens import AllowAll
+from pico.node.proxy.tokens import TokenResponses
 from pico.wire.http1.headers import HeaderCache
 from tests.net.http.support import MemoryGateway, Peer, Service
+
+
+def make_policy(
+    verifier: IVerifier | None = None,
+    middleware: Sequence[Middleware] = (),
+    resources: Mapping[EndpointKey, ProtectedResource] = {},
+) -> Policy:
+    required = verifier is not None and bool(resources)
+    return Policy(
+        verifier=verifier,
+        optional=None,
+        resources=resources,
+        stream_rule=lambda key, client, has_token: "",
+        middleware=[TokenResponses(required, resources), *middleware] if resources else middleware,
+        required=required,
+        ends_with_token=True,
+    )
+
+
+def make_authorizer(pending: PendingRequests, deadlines: Deadlines) -> Authorizer:
+    """Make an authorizer that lets everyone reach everything."""
+    authorizer = Authorizer(private=set(), with_rules=set(), is_known=pending.is_known, deadlines=deadlines)
+    authorizer.policy = make_policy()
+    authorizer.port_refusal = lambda key, kind, client: ""
+    return authorizer
 
 
 def make_proxy_port(
@@ -53,6 +80,8 @@ def make_proxy_port(
         )
     proxy, logger = Proxy(retry_buffer=retry_buffer), AccessLogger(access_log, Log(), "proxy.access")
     streams = RawStreams(
+        authorizer=make_authorizer(pending_requests, gateway.deadlines),
+        limits_of=lambda tenant, now: None,
         selector=selector,
         pending=pending_requests,
         proxy=proxy,
@@ -63,14 +92,13 @@ def make_proxy_port(
     )
     port = ProxyPort(
         streams,
-        verifier=verifier or AllowAll(),
+        errors=ErrorResponses(proxy_metrics),
         settings=ProxySettings(proxy, ServerSettings(idle_timeout=0), TrustedProxies(trusted), logger),
         cache=gateway.cache,
         proxy_metrics=proxy_metrics,
         ids=RequestIds(random.Random(1)),
     )
-    tokens = Tokens(verifier or AllowAll(), port.errors, port.upgrades, port.other_site)
-    port.use_middleware([tokens, *rules] if verifier is not None else rules, tokens)
+    port.use_policy(make_policy(verifier, rules))
     return port
 
 

@@ -11,14 +11,12 @@ from pico.base.names import DEFAULT_TENANT, EndpointKey, TenantId
 from pico.errors import ConfigError, RemoteProtocolError
 from pico.node.interfaces import Identity, ISelector, IVerifier
 from pico.node.proxy.domains import Domains
-from pico.node.proxy.oauth import OAuth, ProtectedResource
+from pico.node.proxy.oauth import ProtectedResource
 from pico.node.proxy.port import ProxyPort
-from pico.node.proxy.tokens import Tokens
-from pico.node.server.tokens import AllowAll
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import Fields
 from tests.net.http.support import MemoryGateway, Peer, Service
-from tests.node.proxy.support import ProxyGateway, make_proxy_port
+from tests.node.proxy.support import ProxyGateway, make_policy, make_proxy_port
 
 ACME = TenantId("acme")
 
@@ -70,16 +68,7 @@ class ProtectedTests(SynchronousTestCase):
         service.address = "192.0.2.1:1"
         port = gateway.port = make_proxy_port(gateway, Selector(service, served))
         port.domains = Domains([("proxy.domains", DEFAULT_TENANT, ["*.example.com"])])
-        found = resources(protected)
-        tokens = Tokens(
-            verifier or AllowAll(),
-            port.errors,
-            port.upgrades,
-            port.other_site,
-            required=verifier is not None,
-            resources=found,
-        )
-        port.use_middleware([OAuth(found, tokens, port.errors), tokens], tokens)
+        port.use_policy(make_policy(verifier, (), resources(protected)))
         return gateway, port, service, gateway.client()
 
     def ask(
@@ -127,7 +116,8 @@ class ProtectedTests(SynchronousTestCase):
             )
             gateway.say(service.peers[0], b"HTTP/1.1 101 Switching Protocols\r\n" + upgrade + b"\r\n")
             self.assertIn(b" 101 ", client.received)
-            port.authorized.use_verifier(None, {key: each.verifier for key, each in resources(after).items()})
+            port.use_policy(make_policy(None, (), resources(after)))
+            port.review()
             gateway.pump()
             self.assertIs(client.lost is None, stays, (before, after))
 

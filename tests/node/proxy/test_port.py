@@ -14,7 +14,7 @@ from pico.node.interfaces import Identity, ISelector, IVerifier
 from pico.node.proxy.domains import Domains
 from tests.log_events import keep_log_events
 from tests.net.http.support import Peer, Service
-from tests.node.proxy.support import OneUpstream, ProxyGateway, make_proxy_port
+from tests.node.proxy.support import OneUpstream, ProxyGateway, make_policy, make_proxy_port
 
 
 @implementer(IVerifier)
@@ -172,7 +172,8 @@ class ServiceTests(SynchronousTestCase):
                 self.service.peers[-1], b"HTTP/1.1 101 Switching\r\nConnection: Upgrade\r\nUpgrade: x\r\n\r\n"
             )
             self.assertIn(b" 101 ", clients[-1].received)
-        self.gateway.port.authorized.use_verifier(TokenVerifier(revoked=b"theirs"))
+        self.gateway.port.use_policy(make_policy(TokenVerifier(revoked=b"theirs")))
+        self.gateway.port.review()
         self.gateway.pump()
         self.assertEqual([client.lost is None for client in clients], [True, False])
         self.assertEqual(self.gateway.port.clients.connections, 1)
@@ -186,7 +187,7 @@ class ClientAddressTests(SynchronousTestCase):
         self.gateway.port = make_proxy_port(
             self.gateway, OneUpstream(self.gateway.services[0]), trusted=["192.0.2.0/24"]
         )
-        self.gateway.port.with_rules.add(EndpointKey(DEFAULT_TENANT, "e"))
+        self.gateway.port.streams.authorizer.with_rules.add(EndpointKey(DEFAULT_TENANT, "e"))
         self.balancer = self.gateway.client("192.0.2.1")
 
     def named(self, client: Peer, *lines: bytes, host: bytes = b"e.example") -> list[bytes]:

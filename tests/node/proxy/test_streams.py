@@ -18,6 +18,8 @@ from pico.config.sections import AccessLog, Log
 from pico.net.deadlines import Deadlines
 from pico.net.http.access_log import AccessLogger
 from pico.node.interfaces import ISelector
+from pico.node.proxy.attempt import Attempt
+from pico.node.proxy.domains import route_to
 from pico.node.proxy.metrics import ProxyMetrics
 from pico.node.proxy.middleware import RequestLimits
 from pico.node.proxy.pending import PendingRequests
@@ -26,6 +28,7 @@ from pico.node.upstream.tunnel import TunnelUpstream
 from pico.testing import HalfCloseRecordingProtocol, MemoryPipe, pump
 from pico.wire.link_streams import Answer, Kind, Preamble, PreambleReader, Verdict, encode_answer
 from tests.log_events import keep_log_events
+from tests.node.proxy.support import make_authorizer
 from tests.node.upstream.support import make_upstream
 from tests.scrape import value_of
 from tests.tunnel.support import HalfCloser, SessionPair
@@ -105,6 +108,8 @@ class StreamTestCase(SynchronousTestCase):
         )
         self.access_log = AccessLogger(AccessLog(), Log(), "proxy.access")
         self.streams = RawStreams(
+            authorizer=make_authorizer(self.pending, self.deadlines),
+            limits_of=lambda tenant, now: None,
             selector=self.upstreams,
             pending=self.pending,
             proxy=Proxy(timeout=5.0, attempts=2),
@@ -144,8 +149,9 @@ class StreamTestCase(SynchronousTestCase):
     ) -> tuple[HalfCloseRecordingProtocol, TCPClient]:
         """Connect a client."""
         preamble = Preamble(key, Kind.TCP, "192.0.2.1:40000", b"id", server="192.0.2.2:80")
+        attempt = Attempt(Kind.TCP, route_to(key.tenant, key.endpoint), "port 80", "192.0.2.1", None)
         connection = TCPClient(
-            self.streams, preamble, via="port 80", idle_timeout=idle_timeout, on_ended=self.ended.append
+            self.streams, attempt, preamble, via="port 80", idle_timeout=idle_timeout, on_ended=self.ended.append
         )
         client = HalfCloseRecordingProtocol()
         pipe = MemoryPipe()

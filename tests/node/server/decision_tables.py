@@ -15,9 +15,9 @@ download      ok    ok     ok       ok       ok        ok      ok     ok      ok
 upload        ok    ok     ok       ok       ok        ok      ok     ok      ok     ok        ok     stays   stays   stays
 long-poll     ok    ok     ok       ok       ok        ok      ok     ok      ok     ok        ok     stays   stays   stays
 websocket     ok    ok     ok       ok       ok        ok      ok     ok      ok     ok        ok     stays   stays   stays
-by-header     502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
+by-header     502   ok     401      401      502       502     502    502     502    502       502    stays   stays   stays
 tcp-agent     ok    ok     ok       ok       ok        ok      ok     ok      ok     ok        ok     stays   stays   stays
-forward-tcp   502   ok     502      502      502       502     502    502     502    502       502    ends    ends    ends
+forward-tcp   502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
 forward-host  ok    ok     ok       ok       ok        ok      ok     ok      ok     ok        ok     stays   stays   stays
 forward-udp   ok    ok     ok       ok       ok        ok      ok     ok      ok     ok        ok     stays   stays   stays
 tcp-port      ok    ok     ok       ok       ok        ok      ok     ok      ok     ok        ok     stays   stays   stays
@@ -26,16 +26,16 @@ passthrough   ok    ok     ok       ok       ok        ok      ok     ok      ok
 """,
     "private": """
 entry         none  valid  expired  revoked  endpoint  tenant  right  forged  oauth  password  login  revoke  reload  expiry
-events        502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
-download      502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
-upload        502   ok     502      502      502       502     502    502     502    502       502    ends    ends    stays
-long-poll     502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
-websocket     502   ok     502      502      502       502     502    502     502    502       502    ends    ends    ends
-by-header     502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
-tcp-agent     502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
-forward-tcp   502   ok     502      502      502       502     502    502     502    502       502    ends    ends    ends
-forward-host  502   ok     502      502      502       502     502    502     502    502       502    ends    ends    ends
-forward-udp   502   ok     502      502      502       502     502    502     502    502       502    ends    ends    ends
+events        502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
+download      502   ok     401      401      502       502     502    502     502    502       502    ends    ends    stays
+upload        502   ok     401      401      502       502     502    502     502    502       502    ends    ends    stays
+long-poll     502   ok     401      401      502       502     502    502     502    502       502    ends    ends    stays
+websocket     502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
+by-header     502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
+tcp-agent     502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
+forward-tcp   502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
+forward-host  502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
+forward-udp   502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      .       .       .
 udp-port      -     -      -        -        -         -       -      -       -      -         -      .       .       .
 passthrough   -     -      -        -        -         -       -      -       -      -         -      .       .       .
@@ -63,9 +63,9 @@ download      401   401    401      401      401       401     401    401     ok
 upload        401   401    401      401      401       401     401    401     ok     401       401    ends    ends    stays
 long-poll     401   401    401      401      401       401     401    401     ok     401       401    stays   stays   stays
 websocket     401   401    401      401      401       401     401    401     ok     401       401    ends    ends    ends
-by-header     502   401    502      502      502       502     502    502     502    502       502    .       .       .
+by-header     502   401    401      401      502       502     502    502     502    502       502    .       .       .
 tcp-agent     401   401    401      401      401       401     401    401     ok     401       401    stays   stays   stays
-forward-tcp   502   403    502      502      502       502     502    502     502    502       502    .       .       .
+forward-tcp   502   403    401      401      502       502     502    502     502    502       502    .       .       .
 forward-host  403   403    403      403      403       403     403    403     403    403       403    .       .       .
 forward-udp   403   403    403      403      403       403     403    403     403    403       403    .       .       .
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      .       .       .
@@ -79,9 +79,9 @@ download      ok    ok     ok       ok       ok        ok      ok     ok      ok
 upload        ok    ok     ok       ok       ok        ok      ok     ok      ok     ok        ok     stays   stays   stays
 long-poll     ok    ok     ok       ok       ok        ok      ok     ok      ok     ok        ok     stays   stays   stays
 websocket     ok    ok     ok       ok       ok        ok      ok     ok      ok     ok        ok     stays   stays   stays
-by-header     502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
+by-header     502   ok     401      401      502       502     502    502     502    502       502    stays   stays   stays
 tcp-agent     403   ok     403      403      403       403     403    403     403    403       403    stays   stays   stays
-forward-tcp   502   ok     502      502      502       502     502    502     502    502       502    ends    ends    ends
+forward-tcp   502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
 forward-host  403   ok     403      403      403       403     403    403     403    403       403    ends    ends    ends
 forward-udp   403   ok     403      403      403       403     403    403     403    403       403    ends    ends    ends
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      .       .       .
@@ -95,9 +95,9 @@ download      403   403    403      403      403       403     403    403     40
 upload        403   403    403      403      403       403     403    403     403    403       403    .       .       .
 long-poll     403   403    403      403      403       403     403    403     403    403       403    .       .       .
 websocket     403   403    403      403      403       403     403    403     403    403       403    .       .       .
-by-header     502   403    502      502      502       502     502    502     502    502       502    .       .       .
+by-header     502   403    401      401      502       502     502    502     502    502       502    .       .       .
 tcp-agent     403   403    403      403      403       403     403    403     403    403       403    .       .       .
-forward-tcp   403   403    502      502      403       403     502    403     403    403       403    .       .       .
+forward-tcp   403   403    401      401      403       403     502    403     403    403       403    .       .       .
 forward-host  403   403    403      403      403       403     403    403     403    403       403    .       .       .
 forward-udp   403   403    403      403      403       403     403    403     403    403       403    .       .       .
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      .       .       .
@@ -111,9 +111,9 @@ download      401   ok     401      401      401       401     401    401     40
 upload        401   ok     401      401      401       401     401    401     401    401       401    ends    ends    stays
 long-poll     401   ok     401      401      401       401     401    401     401    401       401    stays   stays   stays
 websocket     401   ok     401      401      401       401     401    401     401    401       401    ends    ends    ends
-by-header     502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
+by-header     502   ok     401      401      502       502     502    502     502    502       502    stays   stays   stays
 tcp-agent     401   ok     401      401      401       401     401    401     401    401       401    stays   stays   stays
-forward-tcp   403   ok     502      502      403       502     502    403     403    403       403    ends    ends    ends
+forward-tcp   403   ok     401      401      403       502     502    403     403    403       403    ends    ends    ends
 forward-host  403   ok     403      403      403       403     403    403     403    403       403    ends    ends    ends
 forward-udp   403   ok     403      403      403       403     403    403     403    403       403    ends    ends    ends
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      .       .       .
@@ -127,9 +127,9 @@ download      401   401    401      401      401       401     401    401     40
 upload        401   401    401      401      401       401     401    401     401    ok        401    .       .       .
 long-poll     401   401    401      401      401       401     401    401     401    ok        401    .       .       .
 websocket     401   401    401      401      401       401     401    401     401    ok        401    .       .       .
-by-header     502   401    502      502      502       502     502    502     502    502       502    .       .       .
+by-header     502   401    401      401      502       502     502    502     502    502       502    .       .       .
 tcp-agent     401   401    401      401      401       401     401    401     401    ok        401    .       .       .
-forward-tcp   403   403    502      502      403       403     502    403     403    403       403    .       .       .
+forward-tcp   403   403    401      401      403       403     502    403     403    403       403    .       .       .
 forward-host  403   403    403      403      403       403     403    403     403    403       403    .       .       .
 forward-udp   403   403    403      403      403       403     403    403     403    403       403    .       .       .
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      .       .       .
@@ -143,9 +143,9 @@ download      401   401    401      401      401       401     401    401     40
 upload        401   401    401      401      401       401     401    401     401    401       ok     .       .       .
 long-poll     401   401    401      401      401       401     401    401     401    401       ok     .       .       .
 websocket     401   401    401      401      401       401     401    401     401    401       ok     .       .       .
-by-header     502   401    502      502      502       502     502    502     502    502       502    .       .       .
+by-header     502   401    401      401      502       502     502    502     502    502       502    .       .       .
 tcp-agent     401   401    401      401      401       401     401    401     401    401       401    .       .       .
-forward-tcp   403   403    502      502      403       403     502    403     403    403       403    .       .       .
+forward-tcp   403   403    401      401      403       403     502    403     403    403       403    .       .       .
 forward-host  403   403    403      403      403       403     403    403     403    403       403    .       .       .
 forward-udp   403   403    403      403      403       403     403    403     403    403       403    .       .       .
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      .       .       .
@@ -154,13 +154,13 @@ passthrough   -     -      -        -        -         -       -      -       - 
 """,
     "private+required": """
 entry         none  valid  expired  revoked  endpoint  tenant  right  forged  oauth  password  login  revoke  reload  expiry
-events        401   ok     401      401      401       401     401    401     401    401       401    stays   stays   stays
-download      401   ok     401      401      401       401     401    401     401    401       401    stays   stays   stays
+events        401   ok     401      401      401       401     401    401     401    401       401    ends    ends    ends
+download      401   ok     401      401      401       401     401    401     401    401       401    ends    ends    stays
 upload        401   ok     401      401      401       401     401    401     401    401       401    ends    ends    stays
-long-poll     401   ok     401      401      401       401     401    401     401    401       401    stays   stays   stays
+long-poll     401   ok     401      401      401       401     401    401     401    401       401    ends    ends    stays
 websocket     401   ok     401      401      401       401     401    401     401    401       401    ends    ends    ends
-by-header     401   ok     401      401      401       502     401    401     401    401       401    stays   stays   stays
-tcp-agent     401   ok     401      401      401       401     401    401     401    401       401    stays   stays   stays
+by-header     401   ok     401      401      401       502     401    401     401    401       401    ends    ends    ends
+tcp-agent     401   ok     401      401      401       401     401    401     401    401       401    ends    ends    ends
 forward-tcp   401   ok     401      401      401       502     401    401     401    401       401    ends    ends    ends
 forward-host  401   ok     401      401      401       401     401    401     401    401       401    ends    ends    ends
 forward-udp   401   ok     401      401      401       401     401    401     401    401       401    ends    ends    ends
@@ -170,30 +170,30 @@ passthrough   -     -      -        -        -         -       -      -       - 
 """,
     "private+list": """
 entry         none  valid  expired  revoked  endpoint  tenant  right  forged  oauth  password  login  revoke  reload  expiry
-events        502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
-download      502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
-upload        502   ok     502      502      502       502     502    502     502    502       502    ends    ends    stays
-long-poll     502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
-websocket     502   ok     502      502      502       502     502    502     502    502       502    ends    ends    ends
-by-header     502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
-tcp-agent     502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
-forward-tcp   502   ok     502      502      502       502     502    502     502    502       502    ends    ends    ends
-forward-host  502   ok     502      502      502       502     502    502     502    502       502    ends    ends    ends
-forward-udp   502   ok     502      502      502       502     502    502     502    502       502    ends    ends    ends
+events        502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
+download      502   ok     401      401      502       502     502    502     502    502       502    ends    ends    stays
+upload        502   ok     401      401      502       502     502    502     502    502       502    ends    ends    stays
+long-poll     502   ok     401      401      502       502     502    502     502    502       502    ends    ends    stays
+websocket     502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
+by-header     502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
+tcp-agent     502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
+forward-tcp   502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
+forward-host  502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
+forward-udp   502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      .       .       .
 udp-port      -     -      -        -        -         -       -      -       -      -         -      .       .       .
 passthrough   -     -      -        -        -         -       -      -       -      -         -      .       .       .
 """,
     "private+token": """
 entry         none  valid  expired  revoked  endpoint  tenant  right  forged  oauth  password  login  revoke  reload  expiry
-events        502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
-download      502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
-upload        502   ok     502      502      502       502     502    502     502    502       502    ends    ends    stays
-long-poll     502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
-websocket     502   ok     502      502      502       502     502    502     502    502       502    ends    ends    ends
-by-header     502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
-tcp-agent     502   ok     502      502      502       502     502    502     502    502       502    stays   stays   stays
-forward-tcp   403   ok     502      502      403       502     502    403     403    403       403    ends    ends    ends
+events        502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
+download      502   ok     401      401      502       502     502    502     502    502       502    ends    ends    stays
+upload        502   ok     401      401      502       502     502    502     502    502       502    ends    ends    stays
+long-poll     502   ok     401      401      502       502     502    502     502    502       502    ends    ends    stays
+websocket     502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
+by-header     502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
+tcp-agent     502   ok     401      401      502       502     502    502     502    502       502    ends    ends    ends
+forward-tcp   403   ok     401      401      403       502     502    403     403    403       403    ends    ends    ends
 forward-host  403   ok     403      403      403       403     403    403     403    403       403    ends    ends    ends
 forward-udp   403   ok     403      403      403       403     403    403     403    403       403    ends    ends    ends
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      .       .       .
@@ -202,14 +202,14 @@ passthrough   -     -      -        -        -         -       -      -       - 
 """,
     "private+deny": """
 entry         none  valid  expired  revoked  endpoint  tenant  right  forged  oauth  password  login  revoke  reload  expiry
-events        502   403    502      502      502       502     502    502     502    502       502    .       .       .
-download      502   403    502      502      502       502     502    502     502    502       502    .       .       .
-upload        502   403    502      502      502       502     502    502     502    502       502    .       .       .
-long-poll     502   403    502      502      502       502     502    502     502    502       502    .       .       .
-websocket     502   403    502      502      502       502     502    502     502    502       502    .       .       .
-by-header     502   403    502      502      502       502     502    502     502    502       502    .       .       .
-tcp-agent     502   403    502      502      502       502     502    502     502    502       502    .       .       .
-forward-tcp   403   403    502      502      403       403     502    403     403    403       403    .       .       .
+events        502   403    401      401      502       502     502    502     502    502       502    .       .       .
+download      502   403    401      401      502       502     502    502     502    502       502    .       .       .
+upload        502   403    401      401      502       502     502    502     502    502       502    .       .       .
+long-poll     502   403    401      401      502       502     502    502     502    502       502    .       .       .
+websocket     502   403    401      401      502       502     502    502     502    502       502    .       .       .
+by-header     502   403    401      401      502       502     502    502     502    502       502    .       .       .
+tcp-agent     502   403    401      401      502       502     502    502     502    502       502    .       .       .
+forward-tcp   403   403    401      401      403       403     502    403     403    403       403    .       .       .
 forward-host  403   403    403      403      403       403     403    403     403    403       403    .       .       .
 forward-udp   403   403    403      403      403       403     403    403     403    403       403    .       .       .
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      .       .       .
@@ -218,14 +218,14 @@ passthrough   -     -      -        -        -         -       -      -       - 
 """,
     "private+oauth": """
 entry         none  valid  expired  revoked  endpoint  tenant  right  forged  oauth  password  login  revoke  reload  expiry
-events        401   401    401      401      401       401     401    401     ok     401       401    stays   stays   stays
-download      401   401    401      401      401       401     401    401     ok     401       401    stays   stays   stays
+events        401   401    401      401      401       401     401    401     ok     401       401    ends    ends    ends
+download      401   401    401      401      401       401     401    401     ok     401       401    ends    ends    stays
 upload        401   401    401      401      401       401     401    401     ok     401       401    ends    ends    stays
-long-poll     401   401    401      401      401       401     401    401     ok     401       401    stays   stays   stays
+long-poll     401   401    401      401      401       401     401    401     ok     401       401    ends    ends    stays
 websocket     401   401    401      401      401       401     401    401     ok     401       401    ends    ends    ends
-by-header     502   401    502      502      502       502     502    502     502    502       502    .       .       .
-tcp-agent     401   401    401      401      401       401     401    401     ok     401       401    stays   stays   stays
-forward-tcp   502   403    502      502      502       502     502    502     502    502       502    .       .       .
+by-header     502   401    401      401      502       502     502    502     502    502       502    .       .       .
+tcp-agent     401   401    401      401      401       401     401    401     ok     401       401    ends    ends    ends
+forward-tcp   502   403    401      401      502       502     502    502     502    502       502    .       .       .
 forward-host  403   403    403      403      403       403     403    403     403    403       403    .       .       .
 forward-udp   403   403    403      403      403       403     403    403     403    403       403    .       .       .
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      .       .       .

@@ -9,6 +9,7 @@ from typing import cast
 
 import trustme
 from cryptography.x509 import Certificate, load_pem_x509_certificate
+from msgspec.structs import replace
 from OpenSSL.SSL import Connection
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IProtocol, IReactorTime
@@ -427,6 +428,14 @@ class CertificateTests(CertificateTestCase):
         reloader = self.net.nodes["a"].service.reloader
         reloader.apply(reloader.config)
         self.assertEqual(self.get("web.example.com", "a"), "200 hello")
+
+    def test_login_host_that_a_reload_sets_gets_a_certificate(self) -> None:
+        self.start("a")
+        reloader = self.net.nodes["a"].service.reloader
+        login = Login(issuer="https://id.example.net", client_id="pico", url="https://sign-in.example.com")
+        reloader.apply(replace(reloader.config, login=login))
+        self.assertTrue(self.get("sign-in.example.com", "a").startswith("404"))
+        self.assertEqual(self.authorities.orders, [("sign-in.example.com",)])
 
     def test_certificates_for_tests_are_not_used_after_the_tests(self) -> None:
         self.start("a", acme=ACME(staging=True))

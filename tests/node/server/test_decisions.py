@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import NamedTuple
@@ -132,6 +133,19 @@ CREDENTIALS = TABLES["public"].split()[1:12]
 
 #: The ways in which a token is withdrawn, each with the credential that the token then equals.
 WITHDRAWALS = {"revoke": "revoked", "reload": "revoked", "expiry": "expired"}
+
+#: The entry points whose host belongs to no tenant.
+WITHOUT_TENANT = ("by-header", "forward-tcp")
+
+#: Why the audit log says that a private endpoint has refused a credential.
+REASONS = {
+    "none": "token required",
+    "expired": "expired token",
+    "revoked": "invalid token",
+    "endpoint": "endpoint not permitted",
+    "right": "not permitted",
+    "forged": "invalid token",
+}
 
 
 def parse(table, *columns):
@@ -278,6 +292,39 @@ class DecisionTests(PrivateTestCase):
             self.assert_cells(self.fates(clients[credential]), parse(table, protection))
         self.session = self.log_in() if "login" in protection else "unknown"
         self.check_new_connections(protection)
+
+    def reasons(self, action):
+        """Return the reasons of the refusals that an action writes to the audit log."""
+        self.log.events.clear()
+        action()
+        return [each["reason"] for each in self.log.events if each.get("event") == "refused"]
+
+    def test_each_refusal_of_a_private_endpoint_is_in_the_audit_log_once(self):
+        for protection in (each for each in TABLES if "private" in each):
+            self.start(protection)
+            for (entry, credential), outcome in parse(TABLES[protection], *CREDENTIALS).items():
+                if entry in WITHOUT_TENANT and outcome == "403" and credential != "valid":
+                    continue  # The rules for all names refuse it before a token has selected the tenant.
+                # Without a tenant, some of these clients would ask for another endpoint.
+                lines = [*self.lines(credential), *(["x-pico-tenant-id: acme"] if entry in WITHOUT_TENANT else [])]
+                reasons = self.reasons(partial(ENTRY_POINTS[entry], self, "b", lines))
+                reasons = [each for each in reasons if each != "no endpoint for TLS"]
+                self.assertEqual(len(reasons), outcome != "ok", (protection, entry, credential, reasons))
+
+    def test_audit_log_has_the_true_reason_whatever_the_client_is_told(self):
+        self.start("private")
+        for entry, (credential, reason) in product(("events", "by-header", "forward-tcp"), REASONS.items()):
+            lines = [*self.lines(credential), *(["x-pico-tenant-id: acme"] if credential == "none" else [])]
+            self.assertEqual(
+                self.reasons(partial(ENTRY_POINTS[entry], self, "a", lines)), [reason], (entry, credential)
+            )
+
+    def test_closing_a_connection_to_a_private_endpoint_is_in_the_audit_log(self):
+        self.start("private")
+        for entry, subject in product(("events", "websocket", "forward-tcp"), ("reload", "expiry")):
+            ENTRY_POINTS[entry](self, "a", self.lines("valid", subject, 20))
+        self.assertEqual(self.reasons(partial(self.reload, revoked_tokens=("reload",))), ["invalid token"] * 3)
+        self.assertEqual(self.reasons(partial(self.net.advance, 20)), ["expired token"] * 3)
 
     def test_reload_that_withdraws_a_password_or_a_login_ends_all_its_connections(self):
         another_password = (EndpointRules(endpoint_id="*", rules=(AccessRule(password="heron"),)),)

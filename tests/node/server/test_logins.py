@@ -10,16 +10,18 @@ from urllib.parse import quote, urlsplit
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
+from pico.access.page import MARK
 from pico.agent.service import AgentService
 from pico.config.access import AccessRule, EndpointRules
 from pico.config.agent import ListenerConfig
+from pico.config.exposure import login_address
 from pico.config.login import Login
 from pico.config.proxy import Proxy
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError
 from pico.node.login.flow import SESSION_COOKIE
 from pico.node.login.pages import MAX_WAITING
-from pico.node.server.logins import check_trust, login_address
+from pico.node.server.logins import check_trust
 from tests.log_events import keep_log_events
 from tests.node.login.support import ISSUER, Provider, parameters
 from tests.node.server.clusters import GossipCluster
@@ -493,6 +495,50 @@ class NodeRuleTests(LoginTestCase):
         self.start("a")
         self.serve(endpoint="login")
         self.assertEqual(self.browser.get("https://login.example.com/").status, 404)
+
+    def call(self, *lines: str, method: str = "GET", body: bytes = b"") -> Client:
+        """Call the endpoint "shop" at the login host."""
+        data = request_bytes(method, "/", "x-pico-endpoint: shop", "X-Forwarded-Proto: https", *lines, body=body)
+        return self.net.request(data.replace(b"Host: h", b"Host: LOGIN.example.com.:443"), node="a")
+
+    def assert_leaves_nothing(self, client: Client, status: int) -> None:
+        lines = client.head.lower().split(b"\r\n")
+        lasting = [line for line in lines if re.match(rb"set-cookie|.*cache-control|expires|clear-site|alt-svc", line)]
+        self.assertEqual((client.status, lasting), (status, [b"cache-control: no-store"]))
+
+    def test_service_that_is_called_at_the_login_host_gets_no_cookie_of_pico(self) -> None:
+        self.start("a")
+        self.serve()
+        self.serve(AccessRule(deny=("everyone",)), endpoint="login")
+        cookies = "Cookie: __Host-pico-login=a; theme=dark; __Host-pico-agent=b", "cookie: __Host-pico-id=c"
+        self.assertEqual(self.call(*cookies).body, b"hello")
+        self.assertEqual(re.findall(rb"(?i)cookie: (.*)\r", self.service.received), [b"theme=dark"])
+
+    def test_response_at_the_login_host_leaves_nothing_in_a_browser(self) -> None:
+        self.start("a")
+        self.net.agent(self.service, node="a", listener=ListenerConfig(endpoint_id="shop", addr="4000", sticky=True))
+        self.net.advance(3)
+        lines = (
+            b"SET-COOKIE: __Host-pico-login=x; Secure; Path=/\r\nCache-Control: public, max-age=600\r\n"
+            b'Expires: 1\r\nCDN-Cache-Control: max-age=9\r\nClear-Site-Data: "*"\r\nAlt-Svc: h2=":1"\r\n'
+        )
+        self.service.response = b"HTTP/1.1 301 Moved\r\n%bContent-Length: 0\r\n\r\n" % lines
+        self.assert_leaves_nothing(self.call(), 301)
+        self.assertIn(b"__Host-pico-login", self.browser.get("https://shop.example.com/").head)
+        self.service.response = SWITCH[:-2] + lines + b"\r\n"
+        self.assert_leaves_nothing(self.call(*SOCKET), 101)
+
+    def test_password_form_at_the_login_host_sets_no_cookie(self) -> None:
+        rules = (AccessRule(password="otter"),)
+        self.start("a", access=(EndpointRules(endpoint_id="shop", rules=rules),))
+        self.serve()
+        form = ("Content-Type: application/x-www-form-urlencoded", "Sec-Fetch-Site: same-origin", *PAGE[:2])
+        self.assert_leaves_nothing(self.call(*form, method="POST", body=f"{MARK}=1&password=otter".encode()), 303)
+
+    def test_login_rule_leads_no_one_to_the_provider_from_the_login_host(self) -> None:
+        self.start("a")
+        self.serve(AccessRule(login=("*@example.com",)))
+        self.assert_leaves_nothing(self.call(*PAGE), 401)
 
 
 class ClusterTests(LoginTestCase):

@@ -153,7 +153,7 @@ class NodeRuleTests(SynchronousTestCase):
             self.net.advance(1)
             self.assertEqual({name for name, client in clients.items() if client.lost is None}, left)
         closed = [line for line in self.log.messages("proxy") if "the access rules refuse it now" in line]
-        self.assertEqual([line.split(":")[1].strip() for line in closed], ["shop", "files"])
+        self.assertEqual([line.split(":")[1].strip() for line in closed], ["shop", "files", "db"])
 
     def test_response_that_begins_after_a_reload_is_refused_like_the_others(self) -> None:
         self.begin("access: {shop: [{allow: everyone}]}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import random
 import re
+from datetime import datetime
 from itertools import product
 
 from msgspec.structs import replace
@@ -16,16 +17,18 @@ from pico.agent.options import Observers, Runtime
 from pico.agent.service import AgentService
 from pico.base.names import EndpointKey, TenantId
 from pico.config.agent import AgentConfig, Connect, ListenerConfig
+from pico.config.auth import ClientAuth
 from pico.config.proxy import ClientPort, Proxy, TLSPassthrough
 from pico.config.tenants import Tenant
 from pico.node.cluster.published import Served, read_served, write_served
 from pico.node.interfaces import Identity, IVerifier, JoinedAgentClaims, PrivateObserver, PrivateUse
 from pico.node.upstream.protection import HOLD
+from tests.log_events import keep_log_events
 from tests.node.fleet.support import FleetTestCase
 from tests.node.server.clusters import LinkedNodes
-from tests.node.server.support import UPSTREAM, Client, Service, request_bytes
+from tests.node.server.support import DOWNLOAD, UPSTREAM, Client, Service, request_bytes
 from tests.node.server.test_udp import UPGRADE, Echo
-from tests.node.tokens.support import NOW, sign
+from tests.node.tokens.support import NOW, SECRET, sign
 from tests.wire.test_client_hello import openssl_hello
 
 SSH, DNS, PASSTHROUGH = 2222, 5353, 8443
@@ -154,6 +157,8 @@ class PrivateTestCase(FleetTestCase):
 class EntryPointTests(PrivateTestCase):
     def test_only_a_valid_token_reaches_a_private_endpoint(self) -> None:
         self.begin(ports=True)
+        self.net.api("POST", "/tokens/revoke?subject=gone&tenant=acme")
+        self.net.advance(3)
         own = json.loads((self.net.directory / "hq.json").read_text())["token"]
         strangers = {
             "no token": (),
@@ -161,6 +166,7 @@ class EntryPointTests(PrivateTestCase):
             "the agent's": (f"Authorization: Bearer {own}",),
             "an ordinary agent's": (bearer(rights="serve"),),
             "expired": (bearer(exp=1),),
+            "revoked": (bearer(sub="gone"),),
             "for another endpoint": (bearer(pico={"tenant": "acme", "endpoints": ["other"]}),),
             "forged": (bearer()[:-4] + "AAAA",),
         }
@@ -168,7 +174,7 @@ class EntryPointTests(PrivateTestCase):
             with self.subTest(entry=entry, node=node, token=token):
                 found, unknown = (self.ask(entry, node, *lines, name=name).received for name in ("", "unknown"))
                 self.assertEqual(*(re.sub(rb"[0-9a-f]{32}", b"", each) for each in (found, unknown)))
-                self.assertIn(b" 502 ", found)
+                self.assertIn(b" 401 " if token in ("expired", "revoked") else b" 502 ", found)
         self.assertEqual((self.service.connections, self.echo.clients), ([], []))
         for entry, node in product(ENTRY_POINTS, "ab"):
             with self.subTest(entry=entry, node=node, token="valid"):
@@ -208,7 +214,8 @@ class EntryPointTests(PrivateTestCase):
         self.begin()
         public = Service()
         self.net.agent(public, "web", node="a", token=sign({"pico": {"endpoints": ["web"]}}).decode())
-        self.assertEqual(self.ask("shared host", "a", bearer(exp=1)).status, 502)
+        self.assertEqual(self.ask("shared host", "a", bearer(exp=1)).status, 401)
+        self.assertEqual(self.ask("shared host", "a", bearer(rights="serve")).status, 502)
         for line in ("Authorization: Bearer mine", "Authorization: Basic YTpi", bearer("")):
             self.assertEqual(self.ask("shared host", "a", line).status, 200)
             self.assertIn(line.encode(), public.received)
@@ -227,7 +234,7 @@ class EntryPointTests(PrivateTestCase):
 
     def test_node_with_the_tunnel_refuses_a_node_that_takes_the_endpoint_for_public(self) -> None:
         """The other node sends what an earlier version sends: streams without a caller."""
-        net, service = LinkedNodes(), Service()
+        net, service, log = LinkedNodes(), Service(), keep_log_events(self)
         net.start("a", verifier=PrivateAgents())
         net.start("b")
         for listener in LISTENERS[0], LISTENERS[2]:
@@ -237,6 +244,9 @@ class EntryPointTests(PrivateTestCase):
         for request in get("web.localhost", bearer(""), "x-pico-caller: 10.0.0.1 root,1"), forward:
             self.assertEqual(net.request(request, node="b").error, "no available upstreams")
         self.assertEqual(service.connections, [])
+        self.assertEqual(
+            [each["reason"] for each in log.events if each.get("port") == "gossip"], ["token required"] * 2
+        )
         self.assertEqual(net.request(forward, node="a").status, 101)
 
 
@@ -348,6 +358,26 @@ class ChangeTests(PrivateTestCase):
         self.net.advance(30)
         self.assertTrue(all(each.lost for each in waiting))
 
+    def test_events_outlast_their_token_if_upgraded_connections_do(self) -> None:
+        self.begin()
+        auth = ClientAuth(hmac_secret_key=SECRET, required=False, disable_disconnect_on_expiry=True)
+        self.net.machines["a"].reload(proxy=replace(PROXY, auth=auth))
+        self.service.response = SWITCHING[:9] + b"200 OK\r\n\r\nbegin"
+        client = self.ask("shared host", "a", bearer(exp=NOW + self.net.clock.seconds() + 5))
+        self.net.advance(10)
+        self.assertEqual((client.status, client.lost), (200, None))
+        self.net.machines["a"].reload(revoked_tokens=("t1",))
+        self.net.pump()
+        self.assertTrue(client.lost)
+
+    def test_revocation_ends_a_response_that_has_only_just_begun(self) -> None:
+        self.begin()
+        self.service.response = DOWNLOAD
+        client = self.ask("shared host", "a", bearer())
+        self.net.machines["a"].reload(revoked_tokens=("t1",))
+        self.net.pump()
+        self.assertTrue(client.lost)
+
     def test_connections_end_with_their_token(self) -> None:
         self.begin()
         self.service.response = SWITCHING
@@ -402,6 +432,29 @@ class WhoConnectedTests(PrivateTestCase):
             self.assertEqual(who, {(agent, "hq", "support-7", "t1", address)})
             self.assertEqual(seen[0][1].key, EndpointKey(TenantId("acme"), "web"))
             self.assertEqual([each.seen for each in uses.values()], [[]])
+
+    def test_long_response_is_reported_while_it_lasts_and_only_once(self) -> None:
+        self.begin()
+        uses = self.observe("b")
+        self.service.response = DOWNLOAD
+        client = self.ask("shared host", "b", bearer())
+        self.net.advance(5)
+        ((event, use),) = uses.seen
+        self.assertEqual((event, use.protocol, use.transferred()), ("opened", "http", (0, 5)))
+        self.assertGreaterEqual(use.age, 1)
+        self.net.send(self.service.connections[-1], b"x" * 95)
+        self.assertEqual((len(client.body), uses.seen[1:], use.transferred()), (100, [("closed", use)], (0, 100)))
+
+    def test_long_response_has_its_true_start_in_the_record(self) -> None:
+        self.begin()
+        self.service.response, started = DOWNLOAD, NOW + self.net.clock.seconds()
+        client = self.ask("shared host", "a", bearer())
+        for state in ("open", "closed"):
+            self.net.advance(40)
+            (row,) = json.loads(self.net.api("GET", "/fleet/connections").body)["connections"]
+            self.assertEqual((row["state"], row["protocol"], row["requests"]), (state, "http", 1))
+            self.assertEqual(datetime.fromisoformat(row["started"]).timestamp(), int(started))
+            client.transport.abortConnection()
 
     def test_both_access_logs_name_the_verified_subject(self) -> None:
         self.begin()

@@ -63,13 +63,17 @@ class AuthorizedConnectionsTests(SynchronousTestCase):
         #: How far the time of day is ahead of the clock.
         self.ahead = 1e9
         self.connections = AuthorizedConnections[str](
-            self.verifier,
+            lambda name, identity: self.verifier.verify(identity.header),
             self.expired.append,
             lambda name, reason: self.revoked.append((name, reason)),
             deadlines=Deadlines(self.clock),
             time_of_day=lambda: self.ahead + self.clock.seconds(),
             on_outdated=lambda name, outdated: self.outdated.append(outdated),
         )
+
+    def use_verifier(self, verifier) -> None:
+        self.verifier = verifier
+        self.connections.check_all()
 
     def add(self, name: str, *, expires: float = float("inf"), ends: bool = True) -> Identity:
         identity = Identity(OURS, {"e"}, expires, b"Bearer " + name.encode())
@@ -80,7 +84,7 @@ class AuthorizedConnectionsTests(SynchronousTestCase):
     def test_outdated_token_may_become_valid_again(self) -> None:
         self.add("a")
         self.verifier.outdated = True
-        self.connections.use_verifier(self.verifier)
+        self.use_verifier(self.verifier)
         self.verifier.outdated = False
         self.clock.pump([RETRY_INTERVAL] * 10)
         self.assertEqual((self.outdated, self.revoked), ([True, False], []))
@@ -129,7 +133,7 @@ class AuthorizedConnectionsTests(SynchronousTestCase):
                 b"Bearer other endpoint": Identity(OURS, {"f"}),
             }
         )
-        self.connections.use_verifier(verifier)
+        self.use_verifier(verifier)
         self.assertEqual(
             self.revoked,
             [
@@ -141,7 +145,7 @@ class AuthorizedConnectionsTests(SynchronousTestCase):
         self.assertEqual(set(verifier.asked), {b"ours"})
 
     def test_connection_that_another_verifier_has_permitted_is_checked_again(self) -> None:
-        self.connections.use_verifier(Verifier({}))
+        self.use_verifier(Verifier({}))
         self.clock.advance(10)
         for name, verified in (("before", -1.0), ("after", 1.0)):
             identity = Identity(OURS, {"e"}, authorization=b"Bearer " + name.encode())
@@ -152,7 +156,7 @@ class AuthorizedConnectionsTests(SynchronousTestCase):
     def test_many_connections_are_checked_in_several_turns(self) -> None:
         for number in range(2 * MAX_CHECKS + 1):
             self.add(str(number))
-        self.connections.use_verifier(Verifier({}))
+        self.use_verifier(Verifier({}))
         self.assertEqual(len(self.revoked), MAX_CHECKS)
         self.connections.remove(str(2 * MAX_CHECKS))
         self.clock.pump([0, 0, 0])
@@ -162,7 +166,7 @@ class AuthorizedConnectionsTests(SynchronousTestCase):
         self.add("a")
         self.add("b")
         verifier = Verifier({}, missing={b"Bearer a"})
-        self.connections.use_verifier(verifier)
+        self.use_verifier(verifier)
         self.clock.advance(RETRY_INTERVAL + 0.1)
         self.assertEqual([name for name, _ in self.revoked], ["b"])
         verifier.missing.clear()
@@ -174,7 +178,7 @@ class AuthorizedConnectionsTests(SynchronousTestCase):
         for name in names:
             self.add(name)
         verifier = Verifier({}, missing={f"Bearer {name}".encode() for name in names})
-        self.connections.use_verifier(verifier)
+        self.use_verifier(verifier)
         self.clock.pump([0, 0, 0])
         self.assertEqual(len(verifier.asked), len(names))
         verifier.asked.clear()
@@ -191,7 +195,7 @@ class AuthorizedConnectionsTests(SynchronousTestCase):
 
     def test_connections_whose_token_has_expired_are_not_reported_as_revoked(self) -> None:
         self.add("token", expires=10, ends=False)
-        self.connections.use_verifier(Verifier({}, expired=True))
+        self.use_verifier(Verifier({}, expired=True))
         self.assertEqual((self.revoked, self.expired), ([], []))
 
     def test_connections_are_checked_regularly_because_an_issuer_may_withdraw_a_key(self) -> None:

@@ -22,7 +22,7 @@ from pico.net.ports import listen_tcp, make_client_endpoint
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.proxy.headers import header_rule
 from pico.node.server.tokens import AllowAll
-from pico.node.upstream.port import UpstreamPort, UpstreamPortSettings
+from pico.node.upstream.port import TunnelChecks, UpstreamPort, UpstreamPortSettings
 from pico.node.upstream.rebalancer import Rebalancer
 from pico.node.upstream.registry import Registry
 from pico.testing import MemoryNetwork, RecordingProtocol
@@ -55,6 +55,13 @@ DEFAULTS = UpstreamPortSettings(
     node_id="node-1",
     max_tunnels=3,
     max_connections=5,
+)
+
+NO_CHECKS = TunnelChecks(
+    closing_of=lambda tenant, agent, endpoint: 0,
+    check_without_rules=lambda key, agent: None,
+    on_grant=lambda tunnel: None,
+    bandwidth_of=lambda tenant: None,
 )
 
 
@@ -114,6 +121,7 @@ class PortTestCase(SynchronousTestCase):
         self.metrics = Metrics()
         port = UpstreamPort(
             self.registry,
+            checks=NO_CHECKS,
             verifier=verifier or AllowAll(),
             settings=settings,
             cache=HeaderCache(header_rule),

@@ -27,6 +27,7 @@ from pico.tunnel.errors import TunnelTimedOut
 from pico.tunnel.session import TunnelSettings
 from pico.tunnel.stream_pool import StreamPoolSettings
 from pico.wire.http1.headers import HeaderCache
+from tests.node.upstream.port import NO_CHECKS
 
 _DONE = Failure(ConnectionDone())
 
@@ -54,6 +55,7 @@ class ConnectionTests(SynchronousTestCase):
         clock, metrics = Clock(), Metrics()
         port = UpstreamPort(
             Registry(clock),
+            checks=NO_CHECKS,
             verifier=AllowAll(),
             settings=UpstreamPortSettings(ServerSettings(), TunnelSettings(), StreamPoolSettings(), max_connections=0),
             cache=HeaderCache(),

@@ -1,8 +1,8 @@
 """Records who has used the private endpoints.
 
-A TCP connection, a UDP session or an upgraded connection is one row, which is written when it opens, while it transfers
-data, and when it ends. A client's plain HTTP requests to an agent's endpoint are one row for :data:`WINDOW` seconds. A
-connection is open if its row has no end and the process that has written it still reports.
+A TCP connection, a UDP session, an upgraded connection or a long response is one row, which is written when it opens,
+while it transfers data, and when it ends. A client's other HTTP requests to an agent's endpoint are one row for
+:data:`WINDOW` seconds. A connection is open if its row has no end and the process that has written it still reports.
 
 What exceeds a limit is not lost silently: a row with the protocol :data:`DROPPED` counts it for the tenant.
 """
@@ -87,7 +87,7 @@ class ConnectionRecorder(PrivateObserver):
     def opened(self, use: PrivateUse) -> None:
         if self._has_room(use.key.tenant):
             self._open[use] = row = self._new_row(use)
-            row.reporter = self._reporter
+            row.reporter, row.requests = self._reporter, int(use.protocol == "http")
             self._put(row)
             self.on_news()
 
@@ -160,7 +160,9 @@ class ConnectionRecorder(PrivateObserver):
 
     def _new_row(self, use: PrivateUse) -> ConnectionRow:
         now, texts = self.outbox.now(), (use.agent_id, use.agent_name, use.subject, use.token_id, use.client)
-        row = ConnectionRow(secrets.token_hex(12), 0, use.key.tenant, use.protocol, now, now, use.key.endpoint)
+        row = ConnectionRow(
+            secrets.token_hex(12), 0, use.key.tenant, use.protocol, now - use.age, now, use.key.endpoint
+        )
         row.agent_id, row.agent, row.subject, row.token_id, row.client = (text[:MAX_NAME] for text in texts)
         return row
 

@@ -1,0 +1,465 @@
+"""Decides whether a client may reach an endpoint: for every entry point, and again while the connection is open.
+
+An entry point describes its client as an :class:`~pico.node.proxy.attempt.Attempt`, and gets ``None`` or a
+:class:`~pico.node.proxy.attempt.Refusal`. :meth:`Authorizer.authenticate` and :meth:`Authorizer.authorize` have all
+checks in their order. An HTTP request then passes the middleware, whose access rules may ask for a password or a login.
+
+The only ways to an agent are :class:`~pico.node.proxy.port.ProxyPort` for requests and
+:class:`~pico.node.proxy.streams.ClientStream` for everything else. Both ask the authorizer themselves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from math import inf
+from typing import Final, Protocol
+
+from twisted.logger import Logger
+
+from pico.base.names import DEFAULT_TENANT, EndpointKey, TenantId, tenant_header
+from pico.errors import RemoteProtocolError, TokenExpired, TokenRevoked
+from pico.net.deadlines import Deadlines
+from pico.net.http.exchange import Exchange, Stage
+from pico.net.http.responses import preflight_response
+from pico.node.interfaces import Identity, IVerifier
+from pico.node.proxy.attempt import (
+    HIDDEN,
+    PROTECTED_HOST,
+    AllowList,
+    Attempt,
+    Refusal,
+    RequestAttempt,
+    attempt_of,
+    refusal_for,
+)
+from pico.node.proxy.domains import HostRoute, key_of
+from pico.node.proxy.middleware import Middleware
+from pico.node.proxy.oauth import ProtectedResource
+from pico.node.proxy.responses import has_token_of_tenant
+from pico.node.proxy.tokens import OptionalTokens, check_other_site, check_permitted, identify, is_for_tenant
+from pico.node.tokens.audit import log_refusal
+from pico.node.tokens.authorized_connections import AuthorizedConnections, is_withdrawal
+from pico.wire.link_streams import Kind
+
+_log: Final = Logger(namespace="proxy")
+
+_ANONYMOUS: Final = Identity(DEFAULT_TENANT)
+_NO_TOKEN: Final = "the endpoint is private, and the client has sent no token for it"
+_NOT_LISTED: Final = "the allow list of this endpoint's port does not contain your address; send a token"
+_RULES_CHANGED: Final = "the rules of this endpoint do not permit this request any more"
+
+
+class RawConnection(Protocol):
+    """A TCP connection or UDP session of a client."""
+
+    @property
+    def attempt(self) -> Attempt: ...
+    def abort(self) -> None: ...
+
+
+class Policy:
+    """The node's settings that decide who may connect. A reload replaces them all at once.
+
+    :ivar verifier: verifies the token that every client of the proxy port needs; ``None`` if clients need no token.
+    :ivar optional: verifies the tokens that clients send although they need none; ``None`` if there is no key for that.
+    :ivar resources: the endpoints whose clients need a token from an OAuth authorization server instead.
+    :ivar stream_rule: takes an endpoint, an IP address and whether the client has a token, and returns the access rule
+        that refuses the client's TCP connection or UDP session; empty if there is none.
+    :ivar middleware: the steps that HTTP requests pass, in order.
+    :ivar required: whether ``proxy.auth`` requires tokens, as opposed to a program that has passed its own verifier.
+    :ivar ends_with_token: whether a long-lived connection ends when its token expires.
+    """
+
+    def __init__(
+        self,
+        *,
+        verifier: IVerifier | None,
+        optional: OptionalTokens | None,
+        resources: Mapping[EndpointKey, ProtectedResource],
+        stream_rule: Callable[[EndpointKey, str, bool], str],
+        middleware: Sequence[Middleware],
+        required: bool,
+        ends_with_token: bool,
+    ) -> None:
+        self.verifier = verifier
+        self.optional = optional
+        self.resources = dict(resources)
+        self.stream_rule = stream_rule
+        self.middleware = tuple(middleware)
+        self.required = required
+        self.ends_with_token = ends_with_token
+
+    def oauth_key_of(self, route: HostRoute) -> EndpointKey | None:
+        """Return the first of a route's candidate endpoints that uses OAuth."""
+        for endpoint in route.endpoints:
+            key = key_of(route.tenant, endpoint)
+            if key in self.resources:
+                return key
+        return None
+
+
+class Authorizer:
+    """Answers the question whether a client may reach an endpoint now, and writes refusals to the audit log.
+
+    ``policy`` and ``port_refusal`` have no default, so no client is admitted before both have been assigned.
+
+    :ivar port_refusal: returns the setting whose allow lists refuse a client's IP address at all public ports of an
+        endpoint; empty if one allows it, or if there is no such port.
+    """
+
+    policy: Policy
+    port_refusal: Callable[[EndpointKey, Kind, str], str]
+
+    def __init__(
+        self,
+        *,
+        private: set[EndpointKey],
+        with_rules: set[EndpointKey],
+        is_known: Callable[[EndpointKey], bool],
+        deadlines: Deadlines,
+    ) -> None:
+        """:param private: the private endpoints of all nodes; see :class:`pico.node.upstream.privacy.Privacy`.
+        :param with_rules: the endpoints whose agents have access rules.
+        :param is_known: returns whether an endpoint is served, or has only just lost its last upstream.
+        """
+        self.private = private
+        self.with_rules = with_rules
+        self._is_known = is_known
+        self._clock = deadlines.clock
+        self._reviewed = -inf
+        self._watched: AuthorizedConnections[Exchange | RawConnection] = AuthorizedConnections(
+            self._verify_watched, self._token_expired, self._close, deadlines=deadlines
+        )
+
+    # The decision
+
+    def authenticate(self, attempt: Attempt) -> Refusal | None:
+        """Find out who a client is, and so which tenant it reaches. Refuse it if its credentials do not suffice."""
+        policy, route, credentials = self.policy, attempt.route, attempt.credentials
+        request = attempt if isinstance(attempt, RequestAttempt) else None
+        attempt.oauth_key = policy.oauth_key_of(route) if request is not None and policy.resources else None
+        resource = policy.resources[attempt.oauth_key] if attempt.oauth_key is not None else None
+        try:
+            if credentials is not None and isinstance(credentials, AllowList):
+                if not credentials.allows(attempt.client):
+                    return self._logged(attempt, Refusal(403, "not allowed", credentials.advice))
+            elif request is not None and request.by_host is not route and self._has_protected_host(request):
+                return self._logged(attempt, PROTECTED_HOST)
+            elif request is not None and resource is not None:
+                self._accept(attempt, resource.identify(request.head))
+            elif policy.verifier is not None:
+                self._accept(attempt, identify(policy.verifier, route.tenant, attempt.header))
+            elif (request is None or request.head.fields.has_credentials) and not self._use_optional_token(attempt):
+                return HIDDEN
+        except RemoteProtocolError as error:
+            return self._refuse_token(attempt, error, resource)
+        attempt.is_authenticated = True
+        return None
+
+    def authorize(self, attempt: Attempt, key: EndpointKey, *, as_bytes: bool = True) -> Refusal | None:
+        """Decide whether an authenticated client may reach one of its candidate endpoints.
+
+        :param as_bytes: whether the endpoint's agent may pass on what the client sends without reading it as HTTP.
+        """
+        attempt.key = key
+        refusal = self._check_endpoint(attempt, as_bytes) if attempt.is_authenticated else HIDDEN
+        if refusal is not None:
+            self.note_refusal(attempt, refusal)
+            return refusal
+        return self._check_issuer(attempt) if self.policy.resources else None
+
+    def _check_endpoint(self, attempt: Attempt, as_bytes: bool) -> Refusal | None:
+        # The node's rules come first, because they say the same about every name and so reveal no private endpoint.
+        rule = "" if isinstance(attempt, RequestAttempt) else self._stream_rule(attempt, attempt.key)
+        if rule:
+            return Refusal(403, "access denied", "the rules of this node do not permit it", attempt.token, rule)
+        if attempt.token is not None:
+            return None
+        if self.private and attempt.key in self.private:
+            return HIDDEN
+        # Without this, the proxy port would be a way around the allow lists of the endpoint's public ports.
+        if as_bytes and not isinstance(attempt.credentials, AllowList):
+            rule = self.port_refusal(attempt.key, attempt.kind, attempt.client)
+        return Refusal(403, "access denied", _NOT_LISTED, None, rule) if rule else None
+
+    def admit(self, connection: RawConnection, endpoint: str) -> Refusal | None:
+        """Make the whole decision about a TCP or UDP client, and watch its connection until :meth:`release`."""
+        attempt = connection.attempt
+        refusal = None if attempt.is_authenticated else self.authenticate(attempt)
+        refusal = refusal or self.authorize(attempt, key_of(attempt.tenant, endpoint))
+        if refusal is None:
+            self.watch(connection)
+        return refusal
+
+    def hides(self, attempt: Attempt, key: EndpointKey) -> bool:
+        """Return whether an endpoint does not exist for a client, which may then try its next candidate."""
+        if attempt.token is not None or not self.private or key not in self.private:
+            return False
+        attempt.key = key
+        self.note_refusal(attempt, HIDDEN)
+        return True
+
+    def explain_absence(self, attempt: Attempt) -> Refusal | None:
+        """Return what to tell a client instead of "no agent serves this endpoint": that its token has expired or is
+        revoked. The result does not depend on whether the endpoint exists.
+        """
+        optional, route = self.policy.optional, attempt.route
+        if optional is None or attempt.token is not None:
+            return None
+        found = optional.verify(route.tenant, attempt.header)
+        if isinstance(found, TokenExpired | TokenRevoked):
+            return self._logged(attempt, refusal_for(found))
+        if isinstance(found, RemoteProtocolError) and has_token_of_tenant(attempt.header):
+            self._logged(attempt, refusal_for(found))  # The response sends such clients to the log.
+        named = route.tenant or TenantId(tenant_header(attempt.header).decode("utf-8", "replace"))
+        self.hides(attempt, EndpointKey(named, route.endpoints[0]))
+        return None
+
+    # The checks
+
+    def _accept(self, attempt: Attempt, identity: Identity) -> None:
+        """Let a client act as an identity.
+
+        :raises RemoteProtocolError: it does not cover the endpoint, or another endpoint that the host belongs to.
+        """
+        name, alone = attempt.route.endpoints[0], attempt.oauth_key is not None and self.policy.required
+        check_permitted(identity, name)
+        if isinstance(attempt, RequestAttempt) and (alone or identity.endpoints is not None):
+            check_other_site(identity, self.other_site(attempt, identity.tenant, name), alone=alone)
+        attempt.tenant = attempt.route.tenant or identity.tenant
+        if identity.authorization:
+            attempt.token = identity
+
+    def _use_optional_token(self, attempt: Attempt) -> bool:
+        """Accept a token that the port does not require, if it selects a tenant or opens what is closed to others. Any
+        other ``Authorization`` header belongs to the service.
+
+        :return: false if the token is meant for this endpoint of a tenant, but is not valid. The client must not reach
+            the public endpoint of the same name instead.
+        """
+        optional, owner, name = self.policy.optional, attempt.route.tenant, attempt.route.endpoints[0]
+        if optional is None or (owner and not self._needs_token(attempt)):
+            return True
+        found = optional.verify(owner, attempt.header)
+        if found is None:
+            return True
+        if isinstance(found, RemoteProtocolError):
+            misleads = not owner and is_for_tenant(found, attempt.header, name)
+            if misleads or self._needs_token(attempt):
+                self._logged(attempt, refusal_for(found))
+            return not misleads
+        if owner or found.tenant or self._needs_token(attempt):
+            try:
+                check_permitted(found, name)
+            except RemoteProtocolError as error:
+                self._logged(attempt, refusal_for(error))
+                return True
+            self._accept(attempt, found)
+        return True
+
+    def _needs_token(self, attempt: Attempt) -> bool:
+        """Return whether one of a client's candidate endpoints would refuse it without a token."""
+        for endpoint in attempt.route.endpoints:
+            attempt.key = key_of(attempt.tenant, endpoint)
+            if self._check_endpoint(attempt, True) is not None:
+                return True
+        return False
+
+    def _stream_rule(self, attempt: Attempt, key: EndpointKey) -> str:
+        """Return the rule or setting of this node that refuses a TCP or UDP client; empty if there is none."""
+        policy, has_token = self.policy, attempt.token is not None
+        # An agent of *.previews also serves names that have rules of their own.
+        for each in dict.fromkeys((key, key_of(key.tenant, attempt.route.endpoints[0]))):
+            rule = "proxy.oauth" if each in policy.resources else policy.stream_rule(each, attempt.client, has_token)
+            if rule:
+                return rule
+        return ""
+
+    def _has_protected_host(self, request: RequestAttempt) -> bool:
+        """Return whether a request's host belongs to another endpoint, which is private or has rules or OAuth."""
+        route = request.by_host
+        if not route.endpoints or route.endpoints[0] == request.route.endpoints[0]:
+            return False
+        for endpoint in route.endpoints if self.with_rules or self.policy.resources or self.private else ():
+            key = key_of(route.tenant, endpoint)
+            if key in self.with_rules or key in self.policy.resources or key in self.private:
+                return True
+        return False
+
+    def other_site(self, request: RequestAttempt, tenant: TenantId, endpoint: str) -> str:
+        """Return the name of the endpoint that a request's host belongs to, if that is served and is not ``endpoint``.
+        Otherwise return an empty string.
+        """
+        route = request.by_host
+        if not route.endpoints or route.endpoints[0] == endpoint:
+            return ""
+        is_served = any(self._is_known(key_of(route.tenant or tenant, each)) for each in route.endpoints)
+        return route.endpoints[0] if is_served else ""
+
+    def _check_issuer(self, attempt: Attempt) -> Refusal | None:
+        """Refuse a token of another tenant, or for a more specific endpoint, if it is from the wrong issuer."""
+        policy = self.policy
+        resource, needs_token = policy.resources.get(attempt.key), policy.required or attempt.key in self.private
+        if attempt.oauth_key == (attempt.key if resource is not None else None) or (
+            resource is None and not needs_token
+        ):
+            return None
+        issuer = "Pico" if resource is None else "its authorization server"
+        error = RemoteProtocolError(401, "invalid token", f"the endpoint needs a token of {issuer}")
+        return self._refuse_token(attempt, error, resource)
+
+    def has_own_token(self, attempt: Attempt) -> bool:
+        """Return whether the node has accepted one of Pico's tokens, which the service must not get."""
+        policy = self.policy
+        if policy.required:
+            return attempt.key not in policy.resources
+        return attempt.token is not None and attempt.oauth_key is None and policy.optional is not None
+
+    # Open connections
+
+    def watch(self, connection: Exchange | RawConnection, *, expires: bool = True) -> None:
+        """Track a long-lived connection until :meth:`release`, and close it as soon as it would be refused.
+
+        :param expires: whether the connection also ends when its token expires.
+        """
+        attempt = _attempt_of(connection)
+        attempt.is_watched = True
+        identity, expires = attempt.token or _ANONYMOUS, expires and self.policy.ends_with_token
+        verified = connection.started if isinstance(connection, Exchange) else inf
+        self._watched.add(connection, key_of(identity.tenant, ""), identity, expires=expires, verified=verified)
+
+    def release(self, connection: Exchange | RawConnection) -> None:
+        """Forget a connection that has ended."""
+        self._watched.remove(connection)
+
+    def identities(self) -> list[Identity]:
+        """Return the identity of each long-lived connection."""
+        return self._watched.identities()
+
+    def review(self, requests: Iterable[Exchange]) -> None:
+        """Decide again about the long-lived connections and these requests, because a token, a rule or an endpoint has
+        changed. A request that waits for its response is decided by :meth:`review_response`.
+        """
+        self._reviewed = self._clock.seconds()
+        for exchange in requests:
+            if exchange.in_transit and exchange.endpoint.endpoint and not attempt_of(exchange).is_watched:
+                refusal = self._decide_again(exchange)
+                if refusal is not None:
+                    self._close(exchange, _describe(refusal))
+        self._watched.check_all()
+
+    def review_response(self, exchange: Exchange) -> Refusal | None:
+        """Decide again about a request whose response begins, if something has changed since the request arrived."""
+        if self.hides(attempt_of(exchange), exchange.endpoint):
+            return HIDDEN
+        return self._decide_again(exchange) if exchange.started <= self._reviewed else None
+
+    def _decide_again(self, connection: Exchange | RawConnection) -> Refusal | None:
+        """Return why an open connection has to end.
+
+        :raises RemoteProtocolError: the token of a long-lived connection cannot be verified at the moment.
+        """
+        attempt = _attempt_of(connection)
+        refusal = self._check_endpoint(attempt, not isinstance(connection, Exchange))
+        depends_on_token = not isinstance(attempt.credentials, AllowList)
+        if isinstance(connection, Exchange):
+            if refusal is None and any(step.refuses(connection, attempt.route) for step in self.policy.middleware):
+                refusal = Refusal(403, "access denied", _RULES_CHANGED, attempt.token, "changed rules")
+            # At a public endpoint, a request that has been forwarded completely gets its response.
+            is_sending = connection.uploading or connection.stage is Stage.PENDING
+            depends_on_token = is_sending or attempt.is_watched or attempt.key in self.private
+        try:
+            if refusal is None and depends_on_token:
+                self._verify_again(attempt)
+        except RemoteProtocolError as error:
+            if error.code == 503 and attempt.is_watched:
+                raise
+            refusal = refusal_for(error) if is_withdrawal(error) else None
+        if refusal is not None:
+            self.note_refusal(attempt, refusal)
+        return refusal
+
+    def _verify_again(self, attempt: Attempt) -> None:
+        """Check that an admitted client still has a token that the current settings accept, or needs none."""
+        policy, route, token = self.policy, attempt.route, attempt.token
+        # A long-lived connection cannot rely on a token that was passed over, because its expiry is not watched.
+        header = (token or _ANONYMOUS).header if token is not None or attempt.is_watched else attempt.header
+        resource = policy.resources.get(attempt.key) or policy.resources.get(attempt.oauth_key or attempt.key)
+        if resource is not None:
+            found = resource.verifier.verify(header)
+        elif policy.verifier is not None:
+            found = identify(policy.verifier, route.tenant, header)
+        elif policy.optional is not None and token is not None:
+            found = identify(policy.optional.verifier, route.tenant, header)
+        else:
+            return
+        check_permitted(found, route.endpoints[0])
+        if (route.tenant or found.tenant) != attempt.tenant:
+            raise RemoteProtocolError(401, "unknown tenant", "the token is for another tenant now", found)
+
+    def _verify_watched(self, connection: Exchange | RawConnection, identity: Identity) -> Identity:
+        refusal = self._decide_again(connection)
+        if refusal is not None:
+            raise RemoteProtocolError(refusal.status, _describe(refusal))
+        return identity
+
+    def _token_expired(self, connection: Exchange | RawConnection) -> None:
+        attempt = _attempt_of(connection)
+        self.note_refusal(attempt, Refusal(401, "expired token", "its connection is closed", attempt.token))
+        self._close(connection, "its token has expired")
+
+    def _close(self, connection: Exchange | RawConnection, reason: str) -> None:
+        attempt = _attempt_of(connection)
+        _log.info(
+            "{endpoint}: connection of {client} closed: {reason}",
+            endpoint=attempt.key.name,
+            client=attempt.client,
+            reason=reason,
+        )
+        if isinstance(connection, Exchange):
+            connection.server.abort()
+        else:
+            connection.abort()
+
+    # The audit log
+
+    def note_refusal(self, attempt: Attempt, refusal: Refusal) -> None:
+        """Write a refusal to the audit log if its endpoint is private."""
+        if attempt.key in self.private and not attempt.is_logged:
+            attempt.is_logged = True
+            reason, detail = refusal.reason, f"by {refusal.rule}" if refusal.rule else refusal.detail
+            if refusal is HIDDEN:
+                reason, detail = "token required", _NO_TOKEN
+            log_refusal(attempt.port, attempt.client, reason, detail, endpoint=attempt.key.name, sender=attempt.token)
+
+    def _logged(self, attempt: Attempt, refusal: Refusal) -> Refusal:
+        """Write the refusal of a client's credentials or address to the audit log, whatever its endpoint is."""
+        if not attempt.is_logged:
+            attempt.is_logged = True
+            key = key_of(attempt.tenant, attempt.route.endpoints[0])
+            name = key.endpoint if refusal.sender is not None else key.name
+            log_refusal(
+                attempt.port, attempt.client, refusal.reason, refusal.detail, endpoint=name, sender=refusal.sender
+            )
+        return refusal
+
+    def _refuse_token(
+        self, attempt: Attempt, error: RemoteProtocolError, resource: ProtectedResource | None
+    ) -> Refusal:
+        refusal = refusal_for(error)
+        if isinstance(attempt, RequestAttempt):
+            refusal.challenge = resource.challenge(attempt.head) if resource is not None else b""
+            # A preflight request never has a token, and the node answers it.
+            attempt.is_logged = attempt.is_logged or preflight_response(attempt.head) is not None
+        return self._logged(attempt, refusal)
+
+
+def _describe(refusal: Refusal) -> str:
+    """Say why an open connection is closed."""
+    return (
+        "the access rules refuse it now" if refusal is HIDDEN or refusal.rule else f"{refusal.reason}: {refusal.detail}"
+    )
+
+
+def _attempt_of(connection: Exchange | RawConnection) -> Attempt:
+    return attempt_of(connection) if isinstance(connection, Exchange) else connection.attempt
