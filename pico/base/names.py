@@ -153,6 +153,10 @@ def is_tenant(text: str) -> bool:
     return text.isprintable() and "/" not in text and len(text.encode()) <= MAX_NAME
 
 
+#: The header in which a command tells the admin port which account runs it, percent-encoded.
+ACCOUNT_HEADER = "x-pico-account"
+
+
 def tenant_header(header: Callable[[bytes], bytes]) -> bytes:
     """Return the unverified tenant name in a request's headers, or an empty value.
 

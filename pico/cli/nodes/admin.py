@@ -14,6 +14,8 @@ import attrs
 import click
 
 from pico.agent.connect.settings import read_profiles, read_secret
+from pico.base.account import account_name
+from pico.base.names import ACCOUNT_HEADER
 from pico.cli.command import Command, Decorated, option, output_flag, print_result
 from pico.cli.options import SettingsCommand, TreeOption, options_of, settings_in, warn
 from pico.config.addresses import complete_url
@@ -197,6 +199,8 @@ def fetch(url: AdminURL, path: str, timeout: float, method: str = "GET", content
         headers = {"Accept": "application/json", "Connection": "close"}
         if url.token:
             headers["Authorization"] = f"Bearer {url.token}"
+        if method != "GET":
+            headers[ACCOUNT_HEADER] = quote(account_name())
         if content is not None:
             headers["Content-Type"] = "application/json"
         connection.request(method, url.path + path, None if content is None else json.dumps(content), headers)

@@ -14,13 +14,14 @@ import time
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
+from urllib.parse import unquote
 
 import attrs
 from twisted.internet.interfaces import IReactorTime
 from twisted.web import http
 
 from pico.base.metrics import Metrics
-from pico.base.names import DEFAULT_TENANT, NodeId, TenantId
+from pico.base.names import ACCOUNT_HEADER, DEFAULT_TENANT, NodeId, TenantId
 from pico.config.text import format_time
 from pico.errors import ConfigError, PicoError, RemoteProtocolError
 from pico.net.http.responses import Response
@@ -135,7 +136,8 @@ class AdminAccess:
             log_refusal("admin", request.peer, error.reason, error.detail, sender=error.sender or identity)
             return error_page(error.code, error.reason, error.detail)
         path = route.decode("latin-1")[:MAX_SHOWN]
-        log_command(f"{request.method} {path}", request.peer, identity, request.arguments.get(ARGUMENT, "")[:MAX_SHOWN])
+        node, account = request.arguments.get(ARGUMENT, ""), request.header(ACCOUNT_HEADER) if request.own else ""
+        log_command(f"{request.method} {path}", request.peer, identity, node[:MAX_SHOWN], unquote(account)[:MAX_SHOWN])
         return request
 
     def _check_origin(self, request: PageRequest, identity: Identity) -> None:

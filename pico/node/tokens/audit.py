@@ -105,19 +105,22 @@ def log_refusal(
     )
 
 
-def log_command(command: str, client: str, identity: Identity, node: str = "") -> None:
+def log_command(command: str, client: str, identity: Identity, node: str = "", account: str = "") -> None:
     """Log a request to the admin port that may change the node's state.
 
     :param command: the method and path of the request.
     :param node: the ID of the node that the request is for; empty for this node.
+    :param account: the account on this machine that the client says it runs as.
     """
     _log.info(
-        "{command}{log_node} requested by {client}{log_sender}",
+        "{command}{log_node} requested by {client}{log_account}{log_sender}",
         event="command",
         port="admin",
         command=command,
         client=client,
         node=node or None,
+        account=account or None,
+        log_account=f" as {word(account)}" if account else "",
         log_node=f" for node {word(node)}" if node else "",
         log_always=True,
         **_sender(identity),

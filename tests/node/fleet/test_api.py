@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from urllib.parse import quote
 
+from pico.base.account import account_name
 from pico.config.auth import ClientAuth
 from pico.config.fleet import FleetSettings
 from pico.config.proxy import Proxy
@@ -46,6 +47,13 @@ class CallerTests(FleetTestCase):
         ]:
             response = fleet.api("POST", INVITATIONS, ALL, token=token)
             self.assertEqual((response.status, json_of(response).get("key_file")), (status, None), token)
+
+    def test_command_on_the_machine_of_the_node_is_recorded_with_its_account(self):
+        fleet = self.make_fleet(admin=Admin(allow_control_from=("0.0.0.0/0",)))
+        key = read_or_create(key_file(fleet.directory / "a" / OPERATOR_KEY))
+        fleet.api("POST", INVITATIONS, ALL, token=operator_token(key, ADMIN, NOW + fleet.clock.seconds()))
+        subjects = [each["subject"] for each in self.log.events if each.get("event") == "command"]
+        self.assertEqual(subjects, [account_name()])
 
     def test_only_operators_learn_the_address_of_a_database_that_fails(self):
         fleet = self.make_fleet()

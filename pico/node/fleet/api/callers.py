@@ -13,6 +13,7 @@ from typing import Final
 
 import attrs
 
+from pico.base.account import account_name
 from pico.base.names import DEFAULT_TENANT, TENANT_RULE, authorization_of, is_tenant
 from pico.config.addresses import is_local
 from pico.errors import RemoteProtocolError
@@ -27,8 +28,7 @@ from pico.node.tokens.verify import Policy, verify_token
 #: The file in ``state_dir`` with which ``pico fleet`` signs its tokens on the node's machine.
 OPERATOR_KEY: Final = "fleet/operator.key"
 
-#: The subject of such tokens, and the seconds for which they are valid.
-_SUBJECT: Final = "state_dir"
+#: The seconds for which such tokens are valid.
 _VALID: Final = 60
 
 #: The maximum number of characters of a subject that agents and events get.
@@ -93,9 +93,9 @@ class APICaller:
 
 def operator_token(key: str, port: int, now: float) -> str:
     """Sign a token with the operator's key. It is only valid for a moment and for one port, so that another program
-    that listens on this machine gains nothing by receiving it.
+    that listens on this machine gains nothing by receiving it. Its subject is the account that runs this process.
     """
-    return sign_token({"sub": _SUBJECT, "aud": f"admin:{port}", "exp": int(now) + _VALID}, key)
+    return sign_token({"sub": account_name(), "aud": f"admin:{port}", "exp": int(now) + _VALID}, key)
 
 
 class Callers:
@@ -139,8 +139,9 @@ class Callers:
             return request.header(name.decode()).encode("latin-1", "replace")
 
         authorization = authorization_of(header)
-        if self._is_operator(authorization):
-            return Identity(DEFAULT_TENANT, authorization=authorization, subject=_SUBJECT), self.fleet
+        account = self._operator_in(authorization)
+        if account is not None:
+            return Identity(DEFAULT_TENANT, authorization=authorization, subject=account), self.fleet
         granted: dict[str, Identity] = {}
         for name, verifier in self.fleet.items():
             try:
@@ -154,15 +155,14 @@ class Callers:
             raise RemoteProtocolError(401, "missing authorization", _NEEDS.format(right=right))
         return identity, granted
 
-    def _is_operator(self, authorization: bytes) -> bool:
+    def _operator_in(self, authorization: bytes) -> str | None:
+        """Return the subject of a token that the operator's key has signed, or ``None`` for any other token."""
         try:
             key = self._key.read() if self._key is not None and authorization else None
-            if key is not None:
-                token, policy = authorization.removeprefix(b"Bearer "), Policy(audience=f"admin:{self.port}")
-                verify_token(token, [secret_key(key)], policy, self._time_of_day())
+            token, policy = authorization.removeprefix(b"Bearer "), Policy(audience=f"admin:{self.port}")
+            return None if key is None else verify_token(token, [secret_key(key)], policy, self._time_of_day()).subject
         except (OSError, RemoteProtocolError):
-            return False
-        return key is not None
+            return None
 
     def _offer_key(self, request: PageRequest) -> str:
         """Return the path of the operator's key if the client is on this machine, and make sure that the key exists."""
