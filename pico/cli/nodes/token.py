@@ -9,11 +9,12 @@ import secrets
 import shlex
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import attrs
 import click
 from click.core import ParameterSource
 
@@ -159,13 +160,14 @@ def issue(
         "exp": now + int(expires) if expires else None,
         "pico": {name: value for name, value in grant.items() if value},
     }
-    path = path or _default_key("token.key")
+    is_chosen, path = bool(path), path or _default_key("token.key")
     text = _read(path)
     claims = {name: value for name, value in claims.items() if value}
     try:
         signed = sign_token(claims, text, kid)
     except ValueError as error:
         raise PicoError(f"{path}: {error}") from None
+    _check_accepted(path, rights or ("serve", "connect"), must_be=not is_chosen)
     print_result(output, signed, {"token": signed, "claims": claims})
     if not tenant and click.get_current_context().get_parameter_source("tenant") is ParameterSource.COMMANDLINE:
         warn(["--tenant is empty, so the token is not limited to a tenant"])
@@ -180,6 +182,25 @@ def issue(
         if subject:
             words = ["pico", "token", "revoke", subject, *(["--tenant", tenant] if tenant else [])]
             click.echo(f"To take it back:\n  {printable(shlex.join(words))}", err=True)
+
+
+def _check_accepted(path: str, rights: Collection[str], *, must_be: bool) -> Collection[str]:
+    """Warn if a node's own key no longer signs tokens with some of these rights, and return those rights.
+
+    :param must_be: whether it is an error if that concerns all the rights.
+    """
+    from pico.node.server.tokens import read_refused_rights
+
+    refused = {right: setting for right, setting in read_refused_rights(Path(path)).items() if right in rights}
+    if refused:
+        problem = (
+            f"the node does not accept {path} for the rights {', '.join(refused)}, because it has other keys in "
+            f"{' and '.join(sorted(set(refused.values())))}; name one of those keys with --key"
+        )
+        if must_be and refused.keys() == set(rights):
+            raise PicoError(printable(problem))
+        warn([printable(problem)])
+    return refused
 
 
 def _local_config() -> ServerConfig:
@@ -255,6 +276,8 @@ def inspect(text: str, path: str, endpoint: str, right: str | None, audience: st
         raise PicoError(f"{path}: {error}") from None
     except RemoteProtocolError as error:
         raise PicoError(f"{error.reason}: {error.detail}") from None
+    refused = _check_accepted(path, [each.value for each in found.rights if right in (None, each.value)], must_be=True)
+    found = attrs.evolve(found, rights=frozenset(each for each in found.rights if each.value not in refused))
     if output == "text":
         click.echo(_describe(found))
     if right is not None and right not in {each.value for each in found.rights}:

@@ -16,7 +16,7 @@ from pico.node.proxy.headers import TrustedProxies
 from pico.node.server.base import Node, Part, stream_pool_settings
 from pico.node.server.cluster import Cluster
 from pico.node.server.listener import make_listener
-from pico.node.server.tokens import PortVerifiers
+from pico.node.server.tokens import PortVerifiers, note_refused_rights
 from pico.node.upstream.admission import TunnelLimits
 from pico.node.upstream.known_endpoints import KnownEndpoints
 from pico.node.upstream.port import TunnelChecks, UpstreamPort, UpstreamPortSettings
@@ -52,6 +52,7 @@ class Agents(Part):
     ) -> None:
         config = node.config
         self._cluster = cluster
+        self._started_with = config
         self._shares_database = bool(config.database.url)
         self._id = node.id
         self._view = node.view
@@ -97,6 +98,7 @@ class Agents(Part):
         self.port.traffic.remote_opened(remote)
 
     def open(self) -> None:
+        note_refused_rights(self._started_with)
         self.protection.start()
         self.listener.open()
         self.undrain()
@@ -114,6 +116,7 @@ class Agents(Part):
 
         def commit() -> None:
             use_certificates()
+            note_refused_rights(config)
             self.port.configure(settings)
             self.port.client_of = trusted.client_of
             self.bandwidths.configure(_rates(config))

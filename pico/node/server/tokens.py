@@ -11,12 +11,15 @@ token, so it is not logged.
 from __future__ import annotations
 
 import hmac
+import json
 import secrets
 from collections.abc import Callable, Mapping, MutableMapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import attrs
+import msgspec
 from msgspec.structs import replace
 from twisted.internet.interfaces import IReactorTCP, IReactorTime
 from twisted.logger import Logger
@@ -46,6 +49,7 @@ _log = Logger(namespace="server")
 
 #: The names of files in ``state_dir``.
 TOKEN_KEY = "token.key"
+REFUSED_RIGHTS = "token-key-refused.json"
 AGENT_COMMAND = "agent-command"
 SSH_HOST_KEY = "ssh-host-key"
 
@@ -73,6 +77,11 @@ def with_own_keys(config: ServerConfig, in_use: Sequence[str] = (), *, keep: boo
     stored: str | None = None
     try:
         stored = file.read() if keys or in_use else file.load()
+        if stored and "-----BEGIN " in stored:
+            raise ConfigError(
+                f"state_dir: {file.path} is a key from 'pico token keys', but a node with a domain keeps its own "
+                "secret there; move it to another folder, and to use it, set upstream.auth.ecdsa_public_key_file"
+            )
         known = keys or tuple(filter(None, (stored, *in_use)))
         if not known and stored is not None:
             # With another key, agents would be refused for good.
@@ -127,6 +136,35 @@ def write_agent_command(config: ServerConfig, now: float) -> str:
     except OSError:
         return ""  # there was a warning
     return str(path)
+
+
+def note_refused_rights(config: ServerConfig) -> None:
+    """Write down for which rights the node no longer accepts its own key, each with the setting that has other keys.
+
+    ``pico token`` reads this, because it finds the key in ``state_dir`` without knowing the node's configuration.
+    """
+    directory = Path(config.state_dir)
+    clients = "proxy" if config.proxy.auth.can_verify else "upstream"
+    ports = {"serve": "upstream", "ports": "upstream", "connect": clients}
+    ports |= dict.fromkeys(("status", "operate", *FLEET_RIGHTS), "admin")
+    with suppress(OSError):
+        key = _decode_key((directory / TOKEN_KEY).read_bytes()) if config.state_dir else ""
+        refused = {}
+        for right, port in ports.items() if key and "-----BEGIN " not in key else ():
+            auth: Auth = getattr(config, port).auth
+            if auth.can_verify and not auth.own_keys and bare(auth.hmac_secret_key).strip() != key:
+                refused[right] = f"{port}.auth"
+        if key and refused != read_refused_rights(directory / TOKEN_KEY):
+            write_private(directory / REFUSED_RIGHTS, json.dumps(refused).encode())
+
+
+def read_refused_rights(key_file: Path) -> dict[str, str]:
+    """Return what :func:`note_refused_rights` has written about a key; nothing if it is not a node's own key."""
+    try:
+        text = key_file.with_name(REFUSED_RIGHTS).read_bytes() if key_file.name == TOKEN_KEY else b"{}"
+        return msgspec.json.decode(text, type=dict[str, str])
+    except (OSError, ValueError, msgspec.MsgspecError):
+        return {}
 
 
 def _derived_keys(config: ServerConfig) -> tuple[str, ...]:

@@ -12,13 +12,15 @@ from pico.agent.assembly import make_agent
 from pico.agent.events import AgentConnected, AgentRefused
 from pico.agent.options import Observers, Runtime
 from pico.config.agent import AgentConfig, Connect, ListenerConfig
-from pico.config.auth import TunnelAuth
+from pico.config.auth import ClientAuth, TunnelAuth
 from pico.config.cluster import Cluster
 from pico.config.proxy import Pages, Proxy
 from pico.config.sections import TLS
 from pico.config.server import ServerConfig, Upstream
 from pico.errors import ConfigError
 from pico.node.server.node import make_server
+from pico.node.server.tokens import with_own_keys
+from tests.cli.invoking import Outcome, invoke
 from tests.log_events import keep_log_events
 from tests.net.tls import Authority
 from tests.node.server.support import UPGRADE, Client, Network, Service
@@ -264,6 +266,37 @@ class KeyTests(PublicNodeTestCase):
         self.serve("app", port=8001)
         self.serve("other", token="", port=8001)
         self.assertEqual(self.net.status("/status/upstream/endpoints"), {"app": 1})
+
+    def token(self, *arguments: str) -> Outcome:
+        return invoke("token", *arguments, environment={"PICO_STATE_DIR": str(self.state)})
+
+    def test_commands_know_for_which_rights_the_node_no_longer_accepts_its_own_key(self) -> None:
+        self.start()
+        issue = ("issue", "--endpoint=e", "--right=connect")
+        token, both = self.token(*issue).stdout.strip(), self.token(*issue[:2]).stdout.strip()
+        key = (self.state / "token.key").read_text()
+        for secret, status in ((SECRET, 1), (key.strip(), 0), (SECRET, 1), ("", 0), (SECRET, 1)):
+            auth = ClientAuth(hmac_secret_key=secret, required=False)
+            self.node.reloader.apply(replace(self.config, proxy=replace(self.config.proxy, auth=auth)))
+            issued, inspected = self.token(*issue), self.token("inspect", token)
+            self.assertEqual((issued.status, bool(issued.stdout), inspected.status), (status, not status, status))
+            self.assertEqual(("in proxy.auth;" in issued.stderr, "\nvalid " in inspected.stdout), (status, not status))
+        for arguments in (issue[:2], (*issue, f"--key={self.state / 'token.key'}"), ("inspect", both)):
+            result = self.token(*arguments)
+            self.assertEqual((result.status, "for the rights connect," in result.stderr), (0, True))
+        self.assertIn("; rights: serve;", result.stdout)
+        self.assertEqual(self.token("inspect", both, "--right=connect").status, 1)
+        self.assertEqual(self.token("issue", "--endpoint=e", "--right=serve").stderr, "")
+
+    def test_private_key_in_the_place_of_the_nodes_secret_is_named_and_kept(self) -> None:
+        self.state = Path(self.mktemp())
+        self.state.mkdir()
+        self.token("keys", str(self.state / "token"))
+        private = (self.state / "token.key").read_text()
+        for secrets in ((), (SECRET,)):
+            config = ServerConfig(domain="example.com", state_dir=str(self.state), cluster=Cluster(secret_keys=secrets))
+            self.assertIn("move it to another folder", str(self.assertRaises(ConfigError, with_own_keys, config)))
+        self.assertEqual((self.state / "token.key").read_text(), private)
 
     def test_configured_key_is_used_instead(self) -> None:
         self.start(ServerConfig(upstream=Upstream(auth=TunnelAuth(hmac_secret_key=SECRET))))
