@@ -89,6 +89,7 @@ def check(which: Sequence[str], production: bool, output: str, **values: object)
       pico config check --production etc/pico.yaml
     """
     from pico.config.exposure import open_client_ports, open_ports, with_addresses
+    from pico.node.server.conflicts import find_conflicts
     from pico.node.server.node import with_ssh
     from pico.tools.doctor.machine import check_unit
     from pico.tools.doctor.ports import certificate_warnings, check_domains
@@ -102,6 +103,7 @@ def check(which: Sequence[str], production: bool, output: str, **values: object)
     if isinstance(loaded.config, ServerConfig):
         warn(f"{finding.text}; {finding.advice}" for finding in check_domains(loaded.config))
         warn(f"{each.subject}: {each.text}; {each.advice}" for each in certificate_warnings(loaded.config))
+        warn(find_conflicts(loaded.config))
         warn(_problems_of_keys(loaded.config.ssh.authorized_keys))
     warn(f"{each.subject}: {each.text}; {each.advice}" for each in check_unit(program, sources.path, loaded))
     if (

@@ -25,6 +25,7 @@ from twisted.internet.address import IPv4Address
 from twisted.names import dns
 
 from pico.config.addresses import Address, parse_address
+from pico.config.exposure import login_host
 from pico.config.server import ServerConfig
 from pico.errors import PicoError
 from pico.net.addresses import advertised
@@ -393,8 +394,8 @@ def check_domains(config: ServerConfig) -> Iterator[Finding]:
     for path in config.proxy.tls.cert:
         names.update(host.lower() for host in hosts_of(load_pem_x509_certificates(Path(path).read_bytes())[0]))
     domains = [*config.proxy.domains, *(each for tenant in config.tenants for each in tenant.domains)]
-    for host in dict.fromkeys(domain.partition("=")[0].lower() for domain in domains):
-        if names and host != "*" and host not in names and f"*.{host.partition('.')[2]}" not in names:
+    for host in dict.fromkeys(domain.partition("=")[0].lower() for domain in (*domains, login_host(config))):
+        if names and host not in ("*", "") and host not in names and f"*.{host.partition('.')[2]}" not in names:
             yield warn("proxy.tls.cert", f"no certificate is for {host}", "add one to proxy.tls.cert")
 
 

@@ -85,6 +85,44 @@ class CheckTests(SynchronousTestCase):
         file = self._file("access:\n" + "".join(f'  "{name}": [{{allow: everyone}}]\n' for name in names))
         self.assertEqual(invoke("check", file).stderr, "")
 
+    def test_settings_that_cannot_work_together_are_warnings(self) -> None:
+        key = f"hmac_secret_key: {'k' * 32}"
+        login = "login: {issuer: 'https://id.example.net', client_id: p, url: 'https://in.example.com'}\n"
+        oauth = (
+            "oauth: [{endpoint_id: e, resource: 'https://%s', issuer: 'https://i', jwks: {endpoint: 'https://i'}%s}]"
+        )
+        plain, acme = oauth % ("e.example.com", ""), f"upstream: {{auth: {{{key}}}}}\ntenants: [{{id: acme, %s}}]\n"
+        by_login, hook = (
+            "access: {e: [{login: ['*@example.com']}]}",
+            "access: {'*': [{webhook: github, secret: s3cret}]}",
+        )
+        for text, warning in (
+            (login + "proxy: {domains: [in.example.com=site]}", "visitors log in at in.example.com, so no endpoint"),
+            (login + f"proxy: {{{oauth % ('in.example.com/mcp', '')}}}", "visitors log in at in.example.com"),
+            (login + "proxy: {domains: ['*.example.com']}", ""),
+            (
+                f"proxy: {{tcp_ports: {{2222: e}}, {plain}}}",
+                "tcp_ports: port 2222 refuses every client, because proxy.oauth",
+            ),
+            (
+                "proxy: {udp_ports: {5353: e}}\n" + hook,
+                "udp_ports: port 5353 refuses every client, because the rule in",
+            ),
+            ("proxy: {udp_ports: {5353: e}}\naccess: {e: [{allow: 10.0.0.0/8}]}", ""),
+            (login + f"proxy: {{auth: {{{key}}}}}\n" + by_login, "proxy.auth refuses browsers and webhooks"),
+            (login + f"proxy: {{auth: {{{key}, required: false}}}}\n" + by_login, ""),
+            (f"proxy: {{{plain}}}\n" + hook, "proxy.oauth refuses browsers and webhooks"),
+            (f"proxy: {{{plain}}}\n" + hook.replace("{'*'", "{e: [{allow: everyone}], '*'"), ""),
+            (acme % "" + f"proxy: {{{oauth % ('e.example.com', ', tenant_id: acme')}}}", "no host leads to acme/e"),
+            (login + acme % by_login, "no host leads browsers and webhooks to 'acme'"),
+            (login + acme % f"domains: ['*.acme.com'], {by_login}", ""),
+        ):
+            result = invoke("check", "server", self._file(text), f"--state-dir={self.mktemp()}")
+            found = [line for line in result.stderr.splitlines() if "can be read" not in line]
+            self.assertEqual(
+                (result.status, [warning in line for line in found]), (0, [True] * bool(warning)), (text, found)
+            )
+
     def test_ssh_keys_that_cannot_log_in_are_warnings(self) -> None:
         keys = self._file("# keys\nssh-ed25519 AAAA ada\n")
         result = invoke("check", "server", f"--ssh.authorized-keys={keys}")

@@ -1,0 +1,44 @@
+"""Finds the settings of a node that are valid alone, but cannot work together."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from urllib.parse import urlsplit
+
+from pico.access.auth_methods import LoginAuth, WebhookAuth
+from pico.base.names import EndpointKey, TenantId
+from pico.config.exposure import login_host
+from pico.config.server import ServerConfig
+from pico.node.proxy.access import find_rules, make_tables
+
+
+def find_conflicts(config: ServerConfig) -> Iterator[str]:
+    """Yield a warning for each endpoint or port that its clients cannot use. The configuration must be valid."""
+    proxy, tables, login = config.proxy, make_tables(config), login_host(config)
+    oauth = {EndpointKey(TenantId(each.tenant_id), each.endpoint_id): each for each in proxy.oauth}
+    with_hosts = {"", *(tenant.id for tenant in config.tenants if tenant.domains)}
+    domains = [*proxy.domains, *(each for tenant in config.tenants for each in tenant.domains)]
+    hosts = {*(each.partition("=")[0] for each in domains), *(urlsplit(each.resource).hostname for each in proxy.oauth)}
+    if login and login in hosts:
+        yield f"login.url: visitors log in at {login}, so no endpoint can have that host; set login.url to another one"
+    for protocol, port in proxy.client_ports:
+        key = EndpointKey(TenantId(port.tenant_id), port.endpoint_id)
+        needs = [f"the rule in {each.needs_http.origin}" for each in find_rules(tables, key) if each.needs_http]
+        if key.endpoint and (needs or key in oauth):
+            yield (
+                f"proxy.{protocol.lower()}_ports: port {port.port} refuses every client, because "
+                f"{needs[0] if needs else 'proxy.oauth'} needs HTTP; give {key.name} only rules about addresses"
+            )
+    for key in oauth:
+        if key.tenant not in with_hosts:
+            yield f"proxy.oauth: no host leads to {key.name}, so its tokens open nothing; give its tenant domains"
+    for tenant, sections in tables.items():
+        for _, rules in sections:
+            with_oauth = any(rules in find_rules(tables, key) for key in oauth)
+            for rule in (each for each in rules.rules if each.asks_for((LoginAuth, WebhookAuth))):
+                if proxy.auth.for_everyone or with_oauth:
+                    cause = "proxy.oauth" if with_oauth else "proxy.auth"
+                    advice = "remove one of them" if with_oauth else "set proxy.auth.required to false"
+                    yield f"{rule.origin}: {cause} refuses browsers and webhooks before this rule is checked; {advice}"
+                elif tenant and tenant not in with_hosts:
+                    yield f"{rule.origin}: no host leads browsers and webhooks to {tenant!r}; give that tenant domains"
