@@ -20,8 +20,9 @@ NAMES = ("north", "south", "east")
 ENDPOINTS = ("web", "api", "billing")
 ROUNDS, STEPS = 4, 25
 
-#: With 12 and 68, a second restore has an agent that the first restore has lost.
-SEEDS = (0, 1, 12, 68)
+#: With 12 and 68, a second restore has an agent that the first restore has lost. With 18, a restore is accepted
+#: while removals are on their way.
+SEEDS = (0, 12, 18, 68)
 
 
 class Story:

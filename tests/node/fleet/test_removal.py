@@ -191,6 +191,19 @@ class RestoreTests(FleetTestCase):
         self.assert_refused(fleet.renew(former), 410, "agent removed")
         self.assertEqual((fleet.tunnel(token).status, fleet.renew(untouched).status), (401, 200))
 
+    def test_removal_is_recorded_again_if_the_node_that_accepts_a_restore_has_not_heard_of_it(self):
+        fleet, backup = self.fleet, self.fleet.back_up()
+        fleet.set_link(works=False)
+        fleet.store.set_link("b", works=False)
+        fleet.api("DELETE", "/fleet/agents/kept")
+        fleet.advance(2 * CHECK_INTERVAL)
+        fleet.restore(backup)
+        fleet.store.set_link("b", works=True)
+        self.assertEqual(json_of(fleet.api("POST", "/fleet/database/accept", node="b"))["removed_agents"], [])
+        fleet.advance(3 * CHECK_INTERVAL)
+        self.assertEqual(fleet.names(), ["late"])
+        self.assert_refused(fleet.renew(self.kept, node="b"), 410, "agent removed")
+
     def test_node_that_has_not_heard_of_a_change_notices_that_the_copy_command_has_undone_it(self):
         invitation, backup = self.fleet.invite("unheard"), self.fleet.back_up()
         self.fleet.set_link(works=False)

@@ -130,6 +130,8 @@ class Removals:
     def learn(self, agents: Sequence[AgentRecord], restores: Sequence[tuple[int, float]]) -> None:
         """Add the facts for the result of :func:`changes_since`."""
         found = {_ALL_AGENTS: Period(restores[0][0], int(restores[0][1]) + LIFETIME)} if restores else {}
+        if restores:  # The transaction that has accepted the restore may have lacked facts that are known here.
+            self._unrecorded.update(dict.fromkeys(self.all()))
         count = sum(1 for _ in self._facts.items(_KINDS)) if agents else 0
         for agent in agents:
             key, period = fact_of(agent)
