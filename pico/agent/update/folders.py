@@ -53,7 +53,7 @@ def matches(path: Path, signed: ReleaseFile) -> bool:
 def version_in(folder: Path) -> str:
     """Return the version that the program in a folder will report; empty if that cannot be told without running it."""
     sources = (path.read_text("utf-8", "replace") for path in folder.glob(f"pico/*/{PACKAGES}/pico/__init__.py"))
-    found = re.search(r'^__version__\b.*"([^"]+)"', next(sources, ""), re.MULTILINE)
+    found = re.search(r'^__version__ = "(.+)"$', next(sources, ""), re.MULTILINE)
     return found[1] if found else ""
 
 

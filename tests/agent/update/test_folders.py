@@ -9,7 +9,9 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.update.folders import unpack
+import pico
+from pico.agent.update.folders import unpack, version_in
+from pico.base.standalone import PACKAGES
 from pico.wire.releases import BadRelease
 from tests.agent.update.support import tar
 
@@ -31,6 +33,12 @@ class UnpackTests(SynchronousTestCase):
         self.assertEqual((program.read_bytes(), program.stat().st_mode & 0o7722), (b"program", 0o700))
         self.assertEqual(sorted(self.folder.iterdir()), [program.parent, self.folder / "signers.txt"])
         self.assertEqual((self.folder / "signers.txt").read_text(), "a\nb")
+
+    def test_version_of_a_program_is_read_from_its_source(self):
+        self.assertEqual(version_in(self.folder), "")
+        self.archive.write_bytes(tar({f"pico/runtime/{PACKAGES}/pico/__init__.py": Path(pico.__file__).read_bytes()}))
+        unpack(self.archive, self.folder, is_zip=False)
+        self.assertEqual(version_in(self.folder), pico.__version__)
 
     def test_folder_is_renamed_once_another_program_has_closed_its_files(self):
         self.archive.write_bytes(tar({"pico/python": b"program"}))
