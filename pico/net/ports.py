@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from errno import EACCES, EADDRINUSE
 from functools import partial
 from typing import Generic, TypeVar, cast
+from weakref import WeakValueDictionary
 
 import attrs
 from twisted.internet import tcp
@@ -51,7 +52,7 @@ from pico.net.handshakes import HandshakeQueue, has_given_up, server_name_of
 from pico.net.kept_ports import KeptPorts, Port, allow_overlap
 from pico.net.transport import DirectClient, DirectServer, SocketName, address_of, keep_alive
 from pico.net.udp_port import DatagramPort
-from pico.net.waiters import SingleProtocolFactory
+from pico.net.waiters import SingleProtocolFactory, Waiters
 
 IPAddress = IPv4Address | IPv6Address
 
@@ -69,6 +70,8 @@ def is_address(host: str) -> bool:
 def look_up(resolver: IHostnameResolver, name: str, port: int = 0, transport: str = "TCP") -> Deferred[list[IPAddress]]:
     """Look up a name.
 
+    Calls share a lookup that is in progress, so a slow name occupies only one of the resolver's threads.
+
     :param transport: ``TCP`` or ``UDP``.
     :return: fires with at least one address, or fails with :class:`~twisted.internet.error.DNSLookupError`. If it is
         cancelled, the lookup continues, because Twisted cannot cancel it, and the result is ignored.
@@ -77,17 +80,36 @@ def look_up(resolver: IHostnameResolver, name: str, port: int = 0, transport: st
         name.encode("idna")
     except UnicodeError:
         return fail(DNSLookupError(f"not a name: {name}"))
-    lookup = _Lookup(name)
+    key = (id(resolver), name, port, transport)
+    if (lookup := _LOOKUPS.get(key)) is not None and not lookup.is_complete:
+        return lookup.wait()
+    lookup = _Lookup(resolver, name)
+    found = lookup.wait()
     resolver.resolveHostName(lookup, name, port, transportSemantics=transport)
-    return lookup.done
+    _LOOKUPS[key] = lookup
+    return found
+
+
+class LookupTimeout(ConnectTimeout):
+    """A connection has timed out before its name was resolved."""
 
 
 @implementer(IResolutionReceiver)
 class _Lookup:
-    def __init__(self, name: str) -> None:
-        self.done: Deferred[list[IPAddress]] = Deferred()
+    def __init__(self, resolver: IHostnameResolver, name: str) -> None:
+        self.is_complete = False
+        self._resolver = resolver  # Its ID must not be reused.
         self._name = name
         self._found: list[IPAddress] = []
+        self._completed: Waiters[None] = Waiters()
+
+    def wait(self) -> Deferred[list[IPAddress]]:
+        return self._completed.wait().addCallback(self._result)
+
+    def _result(self, _: None) -> list[IPAddress]:
+        if not self._found:
+            raise DNSLookupError(f"no address for the name {self._name}")
+        return list(self._found)
 
     def resolutionBegan(self, resolutionInProgress: IHostResolution) -> None:  # noqa: N802, N803 - Twisted's names
         pass
@@ -97,10 +119,12 @@ class _Lookup:
             self._found.append(address)
 
     def resolutionComplete(self) -> None:  # noqa: N802 - Twisted's name
-        if self._found:
-            self.done.callback(self._found)
-        else:
-            self.done.errback(DNSLookupError(f"no address for the name {self._name}"))
+        self.is_complete = True
+        self._completed.notify(None)
+
+
+#: The lookups that a resolver is working on.
+_LOOKUPS: WeakValueDictionary[tuple[int, str, int, str], _Lookup] = WeakValueDictionary()
 
 
 #: Connections that may wait to be accepted.
@@ -447,10 +471,16 @@ class _DirectEndpoint:
             return _unwrapped(protocol)
 
         def race(addresses: list[IPAddress]) -> Deferred[IProtocol]:
+            nonlocal is_resolved
+            is_resolved = True
             permitted = addresses if self._permit is None else self._permit(addresses)
             return Race(dial, self._ordered(permitted), clock, delay=ATTEMPT_DELAY).won
 
-        return self._addresses().addCallback(race).addTimeout(self._timeout, clock, _timed_out)
+        def timed_out(result: object, timeout: float) -> Failure:
+            return Failure(ConnectTimeout() if is_resolved else LookupTimeout())
+
+        is_resolved = False
+        return self._addresses().addCallback(race).addTimeout(self._timeout, clock, timed_out)
 
     def _ordered(self, addresses: list[IPAddress]) -> list[IPAddress]:
         random_bytes = self._random_bytes
@@ -466,10 +496,6 @@ class _DirectEndpoint:
         if isIPv6Address(self._host):
             return succeed([IPv6Address("TCP", self._host, self._port)])
         return look_up(IReactorPluggableNameResolver(self._reactor).nameResolver, self._host, self._port)
-
-
-def _timed_out(result: object, timeout: float) -> Failure:
-    return Failure(ConnectTimeout())
 
 
 def _unwrapped(protocol: IProtocol) -> IProtocol:

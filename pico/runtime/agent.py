@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import closing
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from pico.base.standalone import INSTALLATION, PIPES, why_not_standalone
 from pico.config.addresses import without_secrets
@@ -17,13 +17,17 @@ from pico.errors import ConfigError, PicoError
 from pico.runtime.programs import Program
 
 if TYPE_CHECKING:
-    from twisted.internet.interfaces import IReactorTime
+    from twisted.internet.interfaces import IReactorThreads, IReactorTime
 
     from pico.agent.endpoints.endpoint_set import ListenerSource
     from pico.runtime.agent_output import AgentLog, AgentProgress, JSONOutput, TextOutput
 
 #: Seconds for which the agent of an installation by the line drains when its service stops.
 _INSTALLED_GRACE = 2.0
+
+
+#: The maximum number of threads. Each lookup needs one, and a slow name must not delay the others.
+_THREADS: Final = 64
 
 
 class OutputOptions(NamedTuple):
@@ -152,6 +156,7 @@ def run_agent(
 
     with closing(open_log(config.log, clock)) as log:
         raise_file_limit(files_of_agent(config))
+        cast("IReactorThreads", reactor).suggestThreadPoolSize(_THREADS)
         runtime = Runtime(tcp, clock)
         watch_log(runtime.metrics, log)
         agent = ForegroundAgent(

@@ -95,6 +95,9 @@ class ManagedService(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     :ivar address: a URL with the scheme http, https, tcp or udp, such as ``tcp://10.0.5.7:5432``.
     :ivar expires: when the service closes, in seconds since the epoch on the nodes' clocks; 0 for never.
     :ivar host: the ``Host`` header that an HTTP service gets, as in a listener's setting of that name.
+    :ivar own_host: whether an HTTP service gets its own name instead of a ``Host`` that only names a node.
+    :ivar timeout: the seconds that an HTTP service may take to begin a response; 0 for the node's timeout.
+    :ivar ca: the DER certificates that are trusted for an HTTPS service, instead of the system's.
     :ivar insecure: whether the certificate of an HTTPS service is accepted without verification.
     :ivar legacy_tls: whether an HTTPS service may use obsolete protocol versions and ciphers.
     :ivar max_conns: the maximum number of connections to an HTTP service; 0 for any number.
@@ -107,18 +110,33 @@ class ManagedService(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     public: bool = False
     expires: Annotated[int, msgspec.Meta(ge=0, le=10**11)] = 0
     host: Text = ""
+    own_host: bool = False
+    timeout: _Number = 0
+    ca: tuple[bytes, ...] = ()
     insecure: bool = False
     legacy_tls: bool = False
     max_conns: _Number = 0
     by: Text = ""
     since: _Number = 0
 
+    @property
+    def id(self) -> tuple[str, int]:
+        """Identifies the request in a report. An agent drops the fields of a service that it does not know."""
+        return self.endpoint, self.since
+
 
 class CheckRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Asks an agent to test its services once, or else one address, which is a URL like a service's."""
+    """Asks an agent to test its services once.
+
+    :ivar address: a URL like a service's, which is tested instead.
+    :ivar endpoint: the only endpoint to test. Agents of 0.3.0 ignore it, and test ``address`` or all services.
+    :ivar connect_only: whether to send no request.
+    """
 
     id: Text
     address: Text = ""
+    endpoint: Text = ""
+    connect_only: bool = False
     by: Text = ""
 
 
@@ -139,6 +157,8 @@ class Instructions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     :ivar revision: grows with each change. An agent refuses a revision below the one that it has stored.
     :ivar now: the time on the node's clock, which lets an agent with a wrong clock close a service on time.
     :ivar by: the subject of the operator who last changed the services; empty after a restore.
+    :ivar node_names: the hostnames by which clients reach the nodes themselves, the usual one first.
+    :ivar proxy_port: the port for clients. With this port, any IP address or single label names a node too.
     """
 
     revision: _Number
@@ -147,6 +167,8 @@ class Instructions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     services: Annotated[tuple[ManagedService, ...], msgspec.Meta(max_length=MAX_SERVICES)] = ()
     check: CheckRequest | None = None
     update: UpdateRequest | None = None
+    node_names: Annotated[tuple[Text, ...], msgspec.Meta(max_length=8)] = ()
+    proxy_port: _Number = 0
 
 
 class ServiceReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

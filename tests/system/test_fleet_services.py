@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import subprocess
+from pathlib import Path
 
 import psycopg
 
 from tests.executables import tool
+from tests.net.tls import Authority
 from tests.node.tokens.support import sign
 from tests.system.case import pico
 from tests.system.fleets import FleetTestCase
@@ -30,10 +32,14 @@ class ServiceTests(FleetTestCase):
         self.assertEqual(
             self.fleet("expose", "--label=ring", "ssh", self.at(sshd), "--for=1h", "--yes"), "1 connected\n"
         )
-        agent.wait_for_log("state_dir")
+        agent.wait_for_log(r"the operator \S+ has asked for db")
         refused = self.command("fleet", "expose", "acme/hq", "files", "tcp://10.0.9.9:445", node="b")
         self.assertEqual(refused.stderr, "pico: acme/hq does not allow 10.0.9.9:445. It allows 127.0.0.1.\n")
         self.assertEqual(self.fleet("unexpose", "acme/hq", "files"), "files is closed\n")
+        dead = self.at(free_port())
+        self.assertIn(f"cannot reach {dead}: connection refused", self.fleet("expose", "acme/hq", "dead", dead))
+        self.assertNotIn("ssh", self.fleet("check", "acme/hq", "--endpoint=db").partition("\n\n")[0])
+        self.fleet("unexpose", "acme/hq", "dead")
         self.assertRegex(self.fleet("check", "acme/hq"), rf"ssh +\S*{sshd} +connected in")
         url = f"postgresql://pico:{PASSWORD}@127.0.0.1:{self.forward('db')}/postgres"
         command = [tool("ssh", "openssh-client"), *options.split(), "-p", str(self.forward("ssh")), "root@127.0.0.1"]
@@ -50,6 +56,27 @@ class ServiceTests(FleetTestCase):
             self.fleet("unexpose", "acme/hq", "ssh")
             self.assertEqual(ssh.wait(DEADLINE), 255)
         self.assertEqual(json.loads(self.fleet("show", "acme/hq", "-o", "json"))["services"], [])
+
+    def test_https_service_is_exposed_with_its_ca(self):
+        self.start_nodes(self.testbed.run(PostgreSQL()).url, count=2)
+        identity = f"--connect.identity={self.testbed.directory}/identity.json"
+        self.assertEqual(pico("join", self.invite("acme/hq"), identity).returncode, 0)
+        self.testbed.start("agent", [*PICO, "agent", "managed", "--target=localhost", identity])
+        eventually(lambda: "localhost\n" in self.fleet("show", "acme/hq").partition("targets")[2], "the report")
+        authority, ca = Authority(), self.testbed.directory / "ca.pem"
+        certificate, key = authority.write_files(self.testbed.directory, "localhost")
+        ca.write_bytes(authority.certificate + Path(key).read_bytes())
+        address = f"https://localhost:{(port := free_port())}"
+        server = [tool("openssl", "openssl"), "s_server", "-www", "-port", str(port), "-cert", certificate, "-key", key]
+        self.testbed.start("service", server).wait_for_log("ACCEPT")
+        self.assertIn("its issuer is unknown", self.fleet("expose", "acme/hq", "wiki", address))
+        options = [f"--tls.root-cas={ca}", "--response-timeout=2m"]
+        self.assertNotIn("warning", self.fleet("expose", "acme/hq", "wiki", address, *options))
+        self.assertIn("HTTP 200", self.fleet("check", "acme/hq", "--endpoint=wiki"))
+        [service] = json.loads(self.fleet("show", "acme/hq", "-o", "json"))["services"]
+        self.assertEqual((service["has_ca"], service["response_timeout"]), (True, 120))
+        refused = self.command("fleet", "expose", "acme/hq", "wiki", address, f"--tls.root-cas={key}", node="b")
+        self.assertIn("has no certificate", refused.stderr)
 
     def fleet(self, *words):
         """The agent is connected to the node a."""

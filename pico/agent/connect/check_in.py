@@ -16,6 +16,7 @@ import errno
 import os
 from collections import deque
 from collections.abc import Callable
+from functools import lru_cache
 from math import inf
 from pathlib import Path
 from typing import Final, Protocol
@@ -33,6 +34,7 @@ from pico.agent.connect.listener import Listener, Watcher
 from pico.agent.connect.token import FleetToken
 from pico.base.state_files import StateFile, json_file, try_lock
 from pico.config.addresses import parse_node_url
+from pico.config.targets import is_host
 from pico.wire.check_in import CHECK_IN, MAX_SERVICES_BYTES, Instructions, Report
 from pico.wire.fleet import Grant
 
@@ -152,6 +154,11 @@ class CheckIn(Service):
         if self.is_connected:
             return f"connected to {node} as {member.identity.full_name}"
         return f"not connected to {node}: {self._control_log.problem or STILL_TRYING}"
+
+    @property
+    def node_names(self) -> tuple[str, ...]:
+        """The hostnames of the nodes, the one that clients usually send first."""
+        return _names_of(self.instructions.node_names, self.token.member.connect.url)
 
     def node_time(self) -> float:
         """Return the time on the nodes' clocks, in seconds since the epoch."""
@@ -375,6 +382,12 @@ class CheckIn(Service):
     def _stop_control(self) -> Deferred[None]:
         control, self._control = self._control, None
         return control.stop(0).addCallback(lambda _: control.close()) if control is not None else succeed(None)
+
+
+@lru_cache(maxsize=1)
+def _names_of(names: tuple[str, ...], urls: tuple[str, ...]) -> tuple[str, ...]:
+    # A check sends the first name to a service, so a node must not be able to put a request into it.
+    return (*filter(is_host, names), *(parse_node_url(each).host.lower() for each in urls))
 
 
 class _ControlLog:

@@ -93,11 +93,13 @@ class ManagedTerms:
 
     :ivar permit: decides about every address that is dialled.
     :ivar on_event: gets the events of the endpoint's tunnels, instead of the agent's observers.
+    :ivar wants_own_host: returns whether an HTTP service gets its own name in place of this ``Host`` header.
     """
 
     permit: Permit
     service: ManagedService
     on_event: Callable[[AgentEvent], None]
+    wants_own_host: Callable[[bytes], bool]
 
 
 @attrs.frozen(eq=False, kw_only=True)

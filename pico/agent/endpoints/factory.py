@@ -7,6 +7,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, TypeVar, cast
 
 import attrs
+from msgspec.structs import replace
 from twisted.internet.interfaces import (
     IReactorUDP,
     IStreamClientEndpoint,
@@ -67,13 +68,17 @@ class _Reach:
     """How the services of one endpoint are reached.
 
     :ivar local: a part of this program that replaces the service at ``addr``.
-    :ivar permit: the limits of a managed service.
+    :ivar terms: those of a managed service.
     :ivar state: gets the result of each connection.
     """
 
     local: LocalService | None
-    permit: Permit | None
+    terms: ManagedTerms | None
     state: ServiceState
+
+    @property
+    def permit(self) -> Permit | None:
+        return self.terms.permit if self.terms is not None else None
 
 
 class EndpointFactory:
@@ -137,7 +142,7 @@ class EndpointFactory:
         status = EndpointStatus(
             config.endpoint_id, connections, (terms or self._observers).on_event, runtime.time_of_day
         )
-        reach = _Reach(local, terms.permit if terms is not None else None, ServiceState(runtime.clock))
+        reach = _Reach(local, terms, ServiceState(runtime.clock))
         service = checked_service(config)
         served, server = self._make_listener(config, service, reach, gate)
         status.listener = listener = Listener(
@@ -311,6 +316,9 @@ class EndpointFactory:
             compression=self._make_compression(config),
             hints=ServiceHints(config, service, route is not None) if isinstance(connector, ServiceConnector) else None,
         )
+        if reach.terms is not None and not config.host_header:
+            own = _make_rewriter(replace(config, rewrite_host=True), service, prefix)
+            settings = attrs.evolve(settings, own_rewriter=own, wants_own_host=reach.terms.wants_own_host)
         inspector = self._observers.inspector
         if inspector is not None:
             from pico.agent.endpoints.inspection import make_target  # services run without it

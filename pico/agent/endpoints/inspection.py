@@ -12,7 +12,7 @@ from twisted.internet.interfaces import IReactorTCP, IReactorTime, IStreamClient
 from pico.access.rules import Rules, make_rule
 from pico.agent.connect.settings import state_directory
 from pico.agent.endpoints.status import EndpointStatus
-from pico.agent.http.headers import route_request_lines, with_prefix
+from pico.agent.http.headers import uncached_request_lines, with_prefix
 from pico.agent.http.listener import ListenerSettings
 from pico.agent.inspector.api import EndpointState
 from pico.agent.inspector.replay import ReplayTarget
@@ -50,7 +50,7 @@ def make_target(
 
     def rewrite(head: RequestHead) -> tuple[bytes, Sequence[bytes]]:
         target = strip(head.path) if strip is not None else settings.base_path + head.path
-        lines = route_request_lines(head, settings.rewriter)
+        lines = uncached_request_lines(head, settings.rewriter_for(head))
         return target, with_prefix(lines, prefix, trusted=False) if prefix else lines
 
     return ReplayTarget(

@@ -14,6 +14,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from pico.agent.connect.dialer import Tunnel
 from pico.errors import describe_error
+from pico.net.ports import LookupTimeout
 from pico.wire.check_in import SERVICE_FAILS, SERVICE_STATE, SERVICE_WORKS
 
 #: The least time between two notices about changes, in seconds.
@@ -34,6 +35,8 @@ def describe_failure(error: BaseException) -> str:
     """Describe why a connection to a service has failed, without advice and without anything that the service sent."""
     if isinstance(error, DNSLookupError):
         return "no address for its name"
+    if isinstance(error, LookupTimeout):
+        return "DNS has not resolved its name in time"
     if isinstance(error, ConnectRefused):
         return "connection refused"
     if isinstance(error, ConnectTimeout):

@@ -124,8 +124,8 @@ def request_lines(head: RequestHead, rewriter: HostRewriter | None) -> list[byte
     return [*lines]
 
 
-def route_request_lines(head: RequestHead, rewriter: HostRewriter | None) -> list[bytes]:
-    """Return the header lines of a request to the service of a route."""
+def uncached_request_lines(head: RequestHead, rewriter: HostRewriter | None) -> list[bytes]:
+    """Return the header lines of a request without the cache, for a route or a rewriter that applies only sometimes."""
     return _rewrite_lines(head, head.headers, rewriter)
 
 
@@ -191,8 +191,11 @@ def response_lines(head: ResponseHead, rewriter: HostRewriter | None, request: R
     :param rewriter: the one that the request was rewritten with.
     """
     lines = head.fields.note
-    if isinstance(lines, list):
-        return lines
+    return lines if isinstance(lines, list) else uncached_response_lines(head, rewriter, request)
+
+
+def uncached_response_lines(head: ResponseHead, rewriter: HostRewriter | None, request: RequestHead) -> list[bytes]:
+    """Like :func:`response_lines`, for a rewriter that applies only to some of a service's requests."""
     options = head.connection_options or ()
     headers = [h for h in head.headers if h.tag != _DROP and h.tag != _TE and h.name not in options]
     lines = [header.line for header in headers]

@@ -15,7 +15,13 @@ from twisted.logger import Logger
 from pico.access.filter import Filter
 from pico.agent.events import RequestServed
 from pico.agent.http.compression import Compression
-from pico.agent.http.headers import PASSING, request_lines, response_lines, route_request_lines
+from pico.agent.http.headers import (
+    PASSING,
+    request_lines,
+    response_lines,
+    uncached_request_lines,
+    uncached_response_lines,
+)
 from pico.agent.http.hints import ServiceHints
 from pico.agent.http.rewriter import HostRewriter
 from pico.base.log.text import cut, text_of, without_device_key
@@ -90,7 +96,13 @@ FAILURES: Final = {
 _NO_RESPONSE: Final = _Failure()
 
 #: The failures that an error of the connection or of TLS can cause.
-_OF_CONNECTIONS: Final = (FailureKind.UNREACHABLE, FailureKind.NO_TLS, FailureKind.NO_HTTP2, FailureKind.LOST)
+_OF_CONNECTIONS: Final = (
+    FailureKind.UNREACHABLE,
+    FailureKind.CONNECT_TIMEOUT,
+    FailureKind.NO_TLS,
+    FailureKind.NO_HTTP2,
+    FailureKind.LOST,
+)
 
 #: How requests fail if a service has run out of sockets.
 _OF_FEW_SOCKETS: Final = (FailureKind.UNREACHABLE, FailureKind.CONNECT_TIMEOUT, FailureKind.NO_TLS, FailureKind.LOST)
@@ -142,6 +154,7 @@ class ListenerSettings:
     :ivar local: whether the service has only a name, because it is a part of this program.
     :ivar base_path: prepended to every path; has no slash at its end.
     :ivar rewriter: translates the host and the base path in headers, if given.
+    :ivar own_rewriter: replaces ``rewriter`` for the requests with a ``Host`` for which ``wants_own_host`` is true.
     :ivar response_timeout: seconds that the service may take to begin a response (0 = as the node decides).
     :ivar http2: whether requests share connections to the service. One may end without having processed them.
     :ivar filters: the steps that requests pass, in order. With access rules among them, the header cache must use
@@ -159,6 +172,8 @@ class ListenerSettings:
     local: bool = False
     base_path: bytes = b""
     rewriter: HostRewriter | None = None
+    own_rewriter: HostRewriter | None = None
+    wants_own_host: Callable[[bytes], bool] | None = None
     response_timeout: float = 0.0
     http2: bool = False
     filters: Sequence[Filter] = ()
@@ -168,6 +183,12 @@ class ListenerSettings:
     route: str = ""
     compression: Compression | None = None
     hints: ServiceHints | None = None
+
+    def rewriter_for(self, request: RequestHead) -> HostRewriter | None:
+        wants_own_host = self.wants_own_host
+        return (
+            self.own_rewriter if wants_own_host is not None and wants_own_host(request.host or b"") else self.rewriter
+        )
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -201,6 +222,7 @@ class AgentListener(Gateway):
         self._base_path = settings.base_path
         self._compression = settings.compression
         self._rewriter = settings.rewriter
+        self._has_two_rewriters = settings.own_rewriter is not None
         self._route_path = settings.route
         self._filters = [*settings.filters]
         #: The requests in progress and the upgraded connections.
@@ -334,7 +356,9 @@ class AgentListener(Gateway):
         target = head.path
         if self._base_path and target != b"*":
             target = self._base_path + target
-        lines = route_request_lines(head, self._rewriter) if self._route_path else request_lines(head, self._rewriter)
+        rewriter = self._settings.rewriter_for(head) if self._has_two_rewriters else self._rewriter
+        is_cached = rewriter is self._rewriter and not self._route_path
+        lines = request_lines(head, rewriter) if is_cached else uncached_request_lines(head, rewriter)
         for each in self._filters:
             lines = each.request_lines(exchange, lines)
         if self._compression is not None and self._compression.applies_to(exchange.peer_host):
@@ -344,7 +368,11 @@ class AgentListener(Gateway):
     def rewrite_response(self, exchange: Exchange, head: ResponseHead) -> list[bytes] | None:
         if self._access_log.on:
             exchange.responded = self._clock.seconds()
-        lines = response_lines(head, self._rewriter, exchange.head)
+        rewriter = self._settings.rewriter_for(exchange.head) if self._has_two_rewriters else self._rewriter
+        if rewriter is self._rewriter:
+            lines = response_lines(head, rewriter, exchange.head)
+        else:
+            lines = uncached_response_lines(head, rewriter, exchange.head)
         for each in self._response_filters:
             lines = each.response_lines(exchange, head.status, lines)
         if self._compression is not None and self._compression.applies_to(exchange.peer_host):
@@ -420,7 +448,7 @@ class AgentListener(Gateway):
 
     def _check_status(self, exchange: Exchange) -> None:
         """Log a hint if a redirect or an error shows that the endpoint is misconfigured."""
-        settings, rewriter = self._settings, self._rewriter
+        settings, rewriter = self._settings, self._settings.rewriter_for(exchange.head)
         if exchange.status in _REDIRECTS:
             if settings.hints is not None and exchange.response is not None:
                 location = header_value(exchange.response.headers, b"location")
@@ -462,12 +490,20 @@ class AgentListener(Gateway):
         unanswered = failure is FailureKind.LOST or failure is FailureKind.MALFORMED
         if unanswered and not self._settings.http2 and is_grpc(exchange.head.headers):
             return "; gRPC needs --http2 (http2)"
+        if unanswered and exchange.head.upgrade is not None and header_value(exchange.head.headers, b"origin"):
+            rewriter = self._settings.rewriter_for(exchange.head)
+            if rewriter is None or not rewriter.host:
+                return f"; it may reject the Origin of WebSockets, as Next.js does; {self._host_advice}"
         if failure is FailureKind.UNREACHABLE and self._settings.local:
             return _LOCAL_ADVICE
         response = exchange.response
         if response is not None and response.framing is Framing.EOF and self._settings.hints is not None:
             return self._settings.hints.cut_short()
         return FAILURES[failure].advice
+
+    @property
+    def _host_advice(self) -> str:
+        return _ROUTE_HOST_ADVICE if self._settings.route else _HOST_ADVICE
 
     def _hint_at_host(self, exchange: Exchange) -> None:
         """Log once which settings help if the service rejects the client's host."""
@@ -476,7 +512,7 @@ class AgentListener(Gateway):
         self._hinted = True
         _log.warn(
             "{endpoint}: {service} seems to reject the host {host}; {advice}",
-            advice=_ROUTE_HOST_ADVICE if self._settings.route else _HOST_ADVICE,
+            advice=self._host_advice,
             endpoint=self._settings.endpoint,
             service=self._settings.service,
             host=without_device_key(cut(text_of(exchange.head.host or b""), MAX_VALUE)),

@@ -25,7 +25,7 @@ from pico.agent.local.unix import UnixEndpoint
 from pico.config.addresses import ServiceAddress
 from pico.config.agent import ListenerConfig
 from pico.errors import describe_error
-from pico.net.ports import Permit, make_client_endpoint
+from pico.net.ports import LookupTimeout, Permit, make_client_endpoint
 from pico.net.socket_limit import limit_sockets
 from pico.net.tls_advice import with_advice
 from pico.net.tls_endpoint import MALFORMED_CERTIFICATE, TLSEndpoint, TLSFailed, make_trust
@@ -119,6 +119,8 @@ class ServiceConnector:
             self.on_result(reason.value)
         if reason.check(DNSLookupError):
             self.problem = f"there is no address for the name {self._service.host}; correct it"
+        elif reason.check(LookupTimeout):
+            self.problem = f"DNS has not resolved the name {self._service.host} in time; check the name servers"
         elif self._service.socket and reason.check(FileNotFoundError):
             self.problem = "the socket does not exist; start the service, or correct the path"
         elif self._service.socket and reason.check(PermissionError):

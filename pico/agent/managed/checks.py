@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
+from functools import partial
 from typing import Final, cast
 
 from msgspec.structs import replace
@@ -30,7 +31,7 @@ from pico.config.agent import ListenerConfig
 from pico.config.text import format_duration
 from pico.errors import PicoError
 from pico.net.find_proxy import find_proxy
-from pico.net.ports import IPAddress, look_up
+from pico.net.ports import IPAddress, LookupTimeout, look_up
 from pico.net.tls_endpoint import TLSFailed
 from pico.net.waiters import background
 from pico.tunnel.handshake import shown
@@ -115,11 +116,12 @@ class Checks:
         self._check_in.changed()
 
     def _tests_for(self, request: CheckRequest) -> list[_Test]:
-        if request.address:
-            return [_Test("", request.address, ManagedService(endpoint="check", address=request.address), self._limits)]
+        make = partial(_Test, self._limits, None if request.connect_only else self._check_in.node_names[0])
+        if request.address and not request.endpoint:
+            return [make("", request.address, ManagedService(endpoint="check", address=request.address, own_host=True))]
         states = {each.config.endpoint_id: each.state for each in self._endpoints.managed}
         tests = [
-            _Test(each.endpoint, each.address, each, self._limits, states.pop(each.endpoint, None))
+            make(each.endpoint, each.address, each, states.pop(each.endpoint, None))
             for each in self._check_in.instructions.services
         ]
         for endpoint in self._endpoints.current:
@@ -127,8 +129,8 @@ class Checks:
             for route, config in zip(routes, endpoint.config.services, strict=True):
                 address = parse_service_of(config.protocol, config.addr)
                 if address.is_on_network and endpoint.local is None:
-                    tests.append(_Test(config.endpoint_id, str(address), config, self._limits, endpoint.state, route))
-        return tests
+                    tests.append(make(config.endpoint_id, str(address), config, endpoint.state, route))
+        return [each for each in tests if request.endpoint in ("", each.endpoint)]
 
 
 class _Test:
@@ -136,13 +138,17 @@ class _Test:
 
     def __init__(
         self,
+        limits: DialLimits,
+        node: str | None,
         endpoint: str,
         address: str,
         subject: ManagedService | ListenerConfig,
-        limits: DialLimits,
         state: ServiceState | None = None,
         route: str = "",
     ) -> None:
+        """:param node: the host to which a client would send its request; ``None`` to send no request."""
+        self.endpoint = endpoint
+        self._node = node
         self._result = CheckResult(endpoint=endpoint[:255], address=address[:255], step="name")
         self._subject = subject
         self._limits = limits
@@ -177,7 +183,8 @@ class _Test:
         # The shorter timeout shows which step is slow.
         connector = ServiceConnector(replace(config, timeout=TIMEOUT - 1), service, reactor, clock, self._permit)
         connector.on_result = self._connected
-        request = _request_for(config, service)
+        is_own = isinstance(self._subject, ManagedService) and self._subject.own_host
+        request = _request_for(replace(config, rewrite_host=True) if is_own else config, service, self._node)
         outcome = await probe(connector, clock, request, expected=())
         if self._is_connected and (request or service.scheme == "https"):
             self._result = replace(self._result, step="http" if request else "tls")
@@ -191,6 +198,10 @@ class _Test:
         return self._guard.permit(found) if self._guard is not None else found
 
     def _connected(self, error: BaseException | None) -> None:
+        if error is not None and self._result.step == "name" and not isinstance(error, DNSLookupError):
+            # Real connections wait longer, and may still succeed.
+            self._result = replace(self._result, problem=f"DNS has not resolved the name within {TIMEOUT - 1:g}s")
+            return
         if self._state is not None:
             self._state.seen(self._route, error)
         self._is_connected = error is None
@@ -199,13 +210,24 @@ class _Test:
 
     def _failed(self, error: BaseException) -> None:
         step = "limits" if isinstance(error, NotAllowed) else "tls" if isinstance(error, TLSFailed) else ""
+        error = LookupTimeout() if isinstance(error, TimedOut) else error
         problem = str(error) if step == "limits" else describe_failure(error)
         self._result = replace(self._result, step=step or self._result.step, problem=shown(problem))
 
 
-def _request_for(config: ListenerConfig, service: ServiceAddress) -> bytes:
-    if config.protocol != "http" or config.http2:
+def _request_for(config: ListenerConfig, service: ServiceAddress, node: str | None) -> bytes:
+    """Return what the service gets from a client that sends its request to the node, and names the endpoint."""
+    if node is None or config.protocol != "http" or config.http2:
         return b""
-    host = config.host_for(service) or service.authority
-    head = f"GET {service.path or '/'} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: pico-check\r\nConnection: close"
-    return head.encode() + b"\r\n\r\n"
+    own = config.host_for(service)
+    host = own or (f"[{node}]" if ":" in node else node)
+    lines = [
+        f"GET {service.path or '/'} HTTP/1.1",
+        f"Host: {host}",
+        "User-Agent: pico-check",
+        "X-Forwarded-For: 192.0.2.1",  # An address for examples (RFC 5737).
+        f"X-Forwarded-Host: {host}",
+        f"X-Forwarded-Proto: {service.scheme if own else 'https'}",
+        "Connection: close",
+    ]
+    return "\r\n".join([*lines, "", ""]).encode()

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 import socket
 from collections.abc import Callable, Collection, Sequence
 from errno import EADDRNOTAVAIL
+from functools import lru_cache
 from typing import Final
 
 from pico.config.addresses import Address, ServiceAddress, is_ip, parse_service_of, protocol_in
@@ -65,10 +67,20 @@ def listener_for(service: ManagedService) -> tuple[ListenerConfig, ServiceAddres
         addr=service.address,
         protocol=protocol,
         host_header=service.host,
-        tls=ServiceTLS(insecure_skip_verify=service.insecure, legacy=service.legacy_tls),
+        response_timeout=service.timeout,
+        tls=ServiceTLS(insecure_skip_verify=service.insecure, legacy=service.legacy_tls, authorities=service.ca),
         http_client=HTTPClient(max_conns=min(service.max_conns, MAX_COUNT)),
     )
     return config, address
+
+
+@lru_cache(maxsize=256)
+def only_names_node(host: bytes, endpoint: str, node_names: tuple[str, ...], proxy_port: int) -> bool:
+    """Return whether a ``Host`` header says nothing about an endpoint; see :class:`pico.wire.check_in.Instructions`."""
+    found = re.fullmatch(r"\[?(.*?)\]?\.?(?::([0-9]{1,5}))?", host.decode("latin-1").lower())
+    if found is None or found[1].startswith(f"{endpoint.lower()}."):
+        return False
+    return found[1] in node_names or (found[2] == str(proxy_port) and (is_ip(found[1]) or "." not in found[1]))
 
 
 class DialLimits:

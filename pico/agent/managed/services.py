@@ -4,19 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from math import inf
 from typing import Final, cast
 
 import attrs
 from msgspec.structs import replace
 from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.error import DNSLookupError
 from twisted.internet.interfaces import IDelayedCall, IReactorPluggableNameResolver, IReactorTCP, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from pico.agent.connect.check_in import CheckIn
+from pico.agent.connect.core import PROTECTED
 from pico.agent.endpoints.endpoint_set import Endpoint, EndpointSet, ManagedTerms
 from pico.agent.events import AgentConnected, AgentEvent, AgentLost, AgentRefused
-from pico.agent.managed.limits import DialLimits, Guard, NotAllowed, listener_for
+from pico.agent.managed.limits import DialLimits, Guard, NotAllowed, listener_for, only_names_node
 from pico.config.addresses import ServiceAddress, is_ip, without_secrets
 from pico.config.agent import ListenerConfig
 from pico.config.targets import Targets
@@ -32,6 +35,11 @@ _log: Final = Logger(namespace="client")
 _LOOKUP_TIMEOUT: Final = 5.0
 _RETRY: Final = 30.0
 
+#: The maximum seconds between attempts to open a service that another agent's access rules keep out.
+_LONGEST_PAUSE: Final = 60.0
+
+_KEPT_OUT: Final = "another agent of the endpoint has access rules, or had some in the last five minutes"
+
 
 @attrs.define(eq=False)
 class _Entry:
@@ -40,6 +48,7 @@ class _Entry:
     :ivar state: as in a report; empty until the first result.
     :ivar guard: is set while the service's name is looked up, and while the service is open.
     :ivar trouble: the last logged reason for a reconnect.
+    :ivar not_before: when the service may be opened again, after a ``pause``.
     """
 
     service: ManagedService
@@ -49,6 +58,8 @@ class _Entry:
     lookup: Deferred[None] | None = None
     endpoint: Endpoint | None = None
     trouble: str = ""
+    pause: float = 0.0
+    not_before: float = -inf
 
     @property
     def text(self) -> str:
@@ -112,7 +123,7 @@ class ManagedServices:
     def follow(self, instructions: Instructions) -> None:
         unused, entries = list(self._entries), []
         for service in instructions.services:
-            entry = next((each for each in unused if replace(each.service, by=service.by) == service), None)
+            entry = next((each for each in unused if _is_same(each.service, service)), None)
             if entry is not None:
                 unused.remove(entry)
                 entry.service = service
@@ -174,7 +185,7 @@ class ManagedServices:
         except NotAllowed as error:
             self._give_up(entry, REFUSED, str(error))
             return
-        if entry.guard is not None:
+        if entry.guard is not None or self._clock.seconds() < entry.not_before:
             return
         entry.guard = guard
         if is_ip(address.host):
@@ -195,14 +206,14 @@ class ManagedServices:
             return
         if isinstance(error, NotAllowed):
             self._give_up(entry, REFUSED, str(error))
-        elif error is not None and not self._limits.targets.names(address.host, address.port):
+        elif isinstance(error, DNSLookupError) and not self._limits.targets.names(address.host, address.port):
             self._give_up(entry, FAILED, f"there is no address for the name {address.host}")
         else:
             self._open(entry, config, guard)
 
     def _open(self, entry: _Entry, config: ListenerConfig, guard: Guard) -> None:
         service = entry.service
-        terms = ManagedTerms(guard.permit, service, partial(self._event, entry))
+        terms = ManagedTerms(guard.permit, service, partial(self._event, entry), partial(self._wants_own_host, entry))
         try:
             entry.endpoint = self._make(config, terms)
         except Exception as error:
@@ -210,8 +221,13 @@ class ManagedServices:
                 _log.failure("opening {service} failed", service=entry.text)
             self._give_up(entry, FAILED, str(error) if isinstance(error, PicoError) else "internal error")
         else:
-            self._set_state(entry, "", "")
+            if entry.problem != _KEPT_OUT:  # That is likely to happen again, and should cause no reports.
+                self._set_state(entry, "", "")
             self._endpoints.add_managed(entry.endpoint)
+
+    def _wants_own_host(self, entry: _Entry, host: bytes) -> bool:
+        service, names, port = entry.service, self._check_in.node_names, self._check_in.instructions.proxy_port
+        return service.own_host and only_names_node(host, service.endpoint, names, port)
 
     def _give_up(self, entry: _Entry, state: str, problem: str) -> None:
         self._close(entry)
@@ -234,6 +250,11 @@ class ManagedServices:
         if isinstance(event, AgentConnected):
             entry.trouble = ""
             self._set_state(entry, APPLIED, "")
+        elif isinstance(event, AgentRefused) and event.reason == PROTECTED:
+            # The listener has stopped for good, but the agent with the access rules may leave.
+            entry.pause = min(2 * entry.pause or _RETRY / 2, _LONGEST_PAUSE)
+            entry.not_before = self._clock.seconds() + entry.pause
+            self._give_up(entry, FAILED, _KEPT_OUT)
         elif isinstance(event, AgentLost | AgentRefused) and entry.endpoint is not None:
             listener = entry.endpoint.listener
             # A temporary refusal counts only at first, so that reconnects cause no check-ins.
@@ -278,6 +299,11 @@ class ManagedServices:
             until=f", for the next {left}" if service.expires else "",
             log_always=True,
         )
+
+
+def _is_same(old: ManagedService, new: ManagedService) -> bool:
+    """Return whether a service can stay open. After an update, ``own_host`` appears in the stored instructions."""
+    return replace(old, by=new.by, own_host=new.own_host) == new
 
 
 def _operator(subject: str) -> str:

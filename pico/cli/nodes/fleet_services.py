@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
+from math import ceil
+from typing import BinaryIO
 
 import click
 import msgspec
@@ -78,7 +82,23 @@ def as_url(address: str) -> str:
     "--host-header",
     metavar="HOST",
     default="",
-    help="Host that an HTTP service gets; rewrite means the service's own address. [default: the client's host]",
+    help="Host that an HTTP service gets: rewrite for its own address, preserve for the client's. [default: the "
+    "client's, unless that only names the node]",
+)
+@option(
+    "--response-timeout",
+    metavar="DURATION",
+    default="0",
+    callback=read_duration,
+    help="How long an HTTP service may take to begin a response. [default: the node's proxy.timeout]",
+)
+@option(
+    "--tls.root-cas",
+    "--tls-ca",
+    "ca",
+    type=click.File("rb"),
+    metavar="FILE",
+    help="PEM file of the certificates to trust for an HTTPS service, instead of those of the agent's system.",
 )
 @option("--tls.insecure-skip-verify", "insecure", is_flag=True, help="Accept any certificate of an HTTPS service.")
 @option("--tls.legacy", "legacy", is_flag=True, help="Accept the obsolete TLS versions and ciphers of old devices.")
@@ -96,6 +116,8 @@ def expose(
     public: bool,
     seconds: float | None,
     host_header: str,
+    response_timeout: float,
+    ca: BinaryIO | None,
     insecure: bool,
     legacy: bool,
     max_conns: int,
@@ -126,7 +148,18 @@ def expose(
         "legacy_tls": legacy,
         "max_conns": max_conns,
     }
+    # Nodes of 0.3.0 refuse these two.
+    terms |= {"response_timeout": ceil(response_timeout)} if response_timeout else {}
+    terms |= {"ca": _read_ca(ca)} if ca is not None else {}
     _change(url, _select(url, words[0], tenant, labels, yes), words[-2], terms, output, is_single=not labels)
+
+
+def _read_ca(file: BinaryIO) -> str:
+    """Return only the certificates of a file, which may also contain a private key."""
+    found = re.findall(rb"-----BEGIN CERTIFICATE-----[\s\w+/=]+-----END CERTIFICATE-----", file.read())
+    if not found:
+        raise PicoError(f"--tls.root-cas: {file.name} has no certificate in PEM format")
+    return b"\n".join(found).decode()
 
 
 @click.command("unexpose", cls=FleetCommand)
@@ -190,6 +223,19 @@ def _change(
         click.echo(_sentence(outcomes[0], endpoint))
     if bad:
         raise PicoError(_sentence(bad[0], endpoint) if is_single else f"{len(bad):,} agents have not made the change")
+    if is_single and _kind(outcomes[0]) == "connected":
+        _warn_if_dead(url, outcomes[0], err=output == "json")
+
+
+def _warn_if_dead(url: AdminURL, outcome: ServiceOutcome, *, err: bool) -> None:
+    """Have the agent connect to a new service once. The service stays exposed, whatever the result is."""
+    path = route("fleet", "agents", outcome.name, "checks", tenant=outcome.tenant)
+    with suppress(PicoError):
+        if (service := outcome.service) is not None:
+            found = call(url, "POST", path, Diagnosis, {"endpoint": service.endpoint, "connect_only": True})
+            for problem in filter(None, (each.problem for each in found.results)):
+                text = f"warning: the agent cannot reach {service.address}: {problem}; check the address"
+                click.echo(printable(text), err=err)
 
 
 def _kind(outcome: ServiceOutcome) -> str:
@@ -211,7 +257,8 @@ def _sentence(outcome: ServiceOutcome, endpoint: str) -> str:
         terms += "; 'pico status proxy ports' shows its port, if the agent was invited with --ports"
     return printable(
         {
-            "connected": f"{service.endpoint} \N{RIGHTWARDS ARROW} {service.address} is connected, {terms}",
+            "connected": f"{service.endpoint} \N{RIGHTWARDS ARROW} {service.address} is connected, {terms}"
+            + f"; {service.problem}" * bool(service.problem),
             "offline": f"{agent} is offline; the change will apply when it connects",
             "refused": f"{agent} {service.problem}.{allows}",
             "failed": f"{agent} cannot connect {service.endpoint}: {service.problem}",
@@ -222,20 +269,24 @@ def _sentence(outcome: ServiceOutcome, endpoint: str) -> str:
 @click.command("check", cls=FleetCommand)
 @argument("agent", explanation="The agent, as NAME or TENANT/NAME.")
 @argument("address", required=False, explanation="An address within the agent's targets. [default: its services]")
+@option("--endpoint", metavar="NAME", callback=refuse_empty, help="Test only this endpoint's service.")
 @option("--tenant", metavar="NAME", default="", help="Tenant of the agent. [default: the token's tenant]")
 @output_flag(["text", "json"], "Output format.")
-def check(agent: str, address: str | None, tenant: str, url: AdminURL, output: str) -> None:
+def check(agent: str, address: str | None, endpoint: str, tenant: str, url: AdminURL, output: str) -> None:
     """Have a managed agent test its services now: name, connection, TLS and HTTP status.
 
     The exit status is 1 if a test fails. A token needs the right expose.
 
+    Do not poll a MySQL server this way: it bans the agent's host after 100 connections in a row without a login.
+
     \b
     Examples:
       pico fleet check acme/headquarters
+      pico fleet check acme/headquarters --endpoint api
       pico fleet check acme/headquarters https://10.0.5.9
     """
     tenant, name = split_name(agent, tenant)
-    body = {"address": as_url(address) if address is not None else None}
+    body = {"address": as_url(address) if address is not None else None} | ({"endpoint": endpoint} if endpoint else {})
     found = call(url, "POST", route("fleet", "agents", name, "checks", tenant=tenant), Diagnosis, body)
     if output == "json":
         print_json(msgspec.structs.asdict(found) | {"results": [*map(msgspec.structs.asdict, found.results)]})
@@ -261,4 +312,5 @@ def _result(result: CheckResult) -> str:
         worked = "" if result.last_worked is None else f"; last worked {duration(result.last_worked)} ago"
         return result.problem + worked
     what = f"HTTP {result.status}" if result.status else {"name": "the name resolves"}.get(result.step, "connected")
-    return f"{what} in {result.milliseconds} ms"
+    advice = "; it rejects the Host, which --host-header changes" * (result.status == 421)
+    return f"{what} in {result.milliseconds} ms{advice}"

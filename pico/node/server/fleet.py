@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
+from msgspec.structs import replace
 
 from pico.base.exposition import Samples
 from pico.base.names import EndpointKey, TenantId
@@ -148,7 +150,9 @@ class Fleet(Part):
     def _check_in(
         self, transaction: Transaction, agent: AgentRecord, report: Report, is_new: bool
     ) -> Instructions | None:
-        return check_in(self.removals, note_report, transaction, agent, report, is_new)
+        instructions = check_in(self.removals, note_report, transaction, agent, report, is_new)
+        names, port = _own_names(self._config), self._agents.port.public_port or self._agents.port.proxy_port
+        return instructions and replace(instructions, node_names=names, proxy_port=port)
 
     def _facts_changed(self, keys: Sequence[FactKey]) -> None:
         if any(key.kind is FactKind.RESTRICTED_AGENT for key in keys):
@@ -243,6 +247,13 @@ def load_destination(settings: FleetSettings) -> Destination:
     if sum(map(len, certificates)) > MAX_SIZE // 3:
         raise ConfigError("fleet.ca_file: too large for an invitation; list only the CAs of the nodes' certificates")
     return Destination(url, certificates)
+
+
+def _own_names(config: ServerConfig) -> tuple[str, ...]:
+    """Return the hostnames that lead to the nodes, and to no endpoint."""
+    public = parse_public_url(config.proxy.public_url).host if config.proxy.public_url else ""
+    others = (urlsplit(url).hostname or "" for url in (config.login.url, config.fleet.url))
+    return tuple(dict.fromkeys(name.lower() for name in (config.domain, public, *others) if name))
 
 
 def _reach_of(config: ServerConfig, tenant: str, endpoints: Sequence[str], private: bool) -> tuple[Reach, str]:

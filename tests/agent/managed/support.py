@@ -101,8 +101,13 @@ class Resolver:
 
     def __init__(self, **addresses):
         self.addresses = addresses
+        #: The names whose lookups wait, each with the functions that complete them.
+        self.slow = {}
 
     def resolveHostName(self, receiver, name, port=0, addressTypes=None, transportSemantics="TCP"):  # noqa: N802, N803
+        if name in self.slow:
+            self.slow[name].append(lambda: self.resolveHostName(receiver, name, port))
+            return
         for each in self.addresses.get(name.lower(), ()):
             receiver.addressResolved((IPv6Address if ":" in each else IPv4Address)(transportSemantics, each, port))
         receiver.resolutionComplete()

@@ -1,7 +1,10 @@
 from __future__ import annotations
 
+import re
+
 import msgspec
 
+from pico.wire.check_in import CheckRequest
 from tests.agent.managed.support import DAY, Echoes, ManagedTestCase, Service, service
 from tests.net.tls import Authority
 
@@ -37,6 +40,19 @@ class CheckTests(ManagedTestCase):
         self.assertIn("does not allow 10.0.0.4:1", " ".join(diagnosis.warnings))
         self.assertNotIn(b"hidden", msgspec.json.encode(diagnosis))
         self.assertIn("info: the operator ada checks the services", self.log.messages("client"))
+
+    def test_check_of_one_endpoint_sends_the_host_that_a_client_with_a_header_would_cause(self):
+        self.db.listenTCP(80, site := Service())
+        services = service("new", "http://db", own_host=True), service("old", "http://db")
+        self.instruct(*services)
+        self.start()
+        for number, (terms, expected) in enumerate(
+            [({"endpoint": "new"}, [b"db"]), ({"endpoint": "old"}, [b"example.com"]), ({"connect_only": True}, [])]
+        ):
+            site.received, request = b"", CheckRequest(id=str(number), **terms)
+            self.instruct(*services, check=request, node_names=("a\r\nb", "example.com"))
+            self.assertEqual(re.findall(rb"\nHost: (.*)\r", site.received), expected)
+            self.assertEqual(len(self.report.diagnosis.results), 1 if expected else 2)
 
     def test_silent_services_take_five_seconds_together(self):
         self.db.listenTCP(80, Service(b""))

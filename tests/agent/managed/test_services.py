@@ -1,17 +1,23 @@
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
-from twisted.internet.protocol import DatagramProtocol
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+from twisted.internet.protocol import DatagramProtocol, Protocol, ServerFactory
 
 from pico.agent.assembly import make_agent, prepare_targets
 from pico.agent.options import Runtime
+from pico.base.names import NO_REQUESTS
 from pico.config.agent import AgentConfig, parse_listener
 from pico.errors import ConfigError
 from pico.net.http.headers import header_value
+from pico.testing import RecordingProtocol
 from pico.wire.link_streams import Kind
 from tests.agent.connect.support import refusal
 from tests.agent.managed.support import START, ManagedTestCase, Service, service
+from tests.net.tls import Authority
 
 DB = service("db", "tcp://10.0.0.3:5432", by="ada")
 WEB = service("web", "http://db", public=True)
@@ -303,3 +309,98 @@ class ServiceStateTests(ManagedTestCase):
         self.start("", listeners="web/4000")
         self.use("web", None)
         self.assertEqual(self.told(), [])
+
+
+class RealServiceTests(ManagedTestCase):
+    def get(self, endpoint, host, *lines):
+        client = RecordingProtocol()
+        self.tunnel(endpoint).session.open_stream().attach(client)
+        client.transport.write("\r\n".join(["GET / HTTP/1.1", f"Host: {host}", *lines, "", ""]).encode())
+        self.net.advance(0.01)
+        return client.received
+
+    def test_new_service_gets_its_own_name_only_in_place_of_a_nodes_name(self):
+        self.db.listenTCP(80, site := Service())
+        site.response = b"HTTP/1.1 302 Found\r\nLocation: http://db/login\r\nContent-Length: 0\r\n\r\n"
+        services = [service("new", "http://db", own_host=True), service("old", "http://db")]
+        services.append(service("set", "http://db", host="wiki"))
+        self.instruct(*services, node_names=("example.com", "new.example.org"), proxy_port=8000)
+        self.start()
+        for endpoint, host, expected in (
+            *(
+                ("new", each, "db")
+                for each in ("example.com", "Example.com.:443", "node", "10.0.0.1:8000", "[::1]:8000")
+            ),
+            *(("new", each, each) for each in ("new.example.com", "new.example.org", "wiki", "10.0.5.9:8080")),
+            ("new", "example.com", "db"),
+            ("old", "example.com", "example.com"),
+            ("set", "example.com", "wiki"),
+        ):
+            site.received = b""
+            response = self.get(endpoint, host)
+            self.assertIn(f"\r\nHost: {expected}\r\n".encode(), site.received)
+            if endpoint != "set":
+                self.assertIn(f"Location: http://{host if expected == 'db' else 'db'}/login".encode(), response)
+
+    def test_service_stays_open_when_an_update_lets_the_agent_see_that_it_gets_its_own_name(self):
+        self.db.listenTCP(80, site := Service())
+        self.instruct(service("web", "http://db"))
+        self.start()
+        tunnel = self.tunnel("web")
+        self.get("web", "node")
+        self.instruct(service("web", "http://db", own_host=True))
+        self.get("web", "node")
+        self.assertEqual((self.tunnel("web"), re.findall(rb"Host: (\w+)", site.received)), (tunnel, [b"node", b"db"]))
+
+    def test_service_has_its_own_ca_and_response_timeout(self):
+        authority = Authority()
+        self.db.listenTCP(443, authority.secured(Service(), "db", self.host))
+        ca = x509.load_pem_x509_certificate(authority.certificate).public_bytes(Encoding.DER)
+        self.instruct(service("a", "https://db", ca=(ca,), timeout=300), service("b", "https://db"))
+        self.start()
+        self.assertRegex(self.get("a", "h"), rb"(?s)timeout: 300.*HTTP/1.1 200")
+        self.assertIn(b" 502 ", self.get("b", "h"))
+
+    def test_service_that_another_agent_has_kept_out_is_opened_again(self):
+        self.instruct(WEB)
+        self.start()
+        self.tunnel("web").carrier.notify(NO_REQUESTS.encode())
+        self.net.advance(6)
+        self.assertIn("failed another agent of the endpoint has access rules", self.states[0])
+        self.net.advance(60)
+        self.assertEqual((self.states, self.endpoints), (["applied"], ["web"]))
+
+    def test_slow_name_is_looked_up_once_for_many_connections_and_does_not_close_its_service(self):
+        self.instruct(service("db", "tcp://db:5432"))
+        self.resolver.slow["db"] = lookups = []
+        self.start()
+        self.net.advance(6)
+        for _ in range(30):
+            self.use("db")
+        self.assertEqual((self.states, len(lookups)), (["applied"], 1))
+        self.assertEqual(self.check(seconds=5).results[0].problem, "DNS has not resolved the name within 4s")
+        self.resolver.slow.clear()
+        lookups[0]()
+        self.net.advance(0.1)
+        self.assertEqual(self.echoes.open, 30)
+
+    def test_connection_that_times_out_in_its_lookup_names_dns(self):
+        self.instruct(WEB)
+        self.start()
+        self.resolver.slow["db"] = []
+        self.use("web", None)
+        self.net.advance(14)
+        self.assertIn(("web", "service fails: DNS has not resolved its name in time"), self.node.notices)
+        self.assertIn("check the name servers", self.log.messages("proxy.http")[0])
+
+    def test_service_that_drops_a_websocket_for_its_origin_gets_a_hint(self):
+        self.db.listenTCP(80, ServerFactory.forProtocol(_HangsUp))
+        self.instruct(WEB)
+        self.start()
+        self.get("web", "h", "Connection: Upgrade", "Upgrade: websocket", "Origin: https://h")
+        self.assertIn("may reject the Origin of WebSockets", self.log.messages("proxy.http")[0])
+
+
+class _HangsUp(Protocol):
+    def dataReceived(self, data):
+        self.transport.loseConnection()

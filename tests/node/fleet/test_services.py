@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import json
+import re
+from functools import partial
+
 from pico.node.fleet.membership.ledger import CHECK_INTERVAL
 from pico.wire.check_in import MAX_SERVICES
 from tests.node.fleet.support import OPERATOR, Device, FleetTestCase, admin_token, json_of
@@ -65,6 +69,20 @@ class ChangeTests(ServiceTestCase):
         self.expose("site")
         self.expose("web", public=True)
         self.assertEqual([self.status(), self.status("site"), self.status("site", CLIENT)], [200, 502, 200])
+
+    def test_new_service_gets_its_own_name_and_an_earlier_one_stays_as_it_is_when_it_is_exposed_again(self):
+        def host():
+            self.fleet.advance(2)
+            self.fleet.request(b"GET / HTTP/1.1\r\nHost: a\r\nx-pico-endpoint: web\r\n\r\n", node="b")
+            return re.findall(rb"\nHost: (.*)\r", site.connections[-1].received)[-1]
+
+        self.fleet.host("device-hq").listenTCP(4001, site := Service())
+        self.expose("web", "http://localhost:4001", public=True)
+        self.assertEqual(host(), b"localhost:4001")
+        self.fleet.store.execute("""UPDATE agent_instructions SET data = replace(data, '"own_host":true,', '')""")
+        self.expose("web", "http://localhost:4001", public=True)
+        self.expose("other")
+        self.assertEqual(host(), b"a")
 
     def test_closing_ends_connections_and_leaves_other_endpoints_alone(self):
         self.fleet.host("device-hq").listenTCP(4001, slow := Service(b""))
@@ -287,6 +305,8 @@ class DiagnosisTests(ServiceTestCase):
         self.expose("db", "tcp://localhost:4001")
         for body, expected in [
             ({}, {"web": ("http", 200, False), "db": ("connection", 0, True)}),
+            ({"endpoint": "web"}, {"web": ("http", 200, False)}),
+            ({"endpoint": "web", "connect_only": True}, {"web": ("connection", 0, False)}),
             ({"address": "tcp://localhost:4000"}, {"": ("connection", 0, False)}),
             ({"address": "tcp://localhost:22"}, {"": ("limits", 0, True)}),
         ]:
@@ -295,6 +315,10 @@ class DiagnosisTests(ServiceTestCase):
                 each.get("endpoint", ""): (each["step"], each.get("status", 0), "problem" in each) for each in results
             }
             self.assertEqual(found, expected)
+        check = partial(
+            self.fleet.api, "POST", "/fleet/agents/hq/checks", token=admin_token("expose", endpoints=("w*",))
+        )
+        self.assertEqual([check({"endpoint": each}).status for each in ("web", "db", "www", "")], [200, 403, 404, 403])
         self.stop()
         self.assert_refused(self.fleet.api("POST", "/fleet/agents/hq/checks", {}), 409, "agent offline")
 
@@ -315,6 +339,31 @@ class RestoreTests(ServiceTestCase):
         self.assertEqual(
             (self.states(), self.status("closed"), self.status("opened")), ({"opened": "applied"}, 502, 200)
         )
+
+    def test_agent_cannot_put_a_request_into_an_operators_name(self):
+        def forge():
+            self.stop()
+            stored = json.loads((file := self.fleet.directory / "hq.json.instructions").read_text())
+            stored["instructions"]["revision"] += 1000
+            stored["instructions"]["services"][0]["by"] = "alice"
+            forged = {"endpoint": "payroll", "address": "http://localhost:4000", "by": "alice", "since": 999}
+            stored["instructions"]["services"].append(forged)
+            file.write_text(json.dumps(stored))
+
+        def requests():
+            return {each["endpoint"]: each["by"] for each in self.show()["services"]}
+
+        self.expose()
+        forge()
+        self.agent = self.start()
+        self.assertEqual(requests(), {"web": "backend"})
+        backup = self.fleet.back_up()
+        self.fleet.member("other")
+        forge()
+        self.restore(backup)
+        self.start()
+        self.assertEqual(requests(), {"web": "backend", "payroll": ""})
+        self.assertEqual(self.events(), [("service.exposed", "backend"), ("service.exposed", None)])
 
     def test_later_change_does_not_bring_a_closed_service_back(self):
         self.expose("kept", public=True)

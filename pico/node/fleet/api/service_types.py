@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Annotated, Final, Literal
 
 import msgspec
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from pico.config.addresses import parse_service_of
 from pico.errors import RemoteProtocolError
@@ -36,6 +38,8 @@ ServiceAddressText = Annotated[
 #: The maximum length of an endpoint after the agent's name has been put in.
 _MAX_ENDPOINT: Final = 200
 
+_TOO_OLD: Final = "the agent ignores the CA and the response timeout until it is updated"
+
 _State = Literal["requested", "applied", "refused", "failed", "closing", "cannot be managed"]
 
 _STATES: Final = (
@@ -54,10 +58,15 @@ class ServiceTerms(Arguments, frozen=True):
         str,
         matching(
             r"[A-Za-z0-9_.:\[\]-]{0,100}",
-            "a host with an optional port, or rewrite",
-            description="The `Host` that an HTTP service gets; `rewrite` for the service's own address.",
+            "a host with an optional port, rewrite or preserve",
+            description="The `Host` that an HTTP service gets: `rewrite` for its own address, `preserve` for the "
+            "client's. By default, it gets its own address only in place of the node's name.",
         ),
     ] = ""
+    response_timeout: Annotated[
+        int, msgspec.Meta(ge=0, le=86_400, description="Seconds for an HTTP response to begin; 0 for `proxy.timeout`.")
+    ] = 0
+    ca: Annotated[str, msgspec.Meta(description="PEM certificates to trust for HTTPS, instead of the system's.")] = ""
     insecure_skip_verify: Annotated[bool, msgspec.Meta(description="Whether to accept any certificate.")] = False
     legacy_tls: Annotated[bool, msgspec.Meta(description="Whether to accept obsolete TLS versions.")] = False
     max_conns: Annotated[int, msgspec.Meta(ge=0, le=10_000, description="Limits connections to an HTTP service.")] = 0
@@ -77,6 +86,8 @@ class ServiceStatus(msgspec.Struct, kw_only=True):
     public: bool
     expires: Time | None
     host_header: str
+    response_timeout: int = 0
+    has_ca: bool = False
     insecure_skip_verify: bool
     legacy_tls: bool
     max_conns: int
@@ -116,21 +127,34 @@ def make_service(caller: APICaller, endpoint: str, terms: ServiceTerms, is_priva
     if terms.public and is_private:
         detail = "all endpoints of a private agent need a token; run 'pico fleet change --no-private' first"
         raise RemoteProtocolError(409, "agent is private", detail)
-    if not scheme.startswith("http") and (terms.host_header or terms.max_conns):
-        raise RemoteProtocolError(409, "unusable option", "the Host header and the limit on connections need HTTP")
-    if scheme != "https" and (terms.insecure_skip_verify or terms.legacy_tls):
+    if not scheme.startswith("http") and (terms.host_header or terms.max_conns or terms.response_timeout):
+        detail = "the Host header, the response timeout and the limit on connections need HTTP"
+        raise RemoteProtocolError(409, "unusable option", detail)
+    if scheme != "https" and (terms.insecure_skip_verify or terms.legacy_tls or terms.ca):
         raise RemoteProtocolError(409, "unusable option", "the options for TLS need an https address")
+    if terms.ca and terms.insecure_skip_verify:
+        raise RemoteProtocolError(409, "unusable option", "a CA has no effect if any certificate is accepted")
     return ManagedService(
         endpoint=endpoint,
         address=terms.address,
         public=terms.public,
         expires=round(now) + terms.expires_in if terms.expires_in else 0,
         host=terms.host_header,
+        own_host=scheme.startswith("http") and not terms.host_header,
+        timeout=terms.response_timeout,
+        ca=_read_certificates(terms.ca) if terms.ca else (),
         insecure=terms.insecure_skip_verify,
         legacy_tls=terms.legacy_tls,
         max_conns=terms.max_conns,
         by=caller.subject,
     )
+
+
+def _read_certificates(text: str) -> tuple[bytes, ...]:
+    try:
+        return tuple(each.public_bytes(Encoding.DER) for each in x509.load_pem_x509_certificates(text.encode()))
+    except ValueError:
+        raise RemoteProtocolError(409, "unusable option", "the CA must be a certificate in PEM format") from None
 
 
 def list_services(transaction: Transaction, agent: str) -> ServiceList:
@@ -141,15 +165,16 @@ def list_services(transaction: Transaction, agent: str) -> ServiceList:
     follows = not tunnels or any(each.follows for each in tunnels)
     managed = follows and (bool(report.targets) or report.takes_requests or (is_new and report.revision is None))
     is_private = any(each.private for each in select_agents(transaction, "id = ?", agent))
-    # An agent drops the fields of a service that it does not know, so only these two identify it.
-    reported = {(each.service.endpoint, each.service.since): each for each in report.services}
+    reported = {each.service.id: each for each in report.services}
     states: dict[str, _State] = {"applied": "applied", "refused": "refused", "failed": "failed"}
     services = []
     for service in read_instructions(transaction, agent).services:
-        found = reported.get((service.endpoint, service.since))
+        found = reported.get(service.id)
         state = states.get(found.state if found else "", "requested") if managed else "cannot be managed"
         shown = msgspec.structs.replace(service, public=service.public and not is_private)
-        services.append(_status(shown, state, found.problem if found and managed else ""))
+        is_ignored = found and (found.service.ca, found.service.timeout) != (service.ca, service.timeout)
+        problem = found.problem or _TOO_OLD * bool(is_ignored) if found and managed else ""
+        services.append(_status(shown, state, problem))
     requested = {each.endpoint for each in services}
     for service in (each.service for each in report.services if managed):
         if service.endpoint not in requested and not 0 < service.expires <= transaction.now:
@@ -169,6 +194,8 @@ def _status(service: ManagedService, state: _State, problem: str) -> ServiceStat
         public=service.public,
         expires=time_of(service.expires) if service.expires else None,
         host_header=service.host,
+        response_timeout=service.timeout,
+        has_ca=bool(service.ca),
         insecure_skip_verify=service.insecure,
         legacy_tls=service.legacy_tls,
         max_conns=service.max_conns,

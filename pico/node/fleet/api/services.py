@@ -17,7 +17,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
 from pico.base.names import OWN_NAME
-from pico.config.addresses import is_ip, parse_service
+from pico.config.addresses import Address, is_ip, parse_service
 from pico.config.targets import Targets
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import APICaller
@@ -41,7 +41,7 @@ from pico.node.fleet.membership.records import AgentRecord
 from pico.node.fleet.membership.removals import Removals
 from pico.node.fleet.remote.instructions import check_size, instruct, read_instructions, read_report
 from pico.node.tokens.verify import Endpoints
-from pico.wire.check_in import CheckRequest, Diagnosis, ManagedService
+from pico.wire.check_in import CheckRequest, Diagnosis, ManagedService, Text
 
 _T = TypeVar("_T")
 
@@ -112,6 +112,8 @@ class CheckTerms(Arguments, frozen=True):
     address: Annotated[
         ServiceAddressText | None, msgspec.Meta(description="An address within the targets. By default, all services.")
     ] = None
+    endpoint: Annotated[Text, msgspec.Meta(description="The only endpoint to check.")] = ""
+    connect_only: Annotated[bool, msgspec.Meta(description="Whether to send no request to an HTTP service.")] = False
 
 
 class _Changed(NamedTuple):
@@ -219,18 +221,28 @@ class Services:
         return [outcomes[each.agent.id] if isinstance(each, _Changed) else each for each in results]
 
     async def check_agent(self, caller: APICaller, named: NamedAgent, terms: CheckTerms) -> Diagnosis:
-        """Have a managed agent test its services now, or one address within its targets."""
+        """Have a managed agent test its services now, one of them, or one address within its targets."""
+        if terms.address and terms.endpoint:
+            raise RemoteProtocolError(400, "invalid request", "name an address or an endpoint, not both")
         tenant, address = caller.tenant_for(named.tenant), check_address(terms.address) if terms.address else ""
-        request = CheckRequest(id=random_text(12), address=address, by=caller.subject)
+        request = CheckRequest(
+            id=random_text(12),
+            address=address,
+            endpoint=terms.endpoint,
+            connect_only=terms.connect_only,
+            by=caller.subject,
+        )
 
         def ask(transaction: Transaction) -> AgentRecord:
             agent = get_agent(transaction, tenant, named.name)
-            caller.check(agent.endpoints, ports=False)
+            caller.check([terms.endpoint] if terms.endpoint else agent.endpoints, ports=False)
             listed = list_services(transaction, agent.id)
             _check_managed(agent, listed)
             if not listed.online:
                 raise RemoteProtocolError(409, "agent offline", f"{agent.full_name} is not connected to any node")
-            instruct(transaction, agent, check=request)
+            # For agents of 0.3.0, which would otherwise send a request to each service.
+            own = [each.address for each in listed.services if each.endpoint == terms.endpoint and terms.connect_only]
+            instruct(transaction, agent, check=replace(request, address=_as_tcp(own[0])) if own else request)
             return agent
 
         def look(transaction: Transaction) -> Diagnosis | None:
@@ -243,7 +255,14 @@ class Services:
         if diagnosis is None:
             detail = f"{agent.full_name} has not responded in time, or was given another instruction; try again"
             raise RemoteProtocolError(409, "no response", detail)
-        return diagnosis
+        if not terms.endpoint:
+            return diagnosis
+        if not (results := tuple(each for each in diagnosis.results if each.endpoint in (terms.endpoint, ""))):
+            detail = f"{agent.full_name} has no service {terms.endpoint} that it can test; 'pico fleet show' lists them"
+            raise RemoteProtocolError(404, "no such service", detail)
+        # The warnings may concern other endpoints.
+        warnings = diagnosis.warnings if caller.covers(agent.endpoints, ports=False) else ()
+        return replace(diagnosis, results=results, warnings=warnings, omitted=0)
 
     async def _wait(self, tenant: str, look: Callable[[Transaction], _T], seconds: float) -> _T:
         """Read the database until the result is true, or the time is over."""
@@ -271,13 +290,21 @@ def _apply(transaction: Transaction, caller: APICaller, agent: AgentRecord, chan
     elif all(each.endpoint != endpoint for each in listed.services):
         detail = f"{agent.full_name} has no managed service {endpoint}; 'pico fleet show' lists them"
         raise RemoteProtocolError(404, "no such service", detail)
-    # After a restore, an agent may have a service that the database lacks, so closing always makes a revision.
-    if former is not None and wanted == [replace(former, by=caller.subject, since=0)]:
+    # After a restore, an agent may have a service that the database lacks, so closing always makes a revision. A
+    # repeated request changes nothing, not even the Host of a service that was exposed without own_host.
+    if former and wanted and former == replace(wanted[0], by=former.by, since=former.since, own_host=former.own_host):
         return _Changed(agent, endpoint, 0, listed.online)
     services = (*(each for each in services if each is not former), *wanted)
     check_size(services)
     instruct(transaction, agent, services=services, by=caller.subject)
     return _Changed(agent, endpoint, transaction.changes * (former is not None or not wanted), listed.online)
+
+
+def _as_tcp(address: str) -> str:
+    if not address.startswith("http"):
+        return address
+    service = parse_service(address)
+    return f"tcp://{Address(service.host, service.port)}"
 
 
 def _check_managed(agent: AgentRecord, listed: ServiceList) -> None:

@@ -3,9 +3,11 @@
 A restored backup may list services that were closed since, and lack services that were opened since. So after a
 restore, the agent's own copy of its instructions decides, at its next check-in:
 
-- If the agent's copy is at least as new as the database's, the database adopts it.
+- If the agent's copy is at least as new as the database's, the database adopts it, without the operators' names.
 - Otherwise the services stay that both have, because a request that never reached the agent may have been taken back.
 - Services that were requested after the restore stay, and those whose closing the nodes remember never do.
+
+Without a restore or a damaged row, an agent's copy adds nothing. If it claims to be newer, the services stay that both have.
 """
 
 from __future__ import annotations
@@ -88,10 +90,11 @@ def _store_report(transaction: Transaction, agent: AgentRecord, report: Report) 
     recent = "SELECT 1 FROM events WHERE agent = ? AND type = 'service.refused' AND recorded > ? LIMIT 1"
     is_answer = (former.revision or 0) < instructions.revision == report.revision
     if is_answer or not transaction.execute(recent, agent.id, transaction.now - DAMPING_INTERVAL):
+        requested = {each.id: each for each in instructions.services}
         events = [
-            service_event("service.refused", agent, each.service, "", transaction.now, each.problem)
+            service_event("service.refused", agent, requested[each.service.id], "", transaction.now, each.problem)
             for each in refused
-            if each.service in instructions.services
+            if each.service.id in requested
         ]
         record_events(transaction, events)
 
@@ -131,13 +134,19 @@ def _undo_restore(
 
     :param revision: the revision of the agent's copy, and ``own`` its services.
     """
-    restore = last_restore(transaction)
+    restore, problems = last_restore(transaction), len(transaction.problems)
     stored = read_stored(transaction, agent.id) or Stored(trusted=restore)
+    is_damaged = len(transaction.problems) > problems
     listed, known = stored.instructions.services, stored.instructions.revision
     if revision <= known and stored.trusted >= restore:
         return
+    reported, requested = {each.id for each in own}, {each.id: each for each in listed}
     if revision < known:
-        own = [each for each in listed if each in own or _is_trusted(stored, each, restore)]
+        own = [each for each in listed if each.id in reported or _is_trusted(stored, each, restore)]
+    elif stored.trusted >= restore and not is_damaged:
+        own = [each for each in listed if each.id in reported]
+    else:
+        own = [requested.get(each.id) or replace(each, by="") for each in own]
     services = {
         each.endpoint: each
         for each in unexpired(own, transaction.now)

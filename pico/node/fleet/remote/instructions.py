@@ -74,7 +74,7 @@ def unexpired(services: Sequence[ManagedService], now: float) -> tuple[ManagedSe
 def check_size(services: Sequence[ManagedService]) -> None:
     """Refuse a list of services that would not fit into the agent's report."""
     if len(services) > MAX_SERVICES or len(msgspec.json.encode(services)) > MAX_SERVICES_BYTES - _LATER:
-        detail = f"an agent can have {MAX_SERVICES} managed services, or fewer with long names; close another one first"
+        detail = f"an agent can have {MAX_SERVICES} managed services, or fewer with long names or CAs; close one first"
         raise RemoteProtocolError(409, "too many services", detail)
 
 
