@@ -249,7 +249,7 @@ class World:
         for agent, (_, _, state, attempt) in self.rows().items():
             if state in IN_PROGRESS:
                 age = self.now - self.asked_at[agent, attempt]
-                self.test.assertLess(age, ANSWER_TIMEOUT + WINDOW_TIMEOUT + HOUR, "a request holds its place for ever")
+                self.test.assertLess(age, ANSWER_TIMEOUT + WINDOW_TIMEOUT + HOUR, "a request holds its place forever")
 
     def work(self, rounds, seconds=5):
         for _ in range(rounds):

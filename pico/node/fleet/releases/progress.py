@@ -270,7 +270,7 @@ def _time_passed(update: UpdateRecord, event: TimePassed, now: float, settle: fl
 
 def _settled(update: UpdateRecord, event: Settled, now: float) -> UpdateRecord:
     if update.version not in event.versions:
-        # An agent without a tunnel is about to be lost. Another process can keep it online for ever.
+        # An agent without a tunnel is about to be lost. Another process can keep it online forever.
         return _become(update, UpdateState.PENDING) if event.versions and now >= update.due + MAX_ABSENCE else update
     if not event.broken:
         return _become(update, UpdateState.UPDATED)

@@ -7,7 +7,8 @@ restore, the agent's own copy of its instructions decides, at its next check-in:
 - Otherwise the services stay that both have, because a request that never reached the agent may have been taken back.
 - Services that were requested after the restore stay, and those whose closing the nodes remember never do.
 
-Without a restore or a damaged row, an agent's copy adds nothing. If it claims to be newer, the services stay that both have.
+Without a restore or a damaged row, an agent's copy adds nothing. If it claims to be newer, the services stay that both
+have.
 """
 
 from __future__ import annotations
