@@ -12,14 +12,14 @@ from pico.base.account import account_name
 
 class AccountTests(SynchronousTestCase):
     def test_only_root_is_named_by_the_variables_of_sudo_alone(self) -> None:
-        nobody = pwd.getpwnam("nobody").pw_uid
+        daemon = pwd.getpwnam("daemon").pw_uid
         for uid, environment, name in (
             (0, {"USER": "ada"}, "root"),
             (0, {"SUDO_USER": "ada"}, "ada"),
             (0, {"DOAS_USER": "ada", "SUDO_USER": ""}, "ada"),
             (0, {"SUDO_USER": "a\udcffa"}, "a?a"),
-            (nobody, {}, "nobody"),
-            (nobody, {"SUDO_USER": "ada"}, "nobody for ada"),
+            (daemon, {}, "daemon"),
+            (daemon, {"SUDO_USER": "ada"}, "daemon for ada"),
             (1_234_567, {}, "uid 1234567"),
         ):
             self.patch(os, "geteuid", lambda uid=uid: uid)

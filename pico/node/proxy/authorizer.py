@@ -44,7 +44,7 @@ from pico.wire.link_streams import Kind
 _log: Final = Logger(namespace="proxy")
 
 _ANONYMOUS: Final = Identity(DEFAULT_TENANT)
-_NO_TOKEN: Final = "the endpoint is private, and the client has sent no token for it"
+_NO_TOKEN: Final = Refusal(502, "token required", "the endpoint is private, and the client has no token for it")
 _NOT_LISTED: Final = "the allow list of this endpoint's port does not contain your address; send a token"
 _RULES_CHANGED: Final = "the rules of this endpoint do not permit this request any more"
 
@@ -91,11 +91,7 @@ class Policy:
 
     def oauth_key_of(self, route: HostRoute) -> EndpointKey | None:
         """Return the first of a route's candidate endpoints that uses OAuth."""
-        for endpoint in route.endpoints:
-            key = key_of(route.tenant, endpoint)
-            if key in self.resources:
-                return key
-        return None
+        return next((key for key in route.keys if key in self.resources), None)
 
 
 class Authorizer:
@@ -172,7 +168,7 @@ class Authorizer:
         # The node's rules come first, because they say the same about every name and so reveal no private endpoint.
         rule = "" if isinstance(attempt, RequestAttempt) else self._stream_rule(attempt, attempt.key)
         if rule:
-            return Refusal(403, "access denied", "the rules of this node do not permit it", attempt.token, rule)
+            return Refusal(403, "access denied", "the rules of this node do not permit it", rule=rule)
         if attempt.token is not None:
             return None
         if self.private and attempt.key in self.private:
@@ -180,7 +176,7 @@ class Authorizer:
         # Without this, the proxy port would be a way around the allow lists of the endpoint's public ports.
         if as_bytes and not isinstance(attempt.credentials, AllowList):
             rule = self.port_refusal(attempt.key, attempt.kind, attempt.client)
-        return Refusal(403, "access denied", _NOT_LISTED, None, rule) if rule else None
+        return Refusal(403, "access denied", _NOT_LISTED, rule=rule) if rule else None
 
     def admit(self, connection: RawConnection, endpoint: str) -> Refusal | None:
         """Make the whole decision about a TCP or UDP client, and watch its connection until :meth:`release`."""
@@ -259,8 +255,8 @@ class Authorizer:
 
     def _needs_token(self, attempt: Attempt) -> bool:
         """Return whether one of a client's candidate endpoints would refuse it without a token."""
-        for endpoint in attempt.route.endpoints:
-            attempt.key = key_of(attempt.tenant, endpoint)
+        for key in attempt.route.keys_in(attempt.tenant):
+            attempt.key = key
             if self._check_endpoint(attempt, True) is not None:
                 return True
         return False
@@ -269,7 +265,7 @@ class Authorizer:
         """Return the rule or setting of this node that refuses a TCP or UDP client; empty if there is none."""
         policy, has_token = self.policy, attempt.token is not None
         # An agent of *.previews also serves names that have rules of their own.
-        for each in dict.fromkeys((key, key_of(key.tenant, attempt.route.endpoints[0]))):
+        for each in dict.fromkeys((key, attempt.route.keys_in(key.tenant)[0])):
             rule = "proxy.oauth" if each in policy.resources else policy.stream_rule(each, attempt.client, has_token)
             if rule:
                 return rule
@@ -277,23 +273,19 @@ class Authorizer:
 
     def _has_protected_host(self, request: RequestAttempt) -> bool:
         """Return whether a request's host belongs to another endpoint, which is private or has rules or OAuth."""
-        route = request.by_host
-        if not route.endpoints or route.endpoints[0] == request.route.endpoints[0]:
+        keys = request.by_host.keys
+        if not keys or keys[0].endpoint == request.route.keys[0].endpoint:
             return False
-        for endpoint in route.endpoints if self.with_rules or self.policy.resources or self.private else ():
-            key = key_of(route.tenant, endpoint)
-            if key in self.with_rules or key in self.policy.resources or key in self.private:
-                return True
-        return False
+        return any(key in self.with_rules or key in self.policy.resources or key in self.private for key in keys)
 
     def other_site(self, request: RequestAttempt, tenant: TenantId, endpoint: str) -> str:
         """Return the name of the endpoint that a request's host belongs to, if that is served and is not ``endpoint``.
         Otherwise return an empty string.
         """
         route = request.by_host
-        if not route.endpoints or route.endpoints[0] == endpoint:
+        if not route.keys or route.keys[0].endpoint == endpoint:
             return ""
-        is_served = any(self._is_known(key_of(route.tenant or tenant, each)) for each in route.endpoints)
+        is_served = any(map(self._is_known, route.keys_in(route.tenant or tenant)))
         return route.endpoints[0] if is_served else ""
 
     def _check_issuer(self, attempt: Attempt) -> Refusal | None:
@@ -364,7 +356,7 @@ class Authorizer:
         depends_on_token = not isinstance(attempt.credentials, AllowList)
         if isinstance(connection, Exchange):
             if refusal is None and any(step.refuses(connection, attempt.route) for step in self.policy.middleware):
-                refusal = Refusal(403, "access denied", _RULES_CHANGED, attempt.token, "changed rules")
+                refusal = Refusal(403, "access denied", _RULES_CHANGED, rule="rules that have changed")
             # At a public endpoint, a request that has been forwarded completely gets its response.
             is_sending = connection.uploading or connection.stage is Stage.PENDING
             depends_on_token = is_sending or attempt.is_watched or attempt.key in self.private
@@ -405,7 +397,7 @@ class Authorizer:
 
     def _token_expired(self, connection: Exchange | RawConnection) -> None:
         attempt = _attempt_of(connection)
-        self.note_refusal(attempt, Refusal(401, "expired token", "its connection is closed", attempt.token))
+        self.note_refusal(attempt, Refusal(401, "expired token", "its connection is closed"))
         self._close(connection, "its token has expired")
 
     def _close(self, connection: Exchange | RawConnection, reason: str) -> None:
@@ -425,22 +417,21 @@ class Authorizer:
 
     def note_refusal(self, attempt: Attempt, refusal: Refusal) -> None:
         """Write a refusal to the audit log if its endpoint is private."""
-        if attempt.key in self.private and not attempt.is_logged:
-            attempt.is_logged = True
-            reason, detail = refusal.reason, f"by {refusal.rule}" if refusal.rule else refusal.detail
-            if refusal is HIDDEN:
-                reason, detail = "token required", _NO_TOKEN
-            log_refusal(attempt.port, attempt.client, reason, detail, endpoint=attempt.key.name, sender=attempt.token)
+        if attempt.key in self.private:
+            self._logged(attempt, _NO_TOKEN if refusal is HIDDEN else refusal, attempt.key)
 
-    def _logged(self, attempt: Attempt, refusal: Refusal) -> Refusal:
-        """Write the refusal of a client's credentials or address to the audit log, whatever its endpoint is."""
+    def _logged(self, attempt: Attempt, refusal: Refusal, key: EndpointKey | None = None) -> Refusal:
+        """Write a refusal to the audit log, unless that has a reason for this attempt already.
+
+        :param key: the endpoint; by default, the first candidate.
+        """
         if not attempt.is_logged:
-            attempt.is_logged = True
-            key = key_of(attempt.tenant, attempt.route.endpoints[0])
-            name = key.endpoint if refusal.sender is not None else key.name
-            log_refusal(
-                attempt.port, attempt.client, refusal.reason, refusal.detail, endpoint=name, sender=refusal.sender
-            )
+            attempt.is_logged, sender = True, refusal.sender or attempt.token
+            key = key or attempt.route.keys_in(attempt.tenant)[0]
+            shows_tenant = sender is None and (key in self.private or isinstance(attempt.credentials, AllowList))
+            name = key.name if shows_tenant else key.endpoint
+            detail = f"by {refusal.rule}" if refusal.rule else refusal.detail
+            log_refusal(attempt.port, attempt.client, refusal.reason, detail, endpoint=name, sender=sender)
         return refusal
 
     def _refuse_token(

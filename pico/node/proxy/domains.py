@@ -50,21 +50,27 @@ class HostRoute:
     :ivar tenant: the owner of the host. On the default tenant's hosts, a client's token may select another tenant.
     :ivar endpoints: the names of the candidate endpoints, of which the first that is served wins; empty if the host
         names no endpoint.
+    :ivar keys: the keys of these endpoints in ``tenant``.
     :ivar any_host: whether every host below the domain leads to this endpoint, so that clients can invent hostnames.
     :ivar literal: if the host looks like a device address (``name--KEY``), the endpoint that is literally named so,
         which takes precedence if it is served. It is empty if no endpoint can have that name, and ``None`` for other
         hosts.
     """
 
-    __slots__ = ("any_host", "endpoints", "literal", "tenant")
+    __slots__ = ("any_host", "endpoints", "keys", "literal", "tenant")
 
     def __init__(
         self, tenant: TenantId, endpoints: Sequence[str], *, any_host: bool = False, literal: str | None = None
     ) -> None:
         self.any_host = any_host
         self.endpoints = endpoints
+        self.keys = [key_of(tenant, endpoint) for endpoint in endpoints]
         self.literal = literal
         self.tenant = tenant
+
+    def keys_in(self, tenant: TenantId) -> list[EndpointKey]:
+        """Return the keys of the candidate endpoints in the tenant that a client's token has selected."""
+        return self.keys if tenant == self.tenant else [key_of(tenant, key.endpoint) for key in self.keys]
 
 
 #: The route of hosts outside all configured domains.
@@ -72,6 +78,9 @@ NO_ROUTE: Final = HostRoute(DEFAULT_TENANT, ())
 
 #: The route of IP addresses and of hostnames without a dot.
 NO_NAME: Final = HostRoute(DEFAULT_TENANT, ())
+
+#: The cache of :func:`route_to`. Compiled code reads it several times faster than an ``lru_cache``.
+_ROUTES: Final[BoundedDict[object, HostRoute]] = BoundedDict(MAX_HOSTS)
 
 
 class Domains:
@@ -263,10 +272,14 @@ def key_of(tenant: TenantId, endpoint: str) -> EndpointKey:
     return EndpointKey(tenant, endpoint)
 
 
-@lru_cache(maxsize=4096)
 def route_to(tenant: TenantId, endpoint: str) -> HostRoute:
     """Return a cached route that leads to exactly one endpoint."""
-    return HostRoute(tenant, (endpoint,))
+    name = (tenant, endpoint) if tenant else endpoint
+    route = _ROUTES.get(name)
+    if route is None:
+        route = HostRoute(tenant, (endpoint,))
+        _ROUTES.put(name, route)
+    return route
 
 
 def name_of_host(host: bytes) -> str:

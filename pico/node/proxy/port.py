@@ -211,8 +211,7 @@ class ProxyPort(Gateway):
     def endpoints_of(self, host: str) -> Sequence[EndpointKey]:
         """Return the candidate endpoints of a lower-case host. The first candidate that is served wins."""
         route = self.domains.find(host.encode("ascii"))
-        endpoints = [route.literal, *route.endpoints] if route.literal else route.endpoints
-        return [key_of(route.tenant, endpoint) for endpoint in endpoints]
+        return [key_of(route.tenant, route.literal), *route.keys] if route.literal else route.keys
 
     # IProtocolFactory
 
@@ -277,8 +276,7 @@ class ProxyPort(Gateway):
         try:
             route = route_to(self.domains.find(head.host or b"").tenant, endpoint_of_path(head.path))
             address = self._settings.trusted.client_of(server.peer_host, head.headers)
-            key, request_id = key_of(route.tenant, route.endpoints[0]), received_id(head) or self._ids.make()
-            preamble = make_preamble(server, head, key, request_id, address)
+            preamble = make_preamble(server, head, route.keys[0], received_id(head) or self._ids.make(), address)
             attempt = Attempt(preamble.kind, route, "proxy", address, head.fields.value)
             refusal = self._authorizer.authenticate(attempt)
             client = WebSocketClient(self.streams, server, head, attempt, preamble) if refusal is None else None
@@ -338,13 +336,13 @@ class ProxyPort(Gateway):
             exchange.caller = attempt.token.caller
         if not self._middleware:
             return self._choose(exchange, route)
-        exchange.endpoint = attempt.key = key_of(attempt.tenant, route.endpoints[0])
+        exchange.endpoint = attempt.key = route.keys_in(attempt.tenant)[0]
         return self._run_middleware(exchange, route, iter(self._middleware))
 
     def _refuse(self, exchange: Exchange, refusal: Refusal) -> Response:
         attempt = attempt_of(exchange)
         if refusal is HIDDEN:
-            return self._no_endpoint(exchange, key_of(attempt.tenant, attempt.route.endpoints[0]))
+            return self._no_endpoint(exchange, attempt.route.keys_in(attempt.tenant)[0])
         return self.errors.unauthorized(exchange, refusal)
 
     def _own_response(self, exchange: Exchange, response: Response) -> Response:
@@ -362,10 +360,6 @@ class ProxyPort(Gateway):
         if route.literal and self._selector.choose(key_of(route.tenant, route.literal), ()) is not None:
             return route_to(route.tenant, route.literal)
         return route
-
-    def _keys_of_host(self, head: RequestHead) -> list[EndpointKey]:
-        route = self._route_of_host(head)
-        return [key_of(route.tenant, endpoint) for endpoint in route.endpoints]
 
     def routed_host(self, exchange: Exchange) -> bytes:
         """Return a host that really routes to the endpoint of a request; see :meth:`Domains.routed_host`."""
@@ -403,8 +397,8 @@ class ProxyPort(Gateway):
 
     def _choose(self, exchange: Exchange, route: HostRoute) -> Backend | Response | Literal[Stage.PENDING]:
         attempt, authorizer = attempt_of(exchange), self._authorizer
-        for endpoint in route.endpoints:
-            key = exchange.endpoint = key_of(attempt.tenant, endpoint)
+        for key in route.keys_in(attempt.tenant):
+            exchange.endpoint = key
             if authorizer.hides(attempt, key):
                 continue
             upstream = self.sticky.route(exchange) if self._sticky_endpoints and key in self._sticky_endpoints else None
@@ -429,7 +423,7 @@ class ProxyPort(Gateway):
                         self._undecided[exchange] = route, iter(())
                     return response
             return upstream
-        return self._no_endpoint(exchange, key_of(attempt.tenant, route.endpoints[0]))
+        return self._no_endpoint(exchange, route.keys_in(attempt.tenant)[0])
 
     def reroute(
         self, exchange: Exchange, failed: Backend, kind: FailureKind
@@ -568,7 +562,7 @@ class ProxyPort(Gateway):
             if exchange.failure is FailureKind.REFUSED:
                 # The middleware has refused it, unless the authorizer has logged a reason already.
                 reason = "access denied" if exchange.rule else REASONS.get(exchange.status, b"").decode().lower()
-                self._authorizer.note_refusal(attempt, Refusal(exchange.status, reason, "", None, exchange.rule))
+                self._authorizer.note_refusal(attempt, Refusal(exchange.status, reason, "", rule=exchange.rule))
         self._proxy_metrics.finished(exchange, now)
         self._usage.add_exchange(exchange)
         if self._access_log.wants(exchange.status):
@@ -602,7 +596,7 @@ class ProxyPort(Gateway):
 
     def _own_path(self, exchange: Exchange) -> Backend | Response | Literal[Stage.PENDING]:
         head = exchange.head
-        if logs_out_at_agent(head) and any(map(self._with_rules.__contains__, self._keys_of_host(head))):
+        if logs_out_at_agent(head) and any(map(self._with_rules.__contains__, self._route_of_host(head).keys)):
             found = self._route_to_endpoint(exchange)
             if not isinstance(found, Response):
                 return found
