@@ -375,7 +375,7 @@ $(STANDALONE)/SHA256SUMS: setup.cfg dev/release/standalone.py $(wildcard etc/sta
 	@$(BIN)/python -m dev.release.standalone $(STANDALONE)
 
 # Systems without Python. Debian 13 has Wine 10.
-.clean-root/no-python.tar: ROOT := --variant=minbase --include=systemd-sysv,dbus,libpam-systemd,sudo,curl,ca-certificates bookworm
+.clean-root/no-python.tar: ROOT := --variant=minbase --include=systemd-sysv,dbus,libpam-systemd,sudo,libfaketime,curl,ca-certificates bookworm
 .clean-root/arm64.tar: ROOT := --variant=extract --arch=arm64 --include=libc6,libgcc-s1 bookworm
 .clean-root/wine.tar: ROOT := --variant=apt --include=wine,wine64,ca-certificates trixie
 .clean-root/no-python.tar .clean-root/arm64.tar .clean-root/wine.tar:
@@ -393,11 +393,18 @@ $(STANDALONE)/SHA256SUMS: setup.cfg dev/release/standalone.py $(wildcard etc/sta
 	@rm -rf $@ && UV_NATIVE_TLS=1 $(BIN)/uv pip install --quiet --python-platform=windows --python-version=3.13 \
 	  --link-mode=copy --target=$@ --constraint=etc/docker/requirements.txt --requirement=setup.cfg --extra=test
 
-test-standalone: .clean-root/no-python.tar .clean-root/old-glibc
+# The last release whose line installed into one shared folder.
+SHARED_LINE := .clean-root/ebf4ce0d/standalone
+$(SHARED_LINE): | $(SYSTEM_STAMP)
+	@rm -rf $(dir $@) && mkdir -p $(dir $@)source && git archive ebf4ce0d | tar -x -C $(dir $@)source
+	@cd $(dir $@)source && $(abspath $(BIN))/python -m dev.release.standalone --plain ../built linux-amd64 && mv ../built $(abspath $@)
+
+test-standalone: .clean-root/no-python.tar .clean-root/old-glibc $(SHARED_LINE)
 test-arm: .clean-root/arm64.tar
 test-windows: .clean-root/wine.tar .clean-root/windows-packages .clean-root/powershell
 test-standalone test-arm test-windows: test-%: $(SYSTEM_STAMP) $(STANDALONE)/SHA256SUMS
-	@PLATFORM_TESTS=1 $(NAMESPACE) $(BIN)/python $(TRIAL) --reporter=timing tests.platforms.test_$*$(if $(ONLY),.$(ONLY))
+	@PLATFORM_TESTS=1 $(NAMESPACE) $(BIN)/python $(TRIAL) --reporter=timing tests.platforms.test_$*$(if $(ONLY),.$(ONLY)) \
+	  $(if $(ONLY),,$(if $(filter standalone,$*),tests.platforms.test_installations))
 
 # Locks the packages in the image, and those that build its wheel, with hashes.
 LOCK := .venv-lock

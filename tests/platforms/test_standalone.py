@@ -95,27 +95,28 @@ class UpdateTests(PlatformTestCase):
         machine.root.variables["HOME"] = "/root"
 
         def processes():
-            return machine.run("cat /sys/fs/cgroup/system.slice/pico-agent.service/cgroup.procs").split()
+            return machine.run("cat /sys/fs/cgroup/system.slice/pico-*.service/cgroup.procs").split()
 
         with machine:
             self.assertNotEqual(machine.try_run("command -v python3").returncode, 0)
             machine.run(line)
             self.fleet("expose", "device", "web", f"http://localhost:{self.service.port}", "--public")
             self.assert_echoes("web")
-            main = machine.run("systemctl show --value --property=MainPID pico-agent").strip()
+            (service,) = json.loads(machine.run("pico service status -o json"))
+            main, unit = str(service["pid"]), service["unit"]
             with self.operator.losing_no_request("web"):
                 for version in ("90.0.0", "91.0.0"):
                     self.operator.update("device", version, for_linux(version))
                 eventually(lambda: len(processes()) == 2, "the former versions to exit", interval=0.5)
             self.assertIn(main, processes())
-            self.assertIn("active", machine.run("pico service status"))
+            self.assertIn("as device, version 91.0.0", machine.run("pico service status"))
             self.assertEqual(machine.run("pico --version"), f"pico {__version__}\n")
         self.node.wait_for_tunnels("web", 0)
         with machine:
             self.assert_echoes("web")
             self.assertIn("/91.0.0/pico/", machine.run(f"ls -l /proc/{{{','.join(processes())}}}/exe"))
-            machine.run("systemctl stop pico-agent")
-            self.assertEqual(machine.run("systemctl show --value --property=Result pico-agent"), "success\n")
+            machine.run(f"systemctl stop {unit}")
+            self.assertEqual(machine.run(f"systemctl show --value --property=Result {unit}"), "success\n")
 
     def test_agents_give_up_releases_that_exit_hang_or_crash_later_and_the_rollouts_stop(self):
         program = str(unpack(self.testbed.directory) / "pico")

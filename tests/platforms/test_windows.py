@@ -17,9 +17,11 @@ from contextlib import closing
 from functools import cache
 from pathlib import Path
 
+from pico import __version__
 from tests.deploy.clean_root import Root
 from tests.net.tls import Authority
 from tests.platforms.case import FILES, STANDALONE, TIMEOUT, Downloads, PlatformTestCase
+from tests.platforms.companies import Company, echoes, start_network
 from tests.platforms.releases import Operator, for_windows
 from tests.system.case import pico
 from tests.system.http_client import fetch
@@ -204,14 +206,21 @@ class AgentTests(WineTestCase):
         self.boot()
         self.assert_echoes("web")
 
+        log = self.drive / "ProgramData/pico/agent.log"
         with ThreadPoolExecutor() as pool:
             slow = pool.submit(self.node.fetch, "/gate/slow", endpoint="web")
             eventually(lambda: self.service.waiting, "the request")
-            removed = pool.submit(self.pico, "service", "uninstall")
-            log = self.drive / "ProgramData/pico/agent.log"
+            restarted = pool.submit(self.pico, "service", "restart")
             eventually(lambda: "1 request" in log.read_text("utf-8"), "the agent to drain", timeout=TIMEOUT)
             self.service.open_gate("slow")
-            self.assertEqual((slow.result().status, "removed the service" in removed.result()), (200, True))
+            self.assertEqual((slow.result().status, restarted.result()), (200, "restarted the service\n"))
+
+            self.assert_echoes("web")
+            endless = pool.submit(self.node.fetch, "/gate/endless", endpoint="web")
+            eventually(lambda: self.service.waiting, "the request")
+            removed = pool.submit(self.pico, "service", "uninstall")
+            eventually(lambda: log.read_text("utf-8").count("1 request") == 2, "the stop", timeout=TIMEOUT)
+            self.assertEqual((endless.result(5).status, "removed the service" in removed.result()), (502, True))
         self.assertEqual(self.node.tunnels("web"), 0)
         self.assertIn("no such service", self.pico("service", "status", status=1))
 
@@ -239,6 +248,48 @@ class UpdateTests(WineTestCase):
         self.assertEqual(self.fleet("show", "device")["version"], "90.0.0")
         self.pico("service", "uninstall")
         self.assertEqual(self.node.tunnels("web"), 0)
+
+
+class FleetInstallationTests(WineTestCase):
+    """Wine has no PowerShell, so the test does what ``install.ps1`` does between the program's two steps."""
+
+    def install(self, company):
+        (self.home / "invitation").write_text(company.fleet("invite", "hq", "--endpoint=*", "--ports")["invitation"])
+        prepare = self.command(["service", "prepare", "--target=10.0.5.7", f"--update-key={company.key}"])
+        proxy = f"https_proxy=http://127.0.0.1:{self.proxy.server_address[1]}"
+        prepare.insert(prepare.index("HOME=/root"), proxy)
+        folder = self.execute(["sh", "-c", f'"$@" <{self.home}/invitation', "sh", *prepare]).strip()
+        shutil.copytree(self.runtime.parent, self.drive / folder[3:].replace("\\", "/"), dirs_exist_ok=True)
+
+        def own(*words, status=0):
+            return self.execute(self.wine(f"{folder}\\pico.exe", *words), status)
+
+        self.assertRegex(own("service", "activate", folder), f"\nconnected to .* as hq, version {__version__}\n$")
+        company.ask_for_both("hq", "--public")
+        return own
+
+    def test_two_fleets_share_a_machine(self):
+        self.proxy = start_network(self)
+        first, second = Company(self, "example.com"), Company(self, "example.org")
+        own, _ = self.install(first), self.install(second)
+        db, other = first.connect("db"), second.connect("db")
+        self.assertIn("several agents", self.pico("service", "allow", "10.0.5.2", status=2))
+        self.assertEqual(self.pico("service", "status").count("waiting for you: router"), 2)
+        own("service", "allow", "10.0.5.2:22", "--for", "1h")
+        router = first.connect("router")
+        own("service", "disallow", "10.0.5.7")
+        self.assertEqual((echoes(db), echoes(router), second.try_to_connect("router")), (False, True, None))
+        own("service", "restart")
+        router = first.connect("router")
+        self.assertIn("connected to example.com", own("doctor"))
+        self.assertIn("has allowed 10.0.5.2:22 until", own("service", "logs"))
+        self.assertIn("removed pico-example-com", own("service", "uninstall"))
+        self.assertEqual((echoes(router), echoes(other)), (False, True))
+        self.assertFalse((self.drive / "ProgramData/pico-example-com").exists())
+        self.assertRegex(self.pico("service", "status"), "^connected to example.org")
+        self.power_off()
+        self.boot()
+        second.connect("db")
 
 
 class InstallScriptTests(PlatformTestCase):
@@ -290,7 +341,7 @@ class LineTests(PlatformTestCase, LineTestCase):
         self.serve({"pico-windows-amd64.zip": packed.getvalue(), "install.ps1": script})
         (self.home / "curl.exe").symlink_to(shutil.which("curl"))
         made, expected = self.invite()
-        line, library = made["install"]["windows"], self.home / "Pico/runtime-1/Lib/library"
+        line, library = made["install"]["windows"], self.home / "fleet/runtime-1/Lib/library"
         for _ in range(2):
             self.paste(line)
             self.assertEqual((self.calls(), library.read_text()), (expected, "whole"))

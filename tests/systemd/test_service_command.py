@@ -125,7 +125,9 @@ class ServiceCommandTests(MachineCase):
         self.assertNotRegex(self.as_ada("systemctl cat pico-agent; systemctl show pico-agent"), "ot.*ter@|ter.*`")
         self.assertEqual(run("stat -c %a /etc/systemd/system/pico-agent.env"), "600\n")
 
-        self.by_sudo("service install agent http shop 4000 --ttl 3s")
+        self.assertIn("User=ada", run(f"cd /; {_PICO} service install agent http shop 4000"))
+        self.assertIn("a:otter@proxy", run("cat /etc/systemd/system/pico-agent.env"))
+        run(f"cd /; HTTPS_PROXY= {_PICO} service install agent http shop 4000 --ttl 3s")
         ended = "inactive\n", "failed\n"
         eventually(lambda: self.machine.try_run("systemctl is-active pico-agent").stdout in ended, "the agent to end")
         self.assertEqual(run("systemctl show --value --property=NRestarts pico-agent"), "0\n")

@@ -107,6 +107,9 @@ def install(arguments: Sequence[str], file: str, user: str) -> None:
     _refuse_variables()
     _refuse_losses(former, command, caller.environment(own))
     plan = make_plan(command, caller, manager, own)
+    is_joined = command.identity or plan.passed_identity or former
+    if "targets" in command.flags and not is_joined and service_fleet.installations_meant():
+        raise PicoError("this machine's agent was installed with one line; change its targets with: pico service allow")
     text = install_service(plan, manager)
     click.echo(f"wrote {manager.directory / plan.unit}:\n")
     click.echo("".join(f"  {line}".rstrip() + "\n" for line in text.splitlines()))

@@ -287,7 +287,7 @@ def run() -> None:
         return
     if not os.access(installation.state, os.W_OK):
         installation.require_rights("service run")
-    command = [sys.executable, "-P", "-m", "pico", *installation.agent_arguments]
+    command = [str(installation.folder / "python"), "-P", "-m", "pico", *installation.agent_arguments]
     network = installation.record().environment
     if installation.account() is None:
         own = {

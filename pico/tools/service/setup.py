@@ -58,7 +58,7 @@ _HEADER: Final = """\
 # Pasting the line again leaves this file as it is.
 """
 
-#: The settings of a first installation while it joins.
+#: A copy of the settings, which exists only while the agent joins.
 _DRAFT: Final = "joining.yaml"
 
 _SHARED_COMMAND: Final = """\
@@ -104,15 +104,17 @@ def prepare(invitation: Invitation, config: AgentConfig, flags: Mapping[str, str
                 path.mkdir(0o755, parents=True)
         with installation.changing():
             _provide_account(installation)
-            if not has_settings:
-                installation.write(_DRAFT, text.encode())
-            settings = folder / (AGENT_FILE if has_settings else _DRAFT)
-            _join([*words, "-c", str(settings)], installation.as_account(network), invitation, warn)
-            installation.write(AGENT_FILE, settings.read_bytes())  # This also repairs its owner.
+            # The account may be new, so all files are written again, for their owner and their mode.
+            settings = (folder / AGENT_FILE).read_bytes() if has_settings else text.encode()
+            installation.write(_DRAFT, settings)
+            try:
+                _join([*words, "-c", str(folder / _DRAFT)], installation.as_account(network), invitation, warn)
+            finally:
+                (folder / _DRAFT).unlink()
+            installation.write(AGENT_FILE, settings)
             approvals = folder / APPROVALS_FILE
             installation.write(APPROVALS_FILE, approvals.read_bytes() if approvals.exists() else b"[]")
             installation.write(FLEET_FILE, msgspec.json.encode(FleetRecord(invitation.database, network)))
-            (folder / _DRAFT).unlink(missing_ok=True)
     except PicoError as error:
         # If a node's response was lost, only the stored key can repeat the join.
         if is_new and (isinstance(error, _Refused) or not os.path.lexists(installation.state / "identity.json")):
