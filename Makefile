@@ -22,7 +22,7 @@ SYSTEM_JOBS := $(filter-out $(SYSTEM_ALONE),$(patsubst tests/system/%.py,system-
 # check nearly the same faster, and only developers need the benchmark.
 LATE_JOBS := $(addprefix system-test_,agent_ready agent_upgrade benchmark former_release scaling sdk security_rolling)
 COMPAT_JOBS := test-lowest test-pythons test-programs interop test-install test-package test-systemd \
-  test-containers test-kubernetes test-standalone test-arm test-windows $(LATE_JOBS) $(addprefix system-test_,fleet_api replace rolling sharing)
+  test-containers test-kubernetes test-standalone test-updates test-arm test-windows $(LATE_JOBS) $(addprefix system-test_,fleet_api replace rolling sharing)
 COMPILED_JOBS := compiled-units $(addprefix compiled-test_,bodies endings failures nginx sharing streaming upgrade)
 # Parallel jobs need separate ports, so each runs in a network namespace. That requires Linux and root; without them,
 # jobs run one at a time.
@@ -82,7 +82,7 @@ help:
 	@printf "make %-17s%s\n" soak "send mixed traffic through a changing cluster for an hour (needs root, haproxy, ssh, PostgreSQL; MINUTES=60, PICO=/path/to/pico)"
 	@printf "make %-17s%s\n" bench "compare with nginx (needs nginx, wrk, h2load, redis); QUICK=1, ONLY=requests, BASE=/path/to/other/pico, FRP=/path/to/folder"
 	@printf "\nTest a release:\n"
-	@printf "make %-17s%s\n" compat "run the tests for a release (the next twelve, and rolling upgrades with 100,000 requests each)"
+	@printf "make %-17s%s\n" compat "run the tests for a release (the following targets, and rolling upgrades with 100,000 requests each)"
 	@printf "make %-17s%s\n" test-lowest "run the unit tests with the lowest allowed versions of all dependencies"
 	@printf "make %-17s%s\n" test-pythons "run the unit tests and serve a request with Python 3.11 to 3.14 (on PATH, or PYTHONS=...)"
 	@printf "make %-17s%s\n" test-programs "run Jupyter, Django, Vite and others behind Pico, and testssl.sh (needs npm, busybox)"
@@ -93,6 +93,7 @@ help:
 	@printf "make %-17s%s\n" test-containers "build and run the image, the Compose demo and pico agent docker (needs root; see tests/containers/__init__.py)"
 	@printf "make %-17s%s\n" test-kubernetes "run the Helm charts in a cluster of their own (needs root; see tests/kubernetes/__init__.py) or in KUBE_CONTEXT"
 	@printf "make %-17s%s\n" test-standalone "install the program for Linux in roots without Python (needs root, mmdebstrap, micromamba)"
+	@printf "make %-17s%s\n" test-updates "update agents of version 0.3.0 and of this version (needs micromamba)"
 	@printf "make %-17s%s\n" test-arm "run the program for ARM64 under QEMU (needs the same, and qemu-user-static)"
 	@printf "make %-17s%s\n" test-windows "run the program for Windows and the agent's unit tests under Wine (needs root, mmdebstrap, micromamba)"
 	@printf "\nBuild a release:\n"
@@ -366,7 +367,7 @@ test-systemd: $(SYSTEM_STAMP) $(SYSTEMD_ROOT) .clean-root/package $(FORMER) $(RE
 	@SYSTEMD_ROOT=$(abspath $(SYSTEMD_ROOT)) $(TEST_PACKAGE) FORMER_PACKAGE=$$(ls $(abspath $(FORMER))/*.deb) \
 	  REPLACEABLE_PACKAGE=$$(ls $(abspath $(REPLACEABLE))/*.deb) $(BIN)/python -m twisted.trial --reporter=verbose tests.systemd
 
-.PHONY: standalone test-standalone test-arm test-windows
+.PHONY: standalone test-standalone test-updates test-arm test-windows
 standalone: $(SYSTEM_STAMP)
 	@$(BIN)/python -m dev.release.standalone dist $(PLATFORMS)
 
@@ -400,9 +401,10 @@ $(SHARED_LINE): | $(SYSTEM_STAMP)
 	@cd $(dir $@)source && $(abspath $(BIN))/python -m dev.release.standalone --plain ../built linux-amd64 && mv ../built $(abspath $@)
 
 test-standalone: .clean-root/no-python.tar .clean-root/old-glibc $(SHARED_LINE)
+test-updates: $(SHARED_LINE)
 test-arm: .clean-root/arm64.tar
 test-windows: .clean-root/wine.tar .clean-root/windows-packages .clean-root/powershell
-test-standalone test-arm test-windows: test-%: $(SYSTEM_STAMP) $(STANDALONE)/SHA256SUMS
+test-standalone test-updates test-arm test-windows: test-%: $(SYSTEM_STAMP) $(STANDALONE)/SHA256SUMS
 	@PLATFORM_TESTS=1 $(NAMESPACE) $(BIN)/python $(TRIAL) --reporter=timing tests.platforms.test_$*$(if $(ONLY),.$(ONLY)) \
 	  $(if $(ONLY),,$(if $(filter standalone,$*),tests.platforms.test_installations))
 

@@ -83,7 +83,7 @@ class Company:
                 "upstream.tls.key": key,
                 "upstream.auth.hmac_secret_key": "k" * 40,
                 "proxy.tcp_ports": ",".join(f"{port}/{name}" for name, port in self.ports.items()),
-                "database.url": f"sqlite:///{directory}/fleet.db",
+                "state_dir": directory / "state",
                 "fleet.url": f"https://{host}",
                 "fleet.ca_file": directory / "ca.pem",
                 "fleet.releases": self.releases,
