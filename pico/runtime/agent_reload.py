@@ -13,6 +13,7 @@ from twisted.logger import Logger
 from pico import __version__
 from pico.agent.connect.settings import find_file
 from pico.agent.endpoints.endpoint_set import ListenerChanges, UseListeners
+from pico.base.standalone import INSTALLATION
 from pico.config.agent import AgentConfig, ListenerConfig
 from pico.config.keys import keys_of
 from pico.config.kinds import Kind
@@ -72,7 +73,7 @@ class AgentReloader(Service):
             listeners = [
                 each for each in loaded.config.listeners if each.endpoint_id in (self._names or [each.endpoint_id])
             ]
-            if not listeners and not loaded.config.targets:
+            if not (listeners or loaded.config.targets or INSTALLATION in os.environ):
                 # A script may be writing the file.
                 raise ConfigError(
                     f"{sources.path} has no listeners for this agent any more; to remove them all, stop it"

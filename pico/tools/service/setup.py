@@ -132,7 +132,7 @@ def _join(words: list[str], options: Mapping[str, Any], invitation: Invitation, 
     lines = ["".join(filter(str.isprintable, each.removeprefix("pico: "))) for each in done.stderr.splitlines()]
     if done.returncode:
         text = "; ".join(lines).replace("add --replace", "add --replace to the flags at the end of the line")
-        raise (_Refused if re.search(r"fleet: 4(?!08|29)\d\d", text) else PicoError)(f"not installed: {text}")
+        raise (_Refused if re.search(r"fleet: 4(?!08|29)\d\d", text) else PicoError)(f"nothing was changed: {text}")
     for line in lines:
         warn(line)
 
@@ -215,7 +215,8 @@ def _provide_account(installation: FleetInstallation) -> None:
                 raise PicoError(f"the account {name} exists, and does not belong to Pico; rename it")
         except KeyError:
             shell = shutil.which("nologin", path=_SYSTEM_PATH) or "/bin/false"
-            _manage("useradd", "--system", "--user-group", "-M", f"--home-dir={state}", f"--shell={shell}", name)
+            _manage("groupadd", "--system", "--force", name)  # It may have outlived the account.
+            _manage("useradd", "--system", f"--gid={name}", "-M", f"--home-dir={state}", f"--shell={shell}", name)
     state.mkdir(0o700, parents=True, exist_ok=True)
     account = installation.account()
     if account is not None and state.lstat().st_uid != account[0]:
