@@ -19,7 +19,7 @@ import attrs
 from pico import __version__
 from pico.agent.connect.core import SLOW_NODE_TIMEOUT, TOKEN_TIMEOUT, TokenPlan
 from pico.agent.connect.post import NodeRequest
-from pico.base.names import HALF_CLOSE
+from pico.base.names import HALF_CLOSE, TENANT_RULE, is_tenant
 from pico.config.addresses import NodeURL
 from pico.config.sections import ClientTLS
 from pico.errors import ConfigError, PicoError, describe_errno
@@ -200,8 +200,8 @@ class NodeClient:
         lines: Sequence[bytes],
     ) -> _Opened:
         tenant = self.settings.tenant
-        if not is_valid_header_value(tenant):
-            raise ConfigError(f"the tenant {NOT_IN_HEADER}")
+        if not is_tenant(tenant):
+            raise ConfigError(f"the tenant must be {TENANT_RULE}")
 
         async def ask(url: NodeURL, attempt: Attempt) -> _Opened:
             head = head_lines(url, offered, token=token, tenant=tenant, version=__version__, machine=machine_name())

@@ -9,6 +9,7 @@ import attrs
 
 from pico.aio.dialer import NodeClient, open_connection
 from pico.aio.endpoint import Listener
+from pico.base.names import split_name
 from pico.config.access import given_rules
 
 
@@ -65,6 +66,7 @@ async def connect(
     """Connect to the service of an endpoint. Settings that are not passed come from the environment and the user's
     profile, as for ``pico forward``.
 
+    :param endpoint: its name, or ``TENANT/ENDPOINT``.
     :param server: the address of a node's proxy port: host, host:port or URL.
     :param token: the token to send, if the node requires clients to authenticate.
     :raises DialError: the node or the service cannot be reached; the message gives the reason.
@@ -75,5 +77,6 @@ async def connect(
     from pico.aio.settings import agent_settings
     from pico.config.addresses import PROXY_PORT
 
-    settings = load_forward(server=server, token=token, tenant=tenant, profile=profile)
-    return await open_connection(NodeClient(agent_settings(settings, PROXY_PORT)), endpoint)
+    key = split_name(endpoint)
+    settings = load_forward(server=server, token=token, tenant=key.tenant or tenant, profile=profile)
+    return await open_connection(NodeClient(agent_settings(settings, PROXY_PORT)), key.endpoint)

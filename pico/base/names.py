@@ -6,6 +6,7 @@ import re
 import unicodedata
 from collections.abc import Callable
 from typing import NewType
+from urllib.parse import quote, unquote_to_bytes
 
 TenantId = NewType("TenantId", str)
 NodeId = NewType("NodeId", str)
@@ -75,6 +76,53 @@ def is_public_host(name: str) -> bool:
     return is_host(name) and _PUBLIC_HOST.fullmatch(name) is not None
 
 
+#: Begins a label that stands for a name which is no label itself. Each other byte follows as a hyphen and two digits.
+_ENCODED = "x--"
+
+
+def _is_plain(name: str) -> bool:
+    return is_host(name) and not any(label.startswith(("-", "xn--", _ENCODED)) for label in name.split("."))
+
+
+def _encode_label(name: str) -> str:
+    return _ENCODED + re.sub(b"[^a-z0-9]", lambda found: b"-%02x" % found[0][0], name.encode()).decode()
+
+
+def _decode_label(label: str) -> str:
+    if not label.startswith(_ENCODED):
+        return label
+    encoded = label.removeprefix(_ENCODED).encode()
+    return re.sub(b"-([0-9a-f]{2})", lambda found: bytes.fromhex(found[1].decode()), encoded).decode(errors="replace")
+
+
+def host_of_key(key: EndpointKey) -> str:
+    """Return an endpoint's name for places where only a hostname fits: ``db.acme`` for ``acme/db``.
+
+    The last of several labels is always the tenant. The result is empty if the names are too long for a hostname.
+    """
+    has_plain_endpoint = _is_plain(key.endpoint) and (key.tenant or "." not in key.endpoint)
+    host = key.endpoint if has_plain_endpoint else _encode_label(key.endpoint)
+    if key.tenant:
+        host += "." + (key.tenant if _is_plain(key.tenant) and "." not in key.tenant else _encode_label(key.tenant))
+    return host if is_host(host) else ""
+
+
+def key_of_host(host: str) -> EndpointKey | None:
+    """Return the endpoint for which :func:`host_of_key` returns a hostname; ``None`` if there is none."""
+    host = host.lower().removesuffix(".") if host.isascii() else ""
+    endpoint, _, tenant = host.rpartition(".") if "." in host else (host, "", "")
+    key = EndpointKey(TenantId(_decode_label(tenant)), _decode_label(endpoint))
+    return (
+        key if key.endpoint and host_of_key(key) == host and is_tenant(key.tenant) and is_tenant(key.endpoint) else None
+    )
+
+
+def split_name(name: str) -> EndpointKey:
+    """Split ``TENANT/ENDPOINT``, or take ``ENDPOINT`` without a tenant. The names are not checked."""
+    tenant, _, endpoint = name.rpartition("/")
+    return EndpointKey(TenantId(tenant), endpoint)
+
+
 def similar_label(name: str) -> str:
     """Convert a name into a similar string that is a valid DNS label."""
     plain = unicodedata.normalize("NFKD", name).encode("ascii", "ignore").decode("ascii").lower()
@@ -140,6 +188,9 @@ TOKEN_HEADERS = (b"x-pico-authorization", b"x-piko-authorization")
 #: The header in which a client can send an endpoint's password, if ``Authorization`` is meant for the service.
 PASSWORD_HEADER = b"x-pico-password"
 
+#: The header with which ``pico forward`` says that it is no browser. A web page cannot set a header with this prefix.
+FORWARDER_HEADER = b"sec-pico-forwarder"
+
 #: The headers that name a tenant.
 TENANT_HEADERS = (b"x-pico-tenant-id", b"x-piko-tenant-id")
 
@@ -162,7 +213,14 @@ def tenant_header(header: Callable[[bytes], bytes]) -> bytes:
 
     :param header: returns the value of a header by its lowercase name; empty if the header is missing.
     """
-    return header(TENANT_HEADERS[0]) or header(TENANT_HEADERS[1])
+    value = header(TENANT_HEADERS[0]) or header(TENANT_HEADERS[1])
+    return (unquote_to_bytes(value[1:]) or value) if value.startswith(b"/") else value
+
+
+def tenant_header_value(tenant: str) -> str:
+    """Return a tenant's name for its header. A name that is not plain ASCII is percent-encoded, behind a slash."""
+    is_plain = tenant.isascii() and tenant.isprintable() and tenant == tenant.strip()
+    return tenant if is_plain else "/" + quote(tenant, safe="")
 
 
 def authorization_of(header: Callable[[bytes], bytes]) -> bytes:

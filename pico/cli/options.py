@@ -66,6 +66,7 @@ _SECTIONS = {
     "targets": "Managed services",
     "connect": "Connection to the node",
     "server": "The agent's own port",
+    "gateway": "Gateway",
     "docker": "Containers (pico agent docker)",
     "update_key": "Updates",
     "update_window": "Updates",

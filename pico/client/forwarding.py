@@ -6,6 +6,7 @@ machine.
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, TypeVar, cast
@@ -13,7 +14,7 @@ from typing import Protocol as TypingProtocol
 from urllib.parse import quote
 
 from twisted.application.service import Service
-from twisted.internet.address import HostnameAddress
+from twisted.internet.address import HostnameAddress, IPv4Address
 from twisted.internet.defer import CancelledError, Deferred, gatherResults, maybeDeferred
 from twisted.internet.error import ConnectError
 from twisted.internet.interfaces import (
@@ -32,20 +33,21 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from pico.agent.connect.node_client import NodeClient
-from pico.base.names import HALF_CLOSE
+from pico.base.names import HALF_CLOSE, split_name
 from pico.config.addresses import Address
-from pico.errors import describe_error
+from pico.errors import ListenError, PicoError, describe_error
 from pico.net.addresses import connection_id, format_address
 from pico.net.datagrams import DatagramStream
 from pico.net.deadlines import Deadlines
 from pico.net.http.transport import IStreamTransport, hand_over
 from pico.net.ports import listen_tcp, listen_udp
 from pico.net.socket_limit import check_room
-from pico.net.splice import Splice
+from pico.net.splice import Splice, SpliceEnd
 from pico.net.udp_port import MAX_SIZE, UDPPort, UDPSession, UDPSettings
 from pico.net.waiters import SingleProtocolFactory
 from pico.net.websocket import LEAVING, HalfCloseableWebSocket, WebSocketTransport
-from pico.tunnel.handshake import TCP_PATH, Accepted, DialError
+from pico.tunnel.errors import describe_disconnect
+from pico.tunnel.handshake import TCP_PATH, Accepted, DialError, shown
 from pico.wire.websocket.connection import ByteStream
 
 _T = TypeVar("_T")
@@ -62,6 +64,12 @@ _TRY_ANOTHER: Final = (None, 503)
 _NO_ENDPOINT: Final = "502: no available upstreams"
 
 
+class NodeChoice:
+    """:ivar index: the position of the node that is tried first."""
+
+    index = 0
+
+
 @implementer(IStreamClientEndpoint)
 class ClientEndpoint:
     """A Twisted client endpoint that connects through a node to the TCP service of a Pico endpoint.
@@ -69,11 +77,15 @@ class ClientEndpoint:
     If a node is unreachable or overloaded, the next node is tried, and is used from then on.
     """
 
-    def __init__(self, name: str, nodes: Sequence[NodeClient]) -> None:
-        """:param nodes: clients for the proxy ports of the nodes of one cluster."""
+    def __init__(self, name: str, nodes: Sequence[NodeClient], choice: NodeChoice | None = None) -> None:
+        """:param name: ``ENDPOINT`` or ``TENANT/ENDPOINT``.
+        :param nodes: clients for the proxy ports of the nodes of one cluster.
+        :param choice: is shared by the endpoints of one process, so that only one of them waits for a failed node.
+        """
         self.name = name
+        self._key = split_name(name)
         self._nodes = nodes
-        self._first = 0
+        self._choice = choice or NodeChoice()
 
     def connect(self, protocolFactory: IProtocolFactory, client: str = "") -> Deferred[IProtocol]:  # noqa: N803 - Twisted's name
         """Connect to the service.
@@ -104,12 +116,17 @@ class ClientEndpoint:
 
         :param path: the URL path to which the name of the endpoint is appended.
         """
-        first, count = self._first, len(self._nodes)
+        first, count = self._choice.index, len(self._nodes)
         for attempt in range(count):
-            self._first = (first + attempt) % count
+            self._choice.index = (first + attempt) % count
             try:
-                return await self._nodes[self._first].request(
-                    path + quote(self.name, safe=""), frozenset({HALF_CLOSE}), start, with_detail=True, lines=lines
+                return await self._nodes[self._choice.index].request(
+                    path + quote(self._key.endpoint, safe=""),
+                    frozenset({HALF_CLOSE}),
+                    start,
+                    with_detail=True,
+                    lines=lines,
+                    tenant=self._key.tenant,
                 )
             except DialError as error:
                 if str(error).startswith(_NO_ENDPOINT):
@@ -133,14 +150,11 @@ class ForwardedPort(Factory):
         self.address = address
         self.connect = service.connect
         self.name = service.name
-        self.open: dict[_Joined, None] = {}
+        self.open: dict[LocalConnection, None] = {}
 
-    def listen(self, reactor: IReactorTCP) -> IListeningPort:
-        """Open the port.
-
-        :raises pico.errors.ListenError: the address cannot be bound.
-        """
-        return listen_tcp(reactor, self.address.host, self.address.port, self, setting=SETTING)
+    def listen(self, reactor: IReactorTCP, host: str = "") -> IListeningPort:
+        """See :meth:`LocalPort.listen`."""
+        return listen_tcp(reactor, host or self.address.host, self.address.port, self, setting=SETTING)
 
     def drop(self) -> None:
         """Reset all connections."""
@@ -148,10 +162,10 @@ class ForwardedPort(Factory):
             connection.drop()
 
     def buildProtocol(self, addr: IAddress | None) -> Protocol:
-        return _Joined(self)
+        return LocalConnection(self)
 
 
-class _Joined(Protocol):
+class LocalConnection(Protocol):
     """A connection from a local client. It opens a connection to the service and splices the two together."""
 
     transport: IStreamTransport
@@ -159,7 +173,7 @@ class _Joined(Protocol):
     def __init__(self, port: ForwardedPort) -> None:
         self._connecting: Deferred[IProtocol] | None = None
         self._port = port
-        self._splice = Splice(self._ended)
+        self._splice = Splice(self._ended, self._broken)
 
     def connectionMade(self) -> None:
         try:
@@ -170,10 +184,14 @@ class _Joined(Protocol):
             return
         self._port.open[self] = None
         # It reads nothing until the service is connected.
-        hand_over(self.transport, cast(IProtocol, self._splice.left))
+        hand_over(self.transport, self._client_side())
         factory = cast(IProtocolFactory, SingleProtocolFactory(cast(IProtocol, self._splice.right)))
         self._connecting = self._port.connect(factory, format_address(self.transport.getPeer()))
         self._connecting.addCallbacks(self._connected, self._failed)
+
+    def _client_side(self) -> IProtocol:
+        """Return the protocol that gets the client's data."""
+        return cast(IProtocol, self._splice.left)
 
     def drop(self) -> None:
         """Reset the connection."""
@@ -193,8 +211,25 @@ class _Joined(Protocol):
             _log.failure("connecting failed", failure=reason)
         self._splice.abort()
 
+    def _broken(self, end: SpliceEnd, reason: Failure) -> bool:
+        if end is self._splice.right:
+            _log.warn("{name}: {reason}", name=self._port.name, reason=describe_cut(reason))
+        return False
+
     def _ended(self, received: int, sent: int) -> None:
         del self._port.open[self]
+
+
+def errno_of(error: ListenError) -> int | None:
+    """Return the system's number for the reason why a port cannot be bound."""
+    return getattr(getattr(error.__cause__, "socketError", error.__cause__), "errno", None)
+
+
+def describe_cut(reason: Failure) -> str:
+    """Say why the connection to a service has broken."""
+    if isinstance(reason.value, PicoError):
+        return f"a connection was cut: {shown(str(reason.value))}"
+    return f"a connection was cut, at the node or on the way to it: {describe_disconnect(reason, '')}"
 
 
 class LocalPort(TypingProtocol):
@@ -207,8 +242,15 @@ class LocalPort(TypingProtocol):
     address: Address
     name: str
 
-    def listen(self, reactor: IReactorTCP) -> IListeningPort: ...
-    def drop(self) -> None: ...
+    def listen(self, reactor: IReactorTCP, host: str = "") -> IListeningPort:
+        """Open the port.
+
+        :param host: replaces the host of the address.
+        :raises pico.errors.ListenError: the address cannot be bound.
+        """
+
+    def drop(self) -> None:
+        """Reset all connections."""
 
 
 class Forwarder(Service):
@@ -235,8 +277,22 @@ class Forwarder(Service):
             listening = port.listen(self._reactor)
             self._listening.append(listening)
             port.address = Address(port.address.host, getattr(listening.getHost(), "port", port.address.port))
+            if port.address.host == "localhost" and isinstance(listening.getHost(), IPv4Address):
+                self._listen_on_ipv6(port)
             self._on_open(port)
         Service.privilegedStartService(self)
+
+    def _listen_on_ipv6(self, port: LocalPort) -> None:
+        """Listen on the other address of localhost too, which many clients try first, if this machine has it."""
+        try:
+            self._listening.append(port.listen(self._reactor, "::1"))
+        except ListenError as error:
+            if errno_of(error) == errno.EADDRINUSE:
+                self.taken_on_ipv6(error)
+
+    def taken_on_ipv6(self, error: ListenError) -> None:
+        """Handle a port that another program has on ``::1``."""
+        _log.warn("{error}; clients that use the name localhost may reach that program", error=str(error))
 
     def stopService(self) -> Deferred[None]:
         """Close the ports, and reset their connections."""
@@ -260,25 +316,23 @@ class ForwardedUDPPort:
     """
 
     def __init__(self, service: ClientEndpoint, address: Address, clock: IReactorTime) -> None:
-        self._protocol = UDPPort(
-            partial(_Opening, self),
-            settings=_SETTINGS,
-            deadlines=Deadlines(clock),
-            dropped=lambda reason: None,
-            admits=lambda host: True,
-        )
+        self._deadlines = Deadlines(clock)
         self.address = address
         self.failure = ""
         self.name = service.name
         self.service = service
 
-    def listen(self, reactor: IReactorTCP) -> IListeningPort:
-        """Open the port.
-
-        :raises pico.errors.ListenError: the address cannot be bound.
-        """
-        host, port = self.address.host, self.address.port
-        return listen_udp(cast(IReactorUDP, reactor), host, port, self._protocol, setting=SETTING, max_size=MAX_SIZE)
+    def listen(self, reactor: IReactorTCP, host: str = "") -> IListeningPort:
+        """See :meth:`LocalPort.listen`."""
+        protocol = UDPPort(
+            partial(_Opening, self),
+            settings=_SETTINGS,
+            deadlines=self._deadlines,
+            dropped=lambda reason: None,
+            admits=lambda host: True,
+        )
+        host, port = host or self.address.host, self.address.port
+        return listen_udp(cast(IReactorUDP, reactor), host, port, protocol, setting=SETTING, max_size=MAX_SIZE)
 
     def drop(self) -> None:
         """Do nothing. Unlike TCP connections, UDP sessions need no reset, because closing the port ends them."""

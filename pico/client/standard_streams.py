@@ -9,12 +9,15 @@ from twisted.application.service import Service
 from twisted.internet.error import ConnectionDone, ConnectionLost
 from twisted.internet.interfaces import IProtocol, IProtocolFactory, IReactorFDSet
 from twisted.internet.stdio import StandardIO
+from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from pico.client.forwarding import ClientEndpoint
+from pico.client.forwarding import ClientEndpoint, describe_cut
 from pico.errors import PicoError
-from pico.net.splice import Splice
+from pico.net.splice import Splice, SpliceEnd
 from pico.net.waiters import SingleProtocolFactory
+
+_log = Logger(namespace="forwarder")
 
 
 class StandardStreams(Service):
@@ -29,7 +32,7 @@ class StandardStreams(Service):
         self._ended = ended
         self._reactor = reactor
         self._service = service
-        self._splice = Splice(lambda received, sent: self._end(None))
+        self._splice = Splice(lambda received, sent: self._end(None), self._broken)
 
     def startService(self) -> None:
         Service.startService(self)
@@ -48,6 +51,11 @@ class StandardStreams(Service):
     def _failed(self, reason: Failure) -> None:
         name = self._service.name
         self._end(PicoError(f"{name}: {reason.getErrorMessage()}"))
+
+    def _broken(self, end: SpliceEnd, reason: Failure) -> bool:
+        if end is self._splice.right:
+            _log.warn("{name}: {reason}", name=self._service.name, reason=describe_cut(reason))
+        return False
 
     def _end(self, error: PicoError | None) -> None:
         ended, self._ended = self._ended, lambda _: None

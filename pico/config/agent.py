@@ -33,6 +33,7 @@ from pico.config.kinds import (
     Token,
     URLs,
     parse_endpoint,
+    parse_full_name,
 )
 from pico.config.sections import AccessLog, ClientTLS, Log
 from pico.config.text import quoted
@@ -590,9 +591,11 @@ class ForwardedPort(msgspec.Struct, frozen=True, kw_only=True):
         "Where to listen: a port of this machine, or host:port to let others connect.",
         Traits(required=True, unique=True),
     ] = ""
-    endpoint_id: Annotated[Endpoint, "Name of the endpoint.", Traits(required=True)] = ""
+    endpoint_id: Annotated[
+        str, Kind.FULL_NAME, "Name of the endpoint, optionally with its tenant, as in acme/db.", Traits(required=True)
+    ] = ""
     protocol: Annotated[
-        str, Kind.PROTOCOL, "Protocol of the port: udp, or tcp for any protocol that runs over TCP."
+        str, Kind.PROTOCOL, "Protocol of the endpoint: http, udp, or tcp for any other protocol that runs over TCP."
     ] = "tcp"
 
 
@@ -605,7 +608,14 @@ def parse_forward(text: str) -> ForwardedPort:
     if not slash:
         raise ValueError(f"{quoted(text)} is not ADDR/ENDPOINT, such as 5432/my-postgres")
     parse_local(addr)
-    return ForwardedPort(addr=addr.strip(), endpoint_id=parse_endpoint(endpoint))
+    return ForwardedPort(addr=addr.strip(), endpoint_id=parse_full_name(endpoint))
+
+
+class GatewayConfig(msgspec.Struct, frozen=True, kw_only=True):
+    """The settings of pico forward gateway."""
+
+    port: Annotated[Count, "The gateway's port on 127.0.0.1 and ::1.", Traits(most=65_535)] = 7000
+    max_addresses: Annotated[Count, "Maximum number of open addresses. Each needs a file descriptor."] = 10_000
 
 
 class ForwardConfig(msgspec.Struct, frozen=True, kw_only=True):
@@ -617,6 +627,7 @@ class ForwardConfig(msgspec.Struct, frozen=True, kw_only=True):
         "Ports for pico forward start, such as 5432/my-postgres.",
         Traits(items=ForwardedPort, short_form=parse_forward),
     ] = ()
+    gateway: GatewayConfig = GatewayConfig()
     connect: ForwardConnect = ForwardConnect()
     log: Log = Log()
 

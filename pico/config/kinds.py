@@ -96,6 +96,17 @@ def parse_endpoint(name: str) -> str:
     return name
 
 
+def parse_full_name(name: str) -> str:
+    """Validate ``ENDPOINT`` or ``TENANT/ENDPOINT``.
+
+    :raises ValueError: the name is not valid.
+    """
+    tenant, slash, endpoint = name.strip().partition("/")
+    if slash and not (tenant and is_tenant(tenant)):
+        raise ValueError(f"{quoted(name)} is not TENANT/ENDPOINT, such as acme/db; a tenant is {TENANT_RULE}")
+    return f"{tenant}/{parse_endpoint(endpoint)}" if slash else parse_endpoint(name)
+
+
 def parse_port(text: str) -> str:
     """Read a port, or a range from the first to the last one.
 
@@ -547,6 +558,7 @@ class Kind(enum.Enum):
         _as_written(lambda text: parse_service_of(protocol_in(text), text)),
     )
     ENDPOINT = "endpoint name", parse_endpoint
+    FULL_NAME = "ENDPOINT or TENANT/ENDPOINT", parse_full_name
     PROTOCOL = _one_of("http", *PROTOCOLS)
     LEVEL = _one_of("debug", "info", "warn", "error", warning="warn")
     FORMAT = _one_of("text", "json")

@@ -93,6 +93,9 @@ def look_up(resolver: IHostnameResolver, name: str, port: int = 0, transport: st
 class LookupTimeout(ConnectTimeout):
     """A connection has timed out before its name was resolved."""
 
+    def __init__(self) -> None:
+        super().__init__(string="DNS has not resolved the name")  # type: ignore[no-untyped-call]  # Twisted's
+
 
 @implementer(IResolutionReceiver)
 class _Lookup:
@@ -455,7 +458,7 @@ class _DirectEndpoint:
         attempt = self._attempt
         if isinstance(reactor, PosixReactorBase):
             reactor = _DirectReactor(reactor, attempt.segment_size if attempt is not None else 0)
-        clock = IReactorTime(self._reactor)
+        clock, is_resolved = IReactorTime(self._reactor), False
 
         def dial(address: IPAddress) -> Deferred[IProtocol]:
             endpoint: IStreamClientEndpoint
@@ -477,9 +480,8 @@ class _DirectEndpoint:
             return Race(dial, self._ordered(permitted), clock, delay=ATTEMPT_DELAY).won
 
         def timed_out(result: object, timeout: float) -> Failure:
-            return Failure(ConnectTimeout() if is_resolved else LookupTimeout())
+            return Failure(ConnectTimeout()) if is_resolved else Failure(LookupTimeout())
 
-        is_resolved = False
         return self._addresses().addCallback(race).addTimeout(self._timeout, clock, timed_out)
 
     def _ordered(self, addresses: list[IPAddress]) -> list[IPAddress]:

@@ -25,6 +25,7 @@ from twisted.internet.protocol import Protocol
 from twisted.python.failure import Failure
 from zope.interface import classImplements
 
+from pico.errors import PicoError
 from pico.net.transport import StreamTransport
 from pico.wire.events import Failed
 from pico.wire.websocket.connection import END, GOING_AWAY, Bytes, ByteStream, Event, Notice
@@ -241,6 +242,9 @@ class WebSocketTransport:
 #: The notice that this side is about to shut down, for clients that can open another WebSocket.
 LEAVING: Final = b"leaving"
 
+#: The beginning of the notice with the reason why this side is about to cut the connection.
+CUT: Final = b"cut: "
+
 
 class HalfCloseableWebSocket(WebSocketTransport):
     """A WebSocket whose directions end separately. Both sides must agree on :data:`pico.base.names.HALF_CLOSE`."""
@@ -271,6 +275,8 @@ class HalfCloseableWebSocket(WebSocketTransport):
     def _noticed(self, text: bytes) -> None:
         if text == END:
             self.readConnectionLost(Failure(ConnectionDone()))
+        elif text.startswith(CUT):
+            self._end = PicoError(text[len(CUT) :].decode("utf-8", "replace"))
 
 
 classImplements(_Output, IPushProducer)

@@ -26,19 +26,30 @@ if TYPE_CHECKING:
 
 
 def run_forwarder(
-    loaded: Loaded[ForwardConfig], ports: Sequence[tuple[str, Address, str]], *, streams: str = ""
+    loaded: Loaded[ForwardConfig],
+    ports: Sequence[tuple[str, Address, str]],
+    *,
+    streams: str = "",
+    is_gateway: bool = False,
 ) -> NoReturn:
     """Run a forwarder until it is stopped, then exit the process.
 
     :param ports: the protocol, local address and endpoint name of each port to forward.
     :param streams: the endpoint to connect to standard input and output instead of opening ports.
+    :param is_gateway: whether to run the gateway instead.
     """
+    from twisted.internet.defer import succeed
+
     from pico.agent.connect.node_client import NodeClient, make_dial_settings
+    from pico.agent.connect.settings import state_directory
     from pico.agent.connect.token import make_token
-    from pico.client.forwarding import ClientEndpoint, ForwardedPort, ForwardedUDPPort, Forwarder, LocalPort
+    from pico.client.forwarding import ForwardedPort, ForwardedUDPPort, Forwarder, LocalPort
+    from pico.client.gateway import GatewayService
+    from pico.client.web import ForwardedWebPort, Nodes
     from pico.config.addresses import PROXY_PORT
     from pico.runtime.agent_output import ARROW, write_line
-    from pico.runtime.foreground import install, open_log, run_service
+    from pico.runtime.foreground import Supervisor, install, open_log, raise_file_limit, run_service
+    from pico.tools.doctor.open_files import OTHER_FILES, OpenFiles
 
     config = loaded.config
     reactor, tcp, clock = install()
@@ -46,24 +57,30 @@ def run_forwarder(
         token = make_token(
             config.connect, changing_token_file(loaded.files, os.environ), clock=clock, time_of_day=time.time
         )
-        nodes = [
-            NodeClient(settings, reactor=tcp, clock=clock)
-            for settings in make_dial_settings(config.connect, token, os.environ, port=PROXY_PORT)
-        ]
+        all_settings = make_dial_settings(config.connect, token, os.environ, port=PROXY_PORT)
+        nodes = Nodes([NodeClient(settings, reactor=tcp, clock=clock) for settings in all_settings], clock)
+        if streams:
+            sys.exit(_run_streams(nodes.endpoint(streams), reactor, log))
 
         def make_port(protocol: str, address: Address, name: str) -> LocalPort:
-            service = ClientEndpoint(name, nodes)
+            if protocol == "http":
+                return ForwardedWebPort(nodes, name, address)
+            service = nodes.endpoint(name)
             return ForwardedUDPPort(service, address, clock) if protocol == UDP else ForwardedPort(service, address)
 
-        if streams:
-            status = _run_streams(ClientEndpoint(streams, nodes), reactor, log)
-        else:
-            forwarder = Forwarder(
-                [make_port(*each) for each in ports],
-                tcp,
-                lambda port: write_line(sys.stdout, f"  {port.address} {ARROW} {port.name}"),
-            )
-            status = run_service(forwarder, reactor, log)
+        def show(port: LocalPort) -> None:
+            write_line(sys.stdout, f"  {'http://' * is_gateway}{port.address} {ARROW} {port.name}")
+
+        raise_file_limit(OpenFiles(OTHER_FILES + config.gateway.max_addresses * is_gateway, "gateway.max_addresses"))
+        forwarder = (
+            GatewayService(nodes, config.gateway, state_directory(), tcp, show)
+            if is_gateway
+            else Forwarder([make_port(*each) for each in ports], tcp, show)
+        )
+        clock.callLater(0, nodes.follow_token)
+        status = run_service(
+            Supervisor(clock).watch(forwarder, lambda: "forwarding", lambda: succeed(None)), reactor, log
+        )
     sys.exit(status)
 
 

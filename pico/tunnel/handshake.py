@@ -9,7 +9,7 @@ from math import ceil
 
 import attrs
 
-from pico.base.names import CAPABILITIES_HEADER, GO_AWAY, PROTOCOLS
+from pico.base.names import CAPABILITIES_HEADER, GO_AWAY, PROTOCOLS, TOKEN_HEADERS, tenant_header_value
 from pico.config.addresses import NodeURL
 from pico.errors import PicoError, RemoteProtocolError
 from pico.net.http.headers import header_value
@@ -18,6 +18,7 @@ from pico.wire.events import Failed
 from pico.wire.http1.client import ClientConnection
 from pico.wire.http1.events import Data, EndOfMessage, Event, HTTP1Limits, ResponseHead
 from pico.wire.http1.headers import HeaderCache
+from pico.wire.jwt import is_for_several_tenants
 from pico.wire.websocket.handshake import PROTOCOL, check_response, request_lines
 
 #: Capabilities beyond Piko's protocol that this side implements. The request offers them, and the node's 101 names the
@@ -97,9 +98,10 @@ def head_lines(
     """
     lines = [b"Host: " + url.authority, offer(offered)]
     if token:
-        lines.append(b"Authorization: Bearer " + token.encode("ascii"))
+        name = TOKEN_HEADERS[0] if is_for_several_tenants(token) else b"Authorization"
+        lines.append(name + b": Bearer " + token.encode("ascii"))
     if tenant:
-        lines.append(b"x-piko-tenant-id: " + tenant.encode("ascii"))
+        lines.append(b"x-piko-tenant-id: " + tenant_header_value(tenant).encode("ascii"))
     if version:
         lines.append(b"User-Agent: pico/" + version.encode("ascii"))
         lines.append(b"x-pico-version: " + version.encode("ascii"))

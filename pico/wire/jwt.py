@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from base64 import b64decode
+from functools import lru_cache
 
 from pico.errors import RemoteProtocolError
 
@@ -18,6 +19,22 @@ def read_token(token: bytes) -> dict[str, object]:
         return {"header": json.loads(decode_segment(header)), "claims": json.loads(decode_segment(payload))}
     except (ValueError, RecursionError):
         raise RemoteProtocolError(401, "invalid token", "it is not a JSON Web Token") from None
+
+
+@lru_cache(maxsize=16)
+def tenant_claim(token: str) -> object:
+    """Return a token's claim ``pico.tenant`` without verifying it; ``None`` if it has none, or is malformed."""
+    try:
+        claims = read_token(token.encode())["claims"]
+    except RemoteProtocolError:
+        return None
+    grant = claims.get("pico") if isinstance(claims, dict) else None
+    return grant.get("tenant") if isinstance(grant, dict) else None
+
+
+def is_for_several_tenants(token: str) -> bool:
+    """Return whether a token must never reach a service, not even through a node that cannot verify it."""
+    return not isinstance(tenant_claim(token), str | None)
 
 
 def lifetime_of(token: str, now: float) -> float | None:

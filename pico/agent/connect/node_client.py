@@ -17,6 +17,7 @@ from twisted.internet.error import TimeoutError as ConnectTimeout
 from twisted.internet.interfaces import (
     IOpenSSLClientConnectionCreator,
     IProtocol,
+    IProtocolFactory,
     IReactorTCP,
     IReactorTime,
     IStreamClientEndpoint,
@@ -225,6 +226,7 @@ class NodeClient:
         *,
         with_detail: bool = False,
         lines: Sequence[bytes] = (),
+        tenant: str = "",
     ) -> _T:
         """Open a WebSocket. If the node rejects the token and a newer token is available, try once more.
 
@@ -233,6 +235,7 @@ class NodeClient:
             connection.
         :param with_detail: see :class:`~pico.tunnel.handshake.Upgrade`.
         :param lines: further header lines.
+        :param tenant: replaces the tenant of the settings.
         :raises DialError: the node refuses, or does not respond.
         """
 
@@ -242,7 +245,7 @@ class NodeClient:
                 settings.url,
                 offered,
                 token=token,
-                tenant=settings.tenant_id,
+                tenant=tenant or settings.tenant_id,
                 version=settings.version,
                 machine=settings.machine,
                 agent=process_agent_id(os.getpid()),
@@ -282,14 +285,15 @@ class NodeClient:
             raise outcome.error(self.settings.url)
         return outcome, transport
 
-    async def _exchange(self, request: NodeRequest[_T], attempt: Attempt) -> tuple[_T | Refused, IStreamTransport]:
-        settings, clock = self.settings, self._clock
-        deadline = clock.seconds() + settings.timeout
-        reply: FirstReply[_T | Refused] = FirstReply(request, request.request)
+    async def connect(self, factory: IProtocolFactory, attempt: Attempt) -> IProtocol:
+        """Connect a protocol to the node.
+
+        :raises DialError: the node cannot be reached.
+        """
+        settings = self.settings
         endpoint = self._endpoint if self._endpoint is not None else self._make_endpoint(attempt)
-        connecting = endpoint.connect(SingleProtocolFactory(cast(IProtocol, reply)))
         try:
-            await connecting.addTimeout(settings.timeout, clock)
+            return await endpoint.connect(factory).addTimeout(settings.timeout, self._clock)
         except (CancelledError, ConnectingCancelledError):
             raise CancelledError from None
         except Exception as error:
@@ -297,6 +301,12 @@ class NodeClient:
             if attempt.address and isinstance(error, ConnectTimeout | DeferredTimeout):
                 raise Stalled(reason, attempt.address) from error
             raise DialError(reason) from error
+
+    async def _exchange(self, request: NodeRequest[_T], attempt: Attempt) -> tuple[_T | Refused, IStreamTransport]:
+        settings, clock = self.settings, self._clock
+        deadline = clock.seconds() + settings.timeout
+        reply: FirstReply[_T | Refused] = FirstReply(request, request.request)
+        await self.connect(SingleProtocolFactory(cast(IProtocol, reply)), attempt)
         reply.received.addTimeout(max(0.0, deadline - clock.seconds()), clock)
         try:
             outcome = await reply.received

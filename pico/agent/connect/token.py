@@ -70,6 +70,11 @@ class RenewingToken:
             raise ConfigError(f"the token {NOT_IN_HEADER}")
         self._use(text)
 
+    @property
+    def text(self) -> str:
+        """The token that was read last; empty before the first."""
+        return self._plan.text
+
     async def get(self, refused: str = "") -> str:
         """Return the newest token.
 

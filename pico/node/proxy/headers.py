@@ -18,6 +18,7 @@ from typing import Final
 from pico.base.bounded import BoundedDict
 from pico.base.names import (
     CLIENT_HEADER,
+    FORWARDER_HEADER,
     HOST_HEADER,
     MAX_NAME,
     MAX_PASSED,
@@ -155,6 +156,7 @@ _RULES: Final = {
     REQUEST_ID: HeaderRule.REQUEST_ID,
     b"authorization": HeaderRule.AUTHORIZATION,
     b"cdn-loop": HeaderRule.LOOP,
+    FORWARDER_HEADER: HeaderRule.DROP,
 }
 
 

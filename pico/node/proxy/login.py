@@ -17,7 +17,7 @@ from pico.access.authenticators.login_accounts import Person, write_person
 from pico.access.gate_responses import OWN_COOKIES, without_node_cookies
 from pico.access.sealed import Scope
 from pico.access.shared_caches import private_lines
-from pico.base.names import AGENT_COOKIE, GROUPS_HEADER, LOGIN_HEADER, USER_HEADER, EndpointKey
+from pico.base.names import AGENT_COOKIE, FORWARDER_HEADER, GROUPS_HEADER, LOGIN_HEADER, USER_HEADER, EndpointKey
 from pico.net.http.exchange import Exchange, Stage
 from pico.net.http.headers import header_value
 from pico.net.http.responses import Response
@@ -108,7 +108,8 @@ class LoginMiddleware(Middleware):
         if head.status == 401 and exchange.endpoint in self._with_rules and header_value(head.headers, LOGIN_HEADER):
             return self._pages.begin(exchange, scope_of(exchange), _groups_in(head))
         if self._is_at_login_host(exchange):
-            return _without_traces(lines)
+            # A forwarder shows the response to its browser under another host.
+            return private_lines(lines) if exchange.head.fields.value(FORWARDER_HEADER) else _without_traces(lines)
         session = self._sessions.used.get(exchange)
         if session is None:
             return lines

@@ -7,7 +7,7 @@ from typing import Final
 
 import attrs
 
-from pico.base.names import authorization_of
+from pico.base.names import EndpointKey, TenantId, authorization_of, tenant_header
 from pico.errors import RemoteProtocolError
 from pico.net.http.client import FailureKind
 from pico.net.http.exchange import Exchange
@@ -152,12 +152,14 @@ def failure_response(exchange: Exchange, kind: FailureKind, pages: ErrorPages) -
     detail = f"{failure.detail}: {exchange.violation}" if exchange.violation else failure.detail
     if kind is FailureKind.NO_BACKEND and has_token_of_tenant(exchange.head.fields.value):
         detail += TENANT_ADVICE
+    # The client has named the tenant itself, so this reveals nothing.
+    tenant = tenant_header(exchange.head.fields.value).decode("utf-8", "replace")
     return respond_with_error(
         exchange,
         failure.status,
         failure.error,
         detail,
-        heading=f"{exchange.endpoint.endpoint} {failure.heading}",
+        heading=f"{EndpointKey(TenantId(tenant), exchange.endpoint.endpoint).name} {failure.heading}",
         template=pages.template_for(kind),
         lines=failure.lines,
     )
