@@ -125,7 +125,8 @@ class WebClient:
 
     async def _send(self, method: str, url: str, headers: Headers | None, body: _Content | None) -> IResponse:
         if not self._decompress:  # treq always adds gzip to Accept-Encoding.
-            return await self._agent.request(method.encode(), quote(url, safe=punctuation).encode(), headers, body)
+            target = quote(url, safe=punctuation).encode()
+            return cast(IResponse, await self._agent.request(method.encode(), target, headers, body))
         # This client keeps cookies, which the next request must not get: it may be for another person.
         response = await HTTPClient(self._agent).request(
             method,

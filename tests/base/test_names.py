@@ -4,7 +4,18 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.base.names import DEFAULT_TENANT, EndpointKey, TenantId, is_host, is_public_host
+from pico.base.names import (
+    DEFAULT_TENANT,
+    EndpointKey,
+    TenantId,
+    host_of_key,
+    is_host,
+    is_public_host,
+    key_of_host,
+    split_name,
+    tenant_header,
+    tenant_header_value,
+)
 
 
 class EndpointKeyTests(SynchronousTestCase):
@@ -39,3 +50,42 @@ class HostTests(SynchronousTestCase):
             ("a.com\n", False, False),
         ):
             self.assertEqual((is_host(name), is_public_host(name)), (for_browsers, public), name)
+
+
+class HostnameTests(SynchronousTestCase):
+    def test_last_of_several_labels_is_always_the_tenant(self):
+        for name, host in (
+            ("acme/db", "db.acme"),
+            ("acme/one.device", "one.device.acme"),
+            ("acme/db.globex", "db.globex.acme"),
+            ("db", "db"),
+            ("db.globex", "x--db-2eglobex"),
+            ("Acme/db", "db.x---41cme"),
+            ("a.b/db", "db.x--a-2eb"),
+            ("*/Admin", "x---41dmin.x---2a"),
+            ("Müller GmbH/db", "db.x---4d-c3-bcller-20-47mb-48"),
+            ("x--a/db", "db.x--x-2d-2da"),
+        ):
+            self.assertEqual((host_of_key(split_name(name)), key_of_host(host.upper())), (host, split_name(name)))
+
+    def test_each_endpoint_has_at_most_one_hostname(self):
+        self.assertEqual(host_of_key(split_name("Ü" * 11 + "/db")), "")
+        for host in (
+            "",
+            ".",
+            "db..acme",
+            ".acme",
+            "db.x--acme",
+            "x--db",
+            "db.x--",
+            "db.x--a-2fb",
+            "db.x---ff",
+            "d b",
+            "\u212a",
+        ):
+            self.assertIsNone(key_of_host(host), host)
+
+    def test_header_carries_every_tenant(self):
+        for tenant in ("acme", "Müller GmbH", " a ", "a%20b", "*"):
+            value = tenant_header_value(tenant)
+            self.assertEqual(tenant_header(lambda name, value=value: value.strip().encode("ascii")), tenant.encode())

@@ -19,8 +19,10 @@ from zope.interface import implementer
 
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.http.client import FRESH, Backend, FailureKind, HTTPClientProtocol, Pool, Requester
+from pico.net.http.exchange import Exchange
 from pico.net.http1.client import HTTP1ClientProtocol
 from pico.net.tls_endpoint import TLSFailed
+from pico.tunnel.stream import TunnelStream
 from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http1.headers import HeaderCache
 
@@ -138,7 +140,14 @@ class ServiceBackend(Backend):
             if not self._untried:
                 self._worker_deadline.set(WORKER_WAIT)
             self._untried.append(client)
-        exchange.connected(client)
+        try:
+            exchange.connected(client)
+        except Exception:
+            # The Deferred would hide the error, and the request would wait for its timeout.
+            stream = cast(object, exchange.server.transport) if isinstance(exchange, Exchange) else None
+            if not isinstance(stream, TunnelStream):
+                raise
+            stream.broken()
 
     def _free_workers(self) -> None:
         """Close one idle connection for each new connection that still waits for its first response."""
