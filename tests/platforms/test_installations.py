@@ -136,7 +136,8 @@ class AdministratorTests(MachineTestCase):
         first.connect("db")
         self.assertTrue(echoes(other))
 
-        self.assertNotIn("fail", self.type("sudo pico doctor"))
+        self.assertRegex(self.type("sudo pico doctor"), "warn +pico-example-org +waiting for you: router")
+        self.assertIn(f"run: sudo {_FIRST}/pico doctor", self.type("pico doctor", 1))
         second.node.program.kill()
         eventually(lambda: self.machine.try_run("pico service status").returncode, "the status", interval=1)
         self.assertIn("not connected to example.org: ", self.type(f"sudo {_SECOND}/pico service status", 1))

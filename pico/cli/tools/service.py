@@ -129,7 +129,7 @@ def _account_for(
     own: Mapping[str, str] = os.environ
     if (name := user or (former.user if former else "")) not in ("", caller.name):
         # The caller's variables would lead to the caller's files.
-        caller, own = InvokingUser.named(name), former.environment if former and former.user == name else {}
+        caller, own = InvokingUser.find({}, name), former.environment if former and former.user == name else {}
     others = {name: value for name, value in own.items() if name not in NETWORK}
     return caller, {**others, **network_variables(os.environ, former.environment if former else {})}, former
 
@@ -251,7 +251,7 @@ def status(program: str | None, output: str) -> None:
     """
     import msgspec
 
-    from pico.tools.service.fleets import describe_unit, own_installation
+    from pico.tools.service.fleets import describe_unit, own_installation, status_lines
 
     installations = [] if program else service_fleet.installations_meant()
     others: Sequence[Mapping[str, object]] = []
@@ -267,7 +267,7 @@ def status(program: str | None, output: str) -> None:
         # Without root's rights, there is only the line that the agent has given to systemd.
         connected = record["state"] == "active" and bool(re.search("(?<!not )connected to", str(record["status"])))
         records.append({**record, "connected": connected, **(msgspec.to_builtins(told) if told else {})})
-        own = [*service_fleet.status_lines(told)] if told else [_one_line(record)]
+        own = status_lines(told) if told else [_one_line(record)]
         is_alone = len(installations) + len(others) == 1
         lines += own if is_alone else [f"{each.command}:", *(f"  {line}" for line in own)]
     click.echo(json.dumps(records, indent=2) if output == "json" else "\n".join(lines))

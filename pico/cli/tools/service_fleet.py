@@ -7,7 +7,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -64,30 +64,6 @@ def _has_other_agent() -> bool:
 
         return read_service() is not None
     return any(Manager(is_system).has(UNIT_NAMES["agent"]) for is_system in (False, True))
-
-
-def status_lines(status: OwnerStatus) -> Iterator[str]:
-    """Say whether the agent is connected, what is allowed and open, and which requests are waiting."""
-    from pico.agent.managed.limits import OUTSIDE
-
-    lines = [_connection(status), *([f"problem: {status.problem}"] if status.problem else [])]
-    lines.append(f"allowed: {', '.join(status.targets) or 'nothing' + ' permanently' * bool(status.timed_targets)}")
-    lines += [f"allowed until {_local_time(each.end)}: {each.target}" for each in status.timed_targets]
-    for each in status.services:
-        service, is_waiting = each.service, each.problem.startswith(OUTSIDE)
-        word = "waiting for you" if is_waiting else {"applied": "open", "": "opening"}.get(each.state, "not open")
-        address = each.problem.removeprefix(OUTSIDE) if is_waiting else service.address
-        details = ["public" * service.public, service.by and f"asked by {service.by}", each.problem * (not is_waiting)]
-        lines.append(", ".join([f"{word}: {service.endpoint} \N{RIGHTWARDS ARROW} {address}", *filter(None, details)]))
-    return map(printable, lines)
-
-
-def _connection(status: OwnerStatus) -> str:
-    return printable(f"{status.connection}, version {status.version}" if status.connected else status.connection)
-
-
-def _local_time(seconds: float) -> str:
-    return time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(seconds))
 
 
 def _wait_for(
@@ -152,6 +128,7 @@ def allow(target: str, duration: str | None) -> None:
       sudo pico service allow 10.0.5.2:22 --for 2h
     """
     from pico.agent.managed.timed import MAX_DURATION
+    from pico.tools.service.fleets import local_time
 
     try:
         seconds = 0.0 if duration is None else parse_duration(duration)
@@ -166,7 +143,7 @@ def allow(target: str, duration: str | None) -> None:
         return
     _confirm(
         installation,
-        f"allowed {target} until {_local_time(approval.end)}",
+        f"allowed {target} until {local_time(approval.end)}",
         lambda now: time.time() >= approval.end or approval.id in (each.id for each in now.timed_targets),
     )
     warn(f"{each} also covers some or all of it, and stays" for each in others if overlap(each, target))
@@ -216,7 +193,7 @@ def activate(folder: str) -> None:
     """Start the service of an installation, and say whether it connects."""
     from pico.agent.managed.owner import read_settings
     from pico.tools.service import setup
-    from pico.tools.service.fleets import find_installations
+    from pico.tools.service.fleets import find_installations, status_lines
     from pico.tools.service.install import InvokingUser, start_at_boot
 
     installation = next((each for each in find_installations() if each.folder == Path(folder)), None)
@@ -236,7 +213,7 @@ def activate(folder: str) -> None:
     if not installation.is_system:
         warn(start_at_boot(InvokingUser.find(os.environ)))
     status = _wait_for(installation, lambda now: now.connected, _CONNECT_TIMEOUT)
-    click.echo(_connection(status) if status else f"not connected; for the reason, run: {command} service logs")
+    click.echo(status_lines(status)[0] if status else f"not connected; for the reason, run: {command} service logs")
     sys.exit(0 if status is not None and status.connected else 1)
 
 

@@ -5,20 +5,25 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
-from pico.agent.managed.limits import OUTSIDE
-from pico.errors import PicoError
-from pico.tools.doctor.finding import Finding, fail, ok, warn
-from pico.tools.service.fleets import FleetInstallation, run_pico
+from pico.tools.doctor.finding import Finding, Level, fail, ok
+from pico.tools.service.fleets import FleetInstallation, plain, run_pico, status_lines
 from pico.tools.service.install import read_service
 from pico.tools.service.systemd import Manager, is_root
 from pico.tools.service.units import UNIT_NAMES, InstalledService
 
 if sys.platform != "win32":
     import pwd
+
+#: What the beginning of a line of the status means.
+_ADVICE: Final = {
+    "problem": (Level.FAIL, "correct the file; until then it allows nothing"),
+    "waiting for you": (Level.WARN, "if you agree, use: pico service allow"),
+    "not open": (Level.WARN, "tell the fleet's operator"),
+}
 
 
 class _Results(msgspec.Struct):
@@ -28,32 +33,20 @@ class _Results(msgspec.Struct):
 def check_installation(installation: FleetInstallation, unit: Mapping[str, object], timeout: str) -> Iterator[Finding]:
     """:param unit: what the service manager says about the service."""
     subject, command, status = installation.service, installation.command, installation.status()
+    if sys.platform != "win32" and installation.is_system and not is_root():
+        yield fail(subject, "only root can examine this service", f"run: {command} doctor")
+        return
     if status is None or unit["state"] != "active":
         yield _judge(subject, unit, command)
     else:
-        text = f"{_plain(status.connection)}, version {_plain(status.version)}"
-        yield ok(subject, text) if status.connected else fail(subject, text, f"see: {command} service logs")
-        if status.problem:
-            yield fail(subject, _plain(status.problem), "correct the file; until then it allows nothing")
-        for each in status.services:
-            text = _plain(f"{each.service.endpoint}, asked by {each.service.by or 'the operator'}")
-            if each.problem.startswith(OUTSIDE):
-                target = _plain(each.problem.removeprefix(OUTSIDE))
-                yield warn(subject, f"waiting for you: {text}, needs {target}", "if you agree, use: pico service allow")
-            elif each.problem:
-                yield warn(subject, f"not open: {text}: {_plain(each.problem)}", "tell the fleet's operator")
-            else:
-                yield ok(subject, f"open: {text}, to {_plain(each.service.address)}")
-    if sys.platform == "win32":  # An administrator cannot start a process as a virtual account.
-        return
-    if installation.is_system and not is_root():
-        yield warn(subject, "only root can run the other checks", f"run: {command} doctor")
-        return
-    try:
+        connection, *others = status_lines(status)
+        yield ok(subject, connection) if status.connected else fail(subject, connection, f"see: {command} service logs")
+        for line in others:
+            level, advice = _ADVICE.get(line.partition(":")[0], (Level.OK, ""))
+            yield Finding(level, subject, line, advice)
+    # On Windows, an administrator cannot start a process as a virtual account.
+    if sys.platform != "win32":
         options = installation.as_account(installation.record().environment)
-    except PicoError as error:
-        yield fail(subject, str(error), "your limits are kept")
-    else:
         yield from _run_checks(installation.agent_arguments[2:], options, timeout)
 
 
@@ -74,13 +67,13 @@ def check_service(service: InstalledService, manager: Manager, timeout: str) -> 
     assert sys.platform != "win32"
     unit = UNIT_NAMES["agent"]
     yield _judge(unit, manager.describe(unit), "pico")
-    if manager.is_system and not is_root():
-        yield warn(unit, "only root can run the other checks", "run this command with sudo")
-        return
     try:
         entry = pwd.getpwnam(service.user) if service.user else pwd.getpwuid(os.geteuid())
     except KeyError:
         yield fail(unit, f"there is no account {service.user}", "choose another: pico service install --user NAME ...")
+        return
+    if os.geteuid() not in (0, entry.pw_uid):
+        yield fail(unit, f"only root and {entry.pw_name} can examine this service", "run this command with sudo")
         return
     variables = {**service.environment, "HOME": entry.pw_dir, "CREDENTIALS_DIRECTORY": f"/run/credentials/{unit}"}
     groups = os.getgrouplist(entry.pw_name, entry.pw_gid)
@@ -90,13 +83,8 @@ def check_service(service: InstalledService, manager: Manager, timeout: str) -> 
     yield from _run_checks(service.arguments[2:], {**options, **rights}, timeout)
 
 
-def _plain(text: str) -> str:
-    """Make text from the service's account safe for a terminal."""
-    return "".join(char if char.isprintable() else " " for char in text[:2000])
-
-
 def _judge(subject: str, unit: Mapping[str, object], command: str) -> Finding:
-    text, advice = _plain(str(unit["status"])), f"see: {command} service logs"
+    text, advice = plain(str(unit["status"])), f"see: {command} service logs"
     if unit["state"] != "active":
         return fail(subject, f"the service is {unit['state']}", advice)
     return fail(subject, text, advice) if "not connected to" in text else ok(subject, text or "the service runs")
@@ -109,4 +97,4 @@ def _run_checks(flags: Sequence[str], options: Mapping[str, Any], timeout: str) 
     except ValueError:
         findings = [fail("checks", done.stderr.strip().rpartition("\n")[2], "run: pico doctor agent")]
     for each in findings:
-        yield Finding(each.level, *map(_plain, (each.subject, each.text, each.advice)))
+        yield Finding(each.level, *map(plain, (each.subject, each.text, each.advice)))

@@ -32,7 +32,7 @@ import attrs
 import msgspec
 import yaml
 
-from pico.agent.managed.limits import make_targets
+from pico.agent.managed.limits import OUTSIDE, make_targets
 from pico.agent.managed.owner import (
     APPROVALS_FILE,
     HEARTBEAT,
@@ -304,6 +304,30 @@ def describe_unit(installation: FleetInstallation) -> Mapping[str, object]:
         return installation.manager.describe(installation.unit)
     state = "active" if installation.status() is not None else "inactive"
     return {"unit": installation.unit, "file": "", "state": state, "status": "", "enabled": False, "pid": 0}
+
+
+def status_lines(status: OwnerStatus) -> list[str]:
+    """Say whether the agent is connected, what is allowed and open, and which requests are waiting."""
+    connection = status.connection + f", version {status.version}" * status.connected
+    lines = [connection, *([f"problem: {status.problem}"] if status.problem else [])]
+    lines.append(f"allowed: {', '.join(status.targets) or 'nothing' + ' permanently' * bool(status.timed_targets)}")
+    lines += [f"allowed until {local_time(each.end)}: {each.target}" for each in status.timed_targets]
+    for each in status.services:
+        service, is_waiting = each.service, each.problem.startswith(OUTSIDE)
+        word = "waiting for you" if is_waiting else {"applied": "open", "": "opening"}.get(each.state, "not open")
+        address = each.problem.removeprefix(OUTSIDE) if is_waiting else service.address
+        details = ["public" * service.public, service.by and f"asked by {service.by}", each.problem * (not is_waiting)]
+        lines.append(", ".join([f"{word}: {service.endpoint} \N{RIGHTWARDS ARROW} {address}", *filter(None, details)]))
+    return [*map(plain, lines)]
+
+
+def plain(text: str) -> str:
+    """Make text from the agent's account safe for a terminal."""
+    return "".join(char if char.isprintable() else " " for char in text)
+
+
+def local_time(seconds: float) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(seconds))
 
 
 def run_pico(words: Sequence[str], options: Mapping[str, Any], text: str = "") -> subprocess.CompletedProcess[str]:

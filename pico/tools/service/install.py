@@ -62,7 +62,8 @@ class InvokingUser:
     is_root: bool
 
     @classmethod
-    def find(cls, environment: Mapping[str, str]) -> InvokingUser:
+    def find(cls, environment: Mapping[str, str], name: str = "") -> InvokingUser:
+        """:param name: another user, for whom root installs a service."""
         if sys.platform == "win32":
             raise PicoError("Windows has no systemd")
         import pwd
@@ -70,22 +71,9 @@ class InvokingUser:
         sudo_uid = environment.get("SUDO_UID", "")
         uid = int(sudo_uid) if is_root() and sudo_uid.isdecimal() else os.geteuid()
         try:
-            entry = pwd.getpwuid(uid)
+            entry = pwd.getpwnam(name) if name else pwd.getpwuid(uid)
         except KeyError:
-            raise PicoError(f"the user ID {uid} has no account, which a service needs") from None
-        return cls(entry.pw_name, entry.pw_dir, uid == 0)
-
-    @classmethod
-    def named(cls, name: str) -> InvokingUser:
-        """Return another user, for whom root installs a service."""
-        if sys.platform == "win32":
-            raise PicoError("Windows has no systemd")
-        import pwd
-
-        try:
-            entry = pwd.getpwnam(name)
-        except KeyError:
-            raise PicoError(f"there is no account {name}; name one: pico service install --user NAME ...") from None
+            raise PicoError(f"the user {name or uid} has no account; as root, name another with --user") from None
         return cls(entry.pw_name, entry.pw_dir, entry.pw_uid == 0)
 
     def environment(self, own: Mapping[str, str]) -> Mapping[str, str]:

@@ -37,6 +37,7 @@ from pico.tools.service.fleets import (
     FleetRecord,
     find_installations,
     parent_folder,
+    plain,
     run_pico,
 )
 from pico.tools.service.install import explain_failure, network_variables, read_service, uninstall, write_unit
@@ -129,7 +130,7 @@ class _Refused(PicoError):
 
 def _join(words: list[str], options: Mapping[str, Any], invitation: Invitation, warn: Warn) -> None:
     done = run_pico(words, options, invitation.format())
-    lines = ["".join(filter(str.isprintable, each.removeprefix("pico: "))) for each in done.stderr.splitlines()]
+    lines = [plain(each.removeprefix("pico: ")) for each in done.stderr.splitlines()]
     if done.returncode:
         text = "; ".join(lines).replace("add --replace", "add --replace to the flags at the end of the line")
         raise (_Refused if re.search(r"fleet: 4(?!08|29)\d\d", text) else PicoError)(f"nothing was changed: {text}")
