@@ -12,11 +12,8 @@ import msgspec
 from pico.tools.doctor.finding import Finding, Level, fail, ok
 from pico.tools.service.fleets import FleetInstallation, plain, run_pico, status_lines
 from pico.tools.service.install import read_service
-from pico.tools.service.systemd import Manager, is_root
+from pico.tools.service.systemd import Manager, find_account, is_root
 from pico.tools.service.units import UNIT_NAMES, InstalledService
-
-if sys.platform != "win32":
-    import pwd
 
 #: What the beginning of a line of the status means.
 _ADVICE: Final = {
@@ -64,20 +61,16 @@ def find_services() -> list[tuple[InstalledService, Manager]]:
 
 def check_service(service: InstalledService, manager: Manager, timeout: str) -> Iterator[Finding]:
     """Examine one of the services that :func:`find_services` returns."""
-    assert sys.platform != "win32"
     unit = UNIT_NAMES["agent"]
     yield _judge(unit, manager.describe(unit), "pico")
-    try:
-        entry = pwd.getpwnam(service.user) if service.user else pwd.getpwuid(os.geteuid())
-    except KeyError:
+    if (account := find_account(service.user)) is None:
         yield fail(unit, f"there is no account {service.user}", "choose another: pico service install --user NAME ...")
         return
-    if os.geteuid() not in (0, entry.pw_uid):
-        yield fail(unit, f"only root and {entry.pw_name} can examine this service", "run this command with sudo")
+    if not is_root() and account != find_account(""):
+        yield fail(unit, f"only root and {account.name} can examine this service", "run this command with sudo")
         return
-    variables = {**service.environment, "HOME": entry.pw_dir, "CREDENTIALS_DIRECTORY": f"/run/credentials/{unit}"}
-    groups = os.getgrouplist(entry.pw_name, entry.pw_gid)
-    rights = {"user": entry.pw_uid, "group": entry.pw_gid, "extra_groups": groups} if is_root() else {}
+    variables = {**service.environment, "HOME": account.home, "CREDENTIALS_DIRECTORY": f"/run/credentials/{unit}"}
+    rights = {"user": account.uid, "group": account.gid, "extra_groups": account.groups} if is_root() else {}
     directory = manager.properties(unit, "WorkingDirectory")["WorkingDirectory"].lstrip("!-")
     options = {"env": variables, "cwd": directory if os.path.isdir(directory) else "/", "start_new_session": True}
     yield from _run_checks(service.arguments[2:], {**options, **rights}, timeout)

@@ -48,14 +48,12 @@ from pico.base.state_files import sync_directory, try_lock, write_private
 from pico.config.directories import AGENT_FILE
 from pico.config.targets import parse_target
 from pico.errors import PicoError
-from pico.tools.service.systemd import Manager, has_systemd, is_root
+from pico.tools.service.systemd import Manager, find_account, has_systemd, is_root
 from pico.wire.check_in import MAX_TIMED_TARGETS
 
 if sys.platform == "win32":
     from pico.base.windows_files import let_service_read, service_directory
     from pico.tools.service import windows
-else:
-    import pwd
 
 #: The variable that the command on the PATH sets, because it stands for no particular installation.
 ANY_FLEET: Final = "_PICO_ANY_FLEET"
@@ -149,13 +147,11 @@ class FleetInstallation:
 
     def account(self) -> tuple[int, int] | None:
         """Return the user ID and the group ID of the account; ``None`` if no process has to switch to it."""
-        if sys.platform == "win32" or not (self.is_system and is_root()):
+        if not (self.is_system and is_root()):
             return None
-        try:
-            entry = pwd.getpwnam(self.service)
-        except KeyError:
-            raise PicoError(f"the account {self.service} is missing; to repair it, paste the line again") from None
-        return entry.pw_uid, entry.pw_gid
+        if (entry := find_account(self.service)) is None:
+            raise PicoError(f"the account {self.service} is missing; to repair it, paste the line again")
+        return entry.uid, entry.gid
 
     def as_account(self, network: Mapping[str, str]) -> dict[str, Any]:
         """Return the arguments of :class:`subprocess.Popen` for a process with the agent's account and variables."""

@@ -42,7 +42,7 @@ from pico.tools.service.fleets import (
 )
 from pico.tools.service.install import explain_failure, network_variables, read_service, uninstall, write_unit
 from pico.tools.service.ownership import find_writable
-from pico.tools.service.systemd import Manager, has_systemd, is_root, run_program
+from pico.tools.service.systemd import Manager, find_account, has_systemd, is_root, run_program
 from pico.tools.service.units import UNIT_NAMES, ServiceCommand, ServicePlan, render
 from pico.wire.check_in import MAX_UPDATE_KEYS
 from pico.wire.fleet import Invitation
@@ -51,8 +51,6 @@ from pico.wire.releases import ReleaseKey
 if sys.platform == "win32":
     from pico.base.windows_files import service_directory
     from pico.tools.service import windows
-else:
-    import pwd
 
 _HEADER: Final = """\
 # The limits and settings of this agent. Changes of targets apply at once, and others after 'pico service restart'.
@@ -210,14 +208,13 @@ def _provide_account(installation: FleetInstallation) -> None:
         if any(each & stat.FILE_ATTRIBUTE_REPARSE_POINT for each in attributes):
             raise PicoError(f"{state} has a link, which the agent never creates; remove the link")
         return
-    if installation.is_system:
-        try:
-            if pwd.getpwnam(name).pw_dir != str(state):
-                raise PicoError(f"the account {name} exists, and does not belong to Pico; rename it")
-        except KeyError:
-            shell = shutil.which("nologin", path=_SYSTEM_PATH) or "/bin/false"
-            _manage("groupadd", "--system", "--force", name)  # It may have outlived the account.
-            _manage("useradd", "--system", f"--gid={name}", "-M", f"--home-dir={state}", f"--shell={shell}", name)
+    if installation.is_system and (found := find_account(name)) is not None:
+        if found.home != str(state):
+            raise PicoError(f"the account {name} exists, and does not belong to Pico; rename it")
+    elif installation.is_system:
+        shell = shutil.which("nologin", path=_SYSTEM_PATH) or "/bin/false"
+        _manage("groupadd", "--system", "--force", name)  # It may have outlived the account.
+        _manage("useradd", "--system", f"--gid={name}", "-M", f"--home-dir={state}", f"--shell={shell}", name)
     state.mkdir(0o700, parents=True, exist_ok=True)
     account = installation.account()
     if account is not None and state.lstat().st_uid != account[0]:
@@ -307,21 +304,14 @@ def _delete(installation: FleetInstallation, warn: Warn) -> None:
             shared.unlink()
     with suppress(OSError):
         folder.parent.rmdir()
-    if sys.platform != "win32" and installation.is_system:
-        _delete_account(installation, warn)
-
-
-def _delete_account(installation: FleetInstallation, warn: Warn) -> None:
-    assert sys.platform != "win32"
     # An agent without a service manager exits when it notices that its folder is gone.
-    deadline = time.monotonic() + 5
-    with suppress(KeyError):
-        while pwd.getpwnam(installation.service).pw_dir == str(installation.state):
-            try:
-                _manage("userdel", installation.service)
+    deadline, account = time.monotonic() + 5, find_account(installation.service)
+    while installation.is_system and account is not None and account.home == str(installation.state):
+        try:
+            _manage("userdel", account.name)
+            return
+        except PicoError as error:
+            if time.monotonic() > deadline:
+                warn(f"{error}; end the processes of {account.name}, and delete that account")
                 return
-            except PicoError as error:
-                if time.monotonic() > deadline:
-                    warn(f"{error}; end the processes of {installation.service}, and delete that account")
-                    return
-            time.sleep(0.25)
+        time.sleep(0.25)

@@ -37,6 +37,35 @@ def is_root() -> bool:
 
 
 @attrs.frozen
+class Account:
+    """An entry of the user database."""
+
+    name: str
+    uid: int
+    gid: int
+    home: str
+    groups: Sequence[int]
+
+
+if sys.platform == "win32":
+
+    def find_account(name: str) -> Account | None:
+        return None
+
+else:
+    import pwd
+
+    def find_account(name: str) -> Account | None:
+        """Return the account with a name, or for an empty name this process's account."""
+        try:
+            entry = pwd.getpwnam(name) if name else pwd.getpwuid(os.geteuid())
+        except KeyError:
+            return None
+        groups = os.getgrouplist(entry.pw_name, entry.pw_gid)
+        return Account(entry.pw_name, entry.pw_uid, entry.pw_gid, entry.pw_dir, groups)
+
+
+@attrs.frozen
 class Manager:
     """The service manager of the system, or of the current user."""
 
