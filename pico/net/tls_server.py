@@ -398,9 +398,11 @@ class TLSServerProtocol(DirectTLSProtocol):
         self._flushSendBIO()
 
     def _shutdownTLS(self) -> None:  # noqa: N802 - Twisted's name
+        # The alert close_notify would tell the client of an aborted connection that it has received everything.
+        if not (self._aborted and self._handshakeDone):
+            super()._shutdownTLS()  # type: ignore[no-untyped-call]
         # Twisted would wait for the client's alert, which an idle client may not send for minutes. That is not
         # necessary (RFC 8446 section 6.1).
-        super()._shutdownTLS()  # type: ignore[no-untyped-call]
         self._lostTLSConnection = True
         cast(ITransport, self.transport).loseConnection()
 

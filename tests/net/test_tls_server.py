@@ -182,6 +182,16 @@ class TLSServerTests(SynchronousTestCase):
         self.network.pump()
         self.assertIs(server.lost, ConnectionDone)
 
+    def test_aborted_connection_sends_no_alert_that_would_make_it_look_complete(self) -> None:
+        self.listen(self.files("a.org"))
+        self.successResultOf(self.dial("a.org"))
+        [server] = self.echo.accepted
+        written: list[bytes] = []
+        self.patch(server.transport.transport, "write", written.append)
+        server.transport.abortConnection()
+        self.network.pump()
+        self.assertEqual((written, bool(server.lost)), ([], True))
+
     def test_half_closed_connection_ends_in_order_and_still_receives(self) -> None:
         self.listen(self.files("a.org"))
         client = self.successResultOf(self.dial("a.org"))
