@@ -44,7 +44,6 @@ from pico.wire.link_streams import Kind
 _log: Final = Logger(namespace="proxy")
 
 _ANONYMOUS: Final = Identity(DEFAULT_TENANT)
-_NO_TOKEN: Final = Refusal(502, "token required", "the endpoint is private, and the client has no token for it")
 _NOT_LISTED: Final = "the allow list of this endpoint's port does not contain your address; send a token"
 _RULES_CHANGED: Final = "the rules of this endpoint do not permit this request any more"
 
@@ -291,10 +290,10 @@ class Authorizer:
     def _check_issuer(self, attempt: Attempt) -> Refusal | None:
         """Refuse a token of another tenant, or for a more specific endpoint, if it is from the wrong issuer."""
         policy = self.policy
-        resource, needs_token = policy.resources.get(attempt.key), policy.required or attempt.key in self.private
-        if attempt.oauth_key == (attempt.key if resource is not None else None) or (
-            resource is None and not needs_token
-        ):
+        resource = policy.resources.get(attempt.key)
+        issuer_key = attempt.key if resource is not None else None
+        needs_token = resource is not None or policy.required or attempt.key in self.private
+        if attempt.oauth_key == issuer_key or not needs_token:
             return None
         issuer = "Pico" if resource is None else "its authorization server"
         error = RemoteProtocolError(401, "invalid token", f"the endpoint needs a token of {issuer}")
@@ -418,7 +417,9 @@ class Authorizer:
     def note_refusal(self, attempt: Attempt, refusal: Refusal) -> None:
         """Write a refusal to the audit log if its endpoint is private."""
         if attempt.key in self.private:
-            self._logged(attempt, _NO_TOKEN if refusal is HIDDEN else refusal, attempt.key)
+            if refusal is HIDDEN:
+                refusal = Refusal(502, "token required", f"{attempt.key.name} is private, and the client has no token")
+            self._logged(attempt, refusal, attempt.key)
 
     def _logged(self, attempt: Attempt, refusal: Refusal, key: EndpointKey | None = None) -> Refusal:
         """Write a refusal to the audit log, unless that has a reason for this attempt already.
