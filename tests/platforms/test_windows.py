@@ -268,6 +268,16 @@ class FleetInstallationTests(WineTestCase):
         company.ask_for_both("hq", "--public")
         return own
 
+    def test_line_repairs_the_shared_service_of_its_fleet(self):
+        self.start_node()
+        (self.home / "invitation").write_text(invitation := self.fleet("invite", "hq", "--endpoint=*")["invitation"])
+        self.pico("join", invitation)
+        self.pico("service", "install", "agent", "managed", "--target=db")
+        prepare = self.command(["service", "prepare", "--target=localhost"])
+        folder = self.execute(["sh", "-c", f'"$@" <{self.home}/invitation', "sh", *prepare]).strip()
+        self.assertEqual(folder, "C:\\Program Files\\Pico")
+        self.assertRegex(self.pico("service", "activate", folder), "; connected to .* as hq; targets: db;")
+
     def test_two_fleets_share_a_machine(self):
         self.proxy = start_network(self)
         first, second = Company(self, "example.com"), Company(self, "example.org")
