@@ -191,11 +191,18 @@ class Group(BaseCommand, click.Group):
             raise UsageError(f"Missing command; must be {_alternatives(self.list_commands(ctx))}.", ctx)
         return super().parse_args(ctx, args)
 
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return [name for name in super().list_commands(ctx) if not self.commands[name].hidden]
+
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
-        if not name.startswith("-") and name not in self.list_commands(ctx) and not ctx.resilient_parsing:
+        if (
+            not name.startswith("-")
+            and name not in (*self.list_commands(ctx), *self.commands)
+            and not ctx.resilient_parsing
+        ):
             raise UsageError(unknown_command(name, self, ctx), ctx)
         return super().resolve_command(ctx, args)
 

@@ -436,6 +436,12 @@ CASES: Mapping[str, Sequence[Use]] = {
         f"service {name}": (wrong("node", "Invalid value for"), wrong("--nonsense", "No such option"))
         for name in ("status", "logs", "restart", "uninstall")
     },
+    "service allow": (
+        wrong("10.0.5.1-20", "Invalid value for 'TARGET'"),
+        wrong("db --for 0", "Invalid value for --for"),
+    ),
+    "service disallow": (wrong("", "Missing argument 'TARGET'"),),
+    "service run": (wrong("--nonsense", "No such option"),),
     "completion": (
         Use("bash", out="^# Completion of pico for bash"),
         Use("zsh", out="^#compdef pico"),

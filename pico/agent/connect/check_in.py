@@ -143,6 +143,10 @@ class CheckIn(Service):
         return self._stored.instructions
 
     @property
+    def has_lock(self) -> bool:
+        return self._lock is not None
+
+    @property
     def is_connected(self) -> bool:
         return any(each.tunnels for each in self.token.listeners)
 

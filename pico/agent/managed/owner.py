@@ -144,7 +144,7 @@ class OwnerLink:
         return replace(report, timed_targets=timed, takes_requests=True)
 
     def stop(self) -> None:
-        if self._is_serving:
+        if self._status_file.content is not None:
             with suppress(OSError):
                 self._status_file.path.unlink()
 
@@ -162,12 +162,8 @@ class OwnerLink:
                 self._next_heartbeat = now.uptime + HEARTBEAT
             if has_changed or (is_due and self._records):
                 self._progress_file.save(self._merge, "a reboot may end a timed target early")
-            if self._check_in.running and self._is_serving:
+            if self._check_in.has_lock:
                 self._write_status(timed, is_due)
-
-    @property
-    def _is_serving(self) -> bool:
-        return not self._check_in.is_guest
 
     def _read(self) -> None:
         """Read the files if they have changed. A file that cannot be used twice in a row allows nothing."""
