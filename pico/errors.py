@@ -92,6 +92,10 @@ class TokenRevoked(RemoteProtocolError):
     """An operator has revoked a token."""
 
 
+class TenantNotCovered(RemoteProtocolError):
+    """A valid token for several tenants has come without the name of one of them."""
+
+
 class TokenOutdated(RemoteProtocolError):
     """A joined agent's token is no longer accepted, but the agent can get a new one."""
 

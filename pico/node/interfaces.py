@@ -24,6 +24,8 @@ class SeenToken:
     endpoints: tuple[str, ...]
     issued: float | None
     expires: float | None
+    #: Describes the tenants of a token for several tenants, which itself has no ``tenant``.
+    tenants: str = ""
     last_used: float = attrs.field(default=0.0, eq=False)
 
 
@@ -53,6 +55,7 @@ class Identity:
     :ivar id: the token's ``jti`` claim; may be empty.
     :ivar token: the record of the token for ``pico token list``; ``None`` if the sender has no token.
     :ivar member: ``None`` unless the sender has joined the fleet.
+    :ivar tenants: if the sender's token is for several tenants, those tenants. ``tenant`` is the one that it has named.
     :ivar caller: the subject and the ID, as logs and agents get them.
     """
 
@@ -65,6 +68,7 @@ class Identity:
     ports: bool = True
     token: SeenToken | None = attrs.field(default=None, eq=False, repr=False)
     member: JoinedAgentClaims | None = None
+    tenants: Container[str] | None = None
     caller: Caller = attrs.field(
         init=False, eq=False, repr=False, default=attrs.Factory(lambda self: Caller(self.subject, self.id), True)
     )

@@ -37,6 +37,16 @@ def is_for_several_tenants(token: str) -> bool:
     return not isinstance(tenant_claim(token), str | None)
 
 
+def has_token_for_several_tenants(authorization: bytes) -> bool:
+    """Return whether the value of a header has such a token. Most tokens of services are not parsed for this."""
+    parts = authorization.split(b".", 3)
+    try:
+        is_ours = len(parts) == 3 and b'"pico"' in decode_segment(parts[1])
+    except ValueError:
+        return False
+    return is_ours and is_for_several_tenants(authorization.rpartition(b" ")[2].decode("latin-1"))
+
+
 def lifetime_of(token: str, now: float) -> float | None:
     """Return the seconds until a JWT's ``exp`` claim, without verifying the token; ``None`` if it has no such claim or
     is malformed.

@@ -25,7 +25,8 @@ class ReleasedProgramTests(PlatformTestCase):
         invitation = self.fleet("invite", "device", "--endpoint=*")["invitation"]
         command = [str(self.testbed.directory / "pico/pico"), "agent", "http", "web", str(self.service.port)]
         environment = {"STATE_DIRECTORY": str(self.testbed.directory / "agent"), "PICO_CONNECT__INVITATION": invitation}
-        self.testbed.start("agent", [*command, f"--update-key={self.operator.key}"], environment=environment)
+        command.append(f"--update-key={self.operator.key}")
+        self.agent = self.testbed.start("agent", command, environment=environment)
         self.assert_echoes("web")
 
     def test_it_is_updated_to_this_version_and_back_without_a_failed_request(self):
@@ -45,3 +46,4 @@ class ReleasedProgramTests(PlatformTestCase):
             self.assertIn("the service web has been failing since the update", rollout["reason"])
             self.operator.go_back("device", version, RELEASED_VERSION)
             self.assert_echoes("web")
+        self.assertIn("Traceback", self.agent.new_errors())

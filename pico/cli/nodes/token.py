@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 
 import attrs
 import click
-from click.core import ParameterSource
 
+from pico.base.names import TENANT_RULE, is_tenant
 from pico.base.state_files import create_private
 from pico.cli.command import Command, Group, argument, option, output_flag, print_result, read_duration
 from pico.cli.nodes.token_admin import list_tokens, revoke
@@ -120,7 +120,14 @@ def keys(name: str, algorithm: str, output: str) -> None:
 @option(
     "--subject", metavar="TEXT", default="", help="Name of the token's owner. You can revoke the token by this name."
 )
-@option("--tenant", metavar="NAME", default="", help="Tenant that owns the endpoints.")
+@option(
+    "--tenant",
+    "tenants",
+    metavar="NAME",
+    multiple=True,
+    help="Tenant that owns the endpoints; the flag can be repeated. A token for several tenants can only connect.",
+)
+@option("--all-tenants", is_flag=True, help="Let the token connect to all tenants, including those that join later.")
 @option("--audience", metavar="TEXT", default="", help="Audience claim, for nodes that require one.")
 @option("--issuer", metavar="TEXT", default="", help="Issuer claim, for nodes that require one.")
 @option("--kid", metavar="TEXT", default="", help="Name of the key in a JSON Web Key Set.")
@@ -131,7 +138,8 @@ def issue(
     rights: Sequence[str],
     expires: float,
     subject: str,
-    tenant: str,
+    tenants: Sequence[str],
+    all_tenants: bool,
     audience: str,
     issuer: str,
     kid: str,
@@ -144,13 +152,17 @@ def issue(
     \b
     Example:
       pico token issue --endpoint "customer1-*" --subject customer1 > customer1.token
+      pico token issue --all-tenants --endpoint db --subject reports > reports.token
     """
     from pico.node.tokens.keys import sign_token
+    from pico.node.tokens.verify import MAX_TOKEN
 
     if not endpoints and not set(rights) & {"status", "operate"}:
         raise click.UsageError("name an --endpoint")
     now = int(time.time())
-    grant = {"endpoints": list(endpoints), "tenant": tenant, "rights": list(rights)}
+    several = _several_tenants(tenants, all_tenants, rights)
+    tenant, rights = ("", ["connect"]) if several else ("".join(tenants[:1]), rights)
+    grant = {"endpoints": list(endpoints), "tenant": several or tenant, "rights": list(rights)}
     claims = {
         "sub": subject,
         "jti": secrets.token_hex(8),
@@ -167,9 +179,11 @@ def issue(
         signed = sign_token(claims, text, kid)
     except ValueError as error:
         raise PicoError(f"{path}: {error}") from None
+    if several and len(signed) > MAX_TOKEN:
+        raise PicoError(f"nodes accept tokens of at most {MAX_TOKEN} bytes; name fewer tenants, or use --all-tenants")
     _check_accepted(path, rights or ("serve", "connect"), must_be=not is_chosen)
     print_result(output, signed, {"token": signed, "claims": claims})
-    if not tenant and click.get_current_context().get_parameter_source("tenant") is ParameterSource.COMMANDLINE:
+    if "" in tenants:
         warn(["--tenant is empty, so the token is not limited to a tenant"])
     config = _local_config()
     if subject and subject in config.revoked_tokens:
@@ -182,6 +196,20 @@ def issue(
         if subject:
             words = ["pico", "token", "revoke", subject, *(["--tenant", tenant] if tenant else [])]
             click.echo(f"To take it back:\n  {printable(shlex.join(words))}", err=True)
+
+
+def _several_tenants(tenants: Sequence[str], all_tenants: bool, rights: Sequence[str]) -> object:
+    """Return the claim ``pico.tenant`` of a token for several tenants; ``None`` if the flags ask for no such token."""
+    names = list(dict.fromkeys(tenants))
+    if len(names) < 2 and not all_tenants:
+        return None
+    if names and all_tenants:
+        raise click.UsageError("use either --tenant or --all-tenants")
+    if not all(name and is_tenant(name) for name in names):
+        raise click.UsageError(f"each --tenant needs a name of {TENANT_RULE}")
+    if set(rights) - {"connect"}:
+        raise click.UsageError("a token for several tenants can only connect; remove the other values of --right")
+    return names or {"all": True}
 
 
 def _check_accepted(path: str, rights: Collection[str], *, must_be: bool) -> Collection[str]:
@@ -292,7 +320,7 @@ def inspect(text: str, path: str, endpoint: str, right: str | None, audience: st
 def _describe(found: Token) -> str:
     rights = ", ".join(sorted(right.value for right in found.rights)) or "none"
     names = printable(", ".join(found.endpoints.names)) if found.endpoints is not None else ""
-    tenant = f"; tenant: {printable(found.tenant)}" if found.tenant else ""
+    tenant = f"; tenant: {printable(str(found.tenants or found.tenant))}" if found.tenants or found.tenant else ""
     return f"valid {_validity(found.expires)}; rights: {rights}; endpoints: {names or 'none'}{tenant}"
 
 

@@ -37,6 +37,7 @@ class _Token(msgspec.Struct):
     tunnels: int
     connections: int
     nodes: list[str] = []
+    tenants: str = ""
 
 
 class _Revocation(msgspec.Struct, frozen=True, order=True):
@@ -113,7 +114,12 @@ def list_tokens(url: AdminURL, output: str) -> None:
 
 @click.command("revoke", cls=AdminCommand)
 @argument("subject", explanation="Owner of the tokens, as given to 'pico token issue --subject'.")
-@option("--tenant", metavar="NAME", default="", help="Tenant of the tokens. [default: tokens without a tenant]")
+@option(
+    "--tenant",
+    metavar="NAME",
+    default="",
+    help="Tenant of the tokens. [default: tokens without a tenant, and those for several tenants]",
+)
 @output_flag(["text", "json"], "Output format.")
 def revoke(subject: str, tenant: str, url: AdminURL, output: str) -> None:
     """Revoke all tokens issued to a subject so far, and close their connections on all nodes.
@@ -251,7 +257,8 @@ def _table(tokens: Sequence[_Token]) -> str:
     columns = ("TENANT", "SUBJECT", "ID", "ENDPOINTS", "STATUS", "TUNNELS", "CLIENTS", "LAST USED", "EXPIRES")
     rows = [
         [
-            *(printable(text) or "-" for text in (each.tenant, each.subject, each.id, ",".join(each.endpoints))),
+            printable(f"({each.tenants})" if each.tenants else each.tenant) or "-",
+            *(printable(text) or "-" for text in (each.subject, each.id, ",".join(each.endpoints))),
             *map(printable, (each.status, str(each.tunnels), str(each.connections), each.last_used)),
             printable(each.expires or "never"),
         ]
@@ -259,4 +266,6 @@ def _table(tokens: Sequence[_Token]) -> str:
     ]
     table = Table(columns, rows, frozenset(("TUNNELS", "CLIENTS")), spare=("LAST USED", "CLIENTS", "ID"))
     console = Console(highlight=False, emoji=False, markup=False) if is_terminal(sys.stdout) else None
-    return table_text(table if any(each.tenant for each in tokens) else table.without("TENANT"), console=console)
+    return table_text(
+        table if any(each.tenant or each.tenants for each in tokens) else table.without("TENANT"), console=console
+    )

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, cast
 from pico.base.names import DEFAULT_TENANT, EndpointKey
 from pico.errors import RemoteProtocolError, Sender
 from pico.net.http.exchange import Exchange
-from pico.node.interfaces import Identity
+from pico.node.interfaces import Identity, IVerifier
 from pico.node.proxy.domains import HostRoute
 from pico.node.proxy.headers import TrustedProxies
 from pico.wire.http1.events import RequestHead
@@ -34,6 +34,7 @@ class Attempt:
     :ivar route: the candidate endpoints, and the tenant that the client's host or port belongs to.
     :ivar port: the name of the port, for the audit log.
     :ivar credentials: the client's credentials, or the allow list of a public port, whose clients cannot send any.
+    :ivar verifier: set by an entry point whose clients always need credentials, whatever the proxy port requires.
     :ivar is_authenticated: whether the client has passed :meth:`Authorizer.authenticate`.
     :ivar token: the identity in the client's token, if the node has accepted the token for this endpoint.
     :ivar oauth_key: the endpoint whose OAuth settings apply to that token; ``None`` if it is one of Pico's tokens.
@@ -51,6 +52,7 @@ class Attempt:
         self.route = route
         self.port = port
         self.credentials = credentials
+        self.verifier: IVerifier | None = None
         self.is_authenticated = False
         self.token: Identity | None = None
         self.oauth_key: EndpointKey | None = None

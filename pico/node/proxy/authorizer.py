@@ -17,7 +17,7 @@ from typing import Final, Protocol
 from twisted.logger import Logger
 
 from pico.base.names import DEFAULT_TENANT, EndpointKey, TenantId, tenant_header
-from pico.errors import RemoteProtocolError, TokenExpired, TokenRevoked
+from pico.errors import RemoteProtocolError, TenantNotCovered, TokenExpired, TokenRevoked
 from pico.net.deadlines import Deadlines
 from pico.net.http.exchange import Exchange, Stage
 from pico.net.http.responses import preflight_response
@@ -53,7 +53,7 @@ class RawConnection(Protocol):
 
     @property
     def attempt(self) -> Attempt: ...
-    def abort(self) -> None: ...
+    def abort(self, reason: str) -> None: ...
 
 
 class Policy:
@@ -134,6 +134,8 @@ class Authorizer:
         request = attempt if isinstance(attempt, RequestAttempt) else None
         attempt.oauth_key = policy.oauth_key_of(route) if request is not None and policy.resources else None
         resource = policy.resources[attempt.oauth_key] if attempt.oauth_key is not None else None
+        verifier = policy.verifier if attempt.verifier is None else attempt.verifier
+        has_credentials = request is None or request.head.fields.has_credentials
         try:
             if credentials is not None and isinstance(credentials, AllowList):
                 if not credentials.allows(attempt.client):
@@ -142,12 +144,14 @@ class Authorizer:
                 return self._logged(attempt, PROTECTED_HOST)
             elif request is not None and resource is not None:
                 self._accept(attempt, resource.identify(request.head))
-            elif policy.verifier is not None:
-                self._accept(attempt, identify(policy.verifier, route.tenant, attempt.header))
-            elif (request is None or request.head.fields.has_credentials) and not self._use_optional_token(attempt):
+            elif verifier is not None:
+                self._accept(attempt, identify(verifier, route.tenant, attempt.header))
+            elif has_credentials and not self._use_optional_token(attempt):
                 return HIDDEN
         except RemoteProtocolError as error:
             return self._refuse_token(attempt, error, resource)
+        if has_credentials and (route.tenant or attempt.token is None) and self._names_other_tenant(attempt):
+            return HIDDEN
         attempt.is_authenticated = True
         return None
 
@@ -195,14 +199,14 @@ class Authorizer:
         return True
 
     def explain_absence(self, attempt: Attempt) -> Refusal | None:
-        """Return what to tell a client instead of "no agent serves this endpoint": that its token has expired or is
-        revoked. The result does not depend on whether the endpoint exists.
+        """Return what to tell a client instead of "no agent serves this endpoint": that its token has expired, is
+        revoked, or needs a tenant's name. The result does not depend on whether the endpoint exists.
         """
         optional, route = self.policy.optional, attempt.route
         if optional is None or attempt.token is not None:
             return None
         found = optional.verify(route.tenant, attempt.header)
-        if isinstance(found, TokenExpired | TokenRevoked):
+        if isinstance(found, TokenExpired | TokenRevoked | TenantNotCovered):
             return self._logged(attempt, refusal_for(found))
         if isinstance(found, RemoteProtocolError) and has_token_of_tenant(attempt.header):
             self._logged(attempt, refusal_for(found))  # The response sends such clients to the log.
@@ -251,6 +255,12 @@ class Authorizer:
                 return True
             self._accept(attempt, found)
         return True
+
+    def _names_other_tenant(self, attempt: Attempt) -> bool:
+        """Return whether a client asks for another tenant than it would reach. Nodes without keys ignore the name."""
+        named = tenant_header(attempt.header)
+        has_keys = self.policy.required or self.policy.optional is not None
+        return bool(named) and has_keys and named != attempt.tenant.encode()
 
     def _needs_token(self, attempt: Attempt) -> bool:
         """Return whether one of a client's candidate endpoints would refuse it without a token."""
@@ -376,10 +386,11 @@ class Authorizer:
         # A long-lived connection cannot rely on a token that was passed over, because its expiry is not watched.
         header = (token or _ANONYMOUS).header if token is not None or attempt.is_watched else attempt.header
         resource = policy.resources.get(attempt.key) or policy.resources.get(attempt.oauth_key or attempt.key)
+        verifier = attempt.verifier or policy.verifier
         if resource is not None:
             found = resource.verifier.verify(header)
-        elif policy.verifier is not None:
-            found = identify(policy.verifier, route.tenant, header)
+        elif verifier is not None:
+            found = identify(verifier, route.tenant, header)
         elif policy.optional is not None and token is not None:
             found = identify(policy.optional.verifier, route.tenant, header)
         else:
@@ -410,7 +421,7 @@ class Authorizer:
         if isinstance(connection, Exchange):
             connection.server.abort()
         else:
-            connection.abort()
+            connection.abort(reason)
 
     # The audit log
 

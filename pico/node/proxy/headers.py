@@ -33,6 +33,7 @@ from pico.errors import ConfigError, RemoteProtocolError
 from pico.net.http.headers import HOP_BY_HOP, REQUEST_ID, header_value, is_forged
 from pico.wire.http1.events import RequestHead, ResponseHead
 from pico.wire.http1.headers import Header
+from pico.wire.jwt import has_token_for_several_tenants
 
 #: The maximum number of addresses for which the result of the trust check is cached.
 _MAX_CACHED: Final = 4096
@@ -234,7 +235,8 @@ def request_lines(
             if trusted:
                 forwarded.append(header)
         elif tag == _AUTHORIZATION:
-            if not needs_token or any(header_value(head.headers, name) for name in TOKEN_HEADERS):
+            is_for_service = not needs_token or any(header_value(head.headers, name) for name in TOKEN_HEADERS)
+            if is_for_service and not has_token_for_several_tenants(header.value):
                 lines.append(header.line)
         elif tag == _LOOP:
             passed.append(header.value)

@@ -12,6 +12,7 @@ from pico.errors import RemoteProtocolError
 from pico.net.http.client import FailureKind
 from pico.net.http.exchange import Exchange
 from pico.net.http.responses import Response, error_response
+from pico.node.proxy.attempt import HeaderLookup, Refusal
 from pico.wire.jwt import read_token
 
 
@@ -163,6 +164,14 @@ def failure_response(exchange: Exchange, kind: FailureKind, pages: ErrorPages) -
         template=pages.template_for(kind),
         lines=failure.lines,
     )
+
+
+def describe_stream_failure(kind: FailureKind, refusal: Refusal | None, header: HeaderLookup) -> FailureText:
+    """Return what to tell a TCP or UDP client whose stream cannot be opened."""
+    if refusal is not None and not refusal.rule:
+        return FailureText(refusal.status, refusal.reason, refusal.detail)
+    advice = TENANT_ADVICE if kind is FailureKind.NO_BACKEND and has_token_of_tenant(header) else ""
+    return attrs.evolve(FAILURES[kind], detail=FAILURES[kind].detail + advice)
 
 
 def has_token_of_tenant(header: Callable[[bytes], bytes]) -> bool:

@@ -154,11 +154,13 @@ class ClientStream:
     :ivar refusal: why the authorizer has refused the client; ``None`` if it has not, or if the client must not know.
     :ivar leaving: whether the upstream or this node is about to shut down.
     :ivar on_leave: called when ``leaving`` is set.
+    :ivar on_abort: if set, :meth:`abort` leaves it to this function to close an open stream, and gives it the reason.
     :ivar preamble: the endpoint, protocol and client address with which the stream is opened.
     :ivar splice: for TCP, the splice between the client's connection (left) and the stream (right).
     """
 
     on_leave: Callable[[], None] | None = None
+    on_abort: Callable[[str], None] | None = None
 
     def __init__(
         self, streams: RawStreams, attempt: Attempt, preamble: Preamble, user: StreamUser, *, via: str
@@ -230,12 +232,14 @@ class ClientStream:
             self._upstream.release_stream(self)
         self._end(failure, 200, received, sent)
 
-    def abort(self) -> None:
+    def abort(self, reason: str = "") -> None:
         """Close the stream, or stop opening it: its client is not permitted any more."""
         if self._stage in (_Stage.OPENING, _Stage.PENDING):
             self._give_up()
             is_hidden = self._streams.authorizer.hides(self.attempt, self.endpoint)
             self.fail(FailureKind.NO_BACKEND if is_hidden else FailureKind.REFUSED)
+        elif reason and self.on_abort is not None:
+            self.on_abort(reason)
         elif self.splice is not None:
             self.splice.abort()
         elif self._stream is not None:
@@ -342,7 +346,7 @@ class ClientStream:
         if self._stage is _Stage.OPEN:
             streams.usage.add_stream(self.endpoint.name, received, sent)
         self._stage = _Stage.ENDED
-        self._user = self.on_leave = self.splice = self._stream = None
+        self._user = self.on_leave = self.on_abort = self.splice = self._stream = None
         del streams.open[self]
         streams.authorizer.release(self)
         streams.private.closed(self)

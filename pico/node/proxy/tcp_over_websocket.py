@@ -26,9 +26,9 @@ from pico.net.http.headers import header_value
 from pico.net.http.responses import Response, error_response
 from pico.net.http.server import HTTPServerProtocol
 from pico.net.splice import Splice, SpliceEnd
-from pico.net.websocket import LEAVING, HalfCloseableWebSocket, WebSocketTransport
+from pico.net.websocket import CUT, LEAVING, HalfCloseableWebSocket, WebSocketTransport
 from pico.node.proxy.attempt import Attempt, Refusal
-from pico.node.proxy.responses import FAILURES, TENANT_ADVICE, has_token_of_tenant
+from pico.node.proxy.responses import describe_stream_failure
 from pico.node.proxy.streams import ClientStream, RawStreams
 from pico.tunnel.stream import TunnelStream
 from pico.wire.http1.events import RequestHead
@@ -39,6 +39,9 @@ from pico.wire.websocket.handshake import check_request, response_lines
 
 #: Seconds between pings.
 PING_INTERVAL: Final = 30.0
+
+#: Seconds between the notice that says why a connection is cut and its reset, which discards what has not been sent.
+_CUT_DELAY: Final = 0.1
 
 #: The path prefixes of stream requests. The endpoint's name follows the prefix.
 UDP_PATH: Final = b"/_pico/v1/udp/"
@@ -79,11 +82,8 @@ def make_preamble(
 
 def stream_failure(head: RequestHead, kind: FailureKind, refusal: Refusal | None) -> Response:
     """Return the response to a request whose stream cannot be opened."""
-    if refusal is not None and not refusal.rule:
-        return error_response(refusal.status, refusal.reason, refusal.detail, close=True)
-    failure = FAILURES[kind]
-    advice = TENANT_ADVICE if kind is FailureKind.NO_BACKEND and has_token_of_tenant(head.fields.value) else ""
-    return error_response(failure.status, failure.error, failure.detail + advice, lines=failure.lines, close=True)
+    failure = describe_stream_failure(kind, refusal, head.fields.value)
+    return error_response(failure.status, failure.error, failure.detail, lines=failure.lines, close=True)
 
 
 class WebSocketClient:
@@ -106,6 +106,7 @@ class WebSocketClient:
         self._server = server
         self._carrier: WebSocketTransport | None = None
         self._failure = ""
+        self._is_cut = False
         self._pings = streams.deadlines.watch(self._keep_alive)
         self._splice = Splice(self._ended, self._broken)
         path = head.path.partition(b"?")[0].decode("latin-1")
@@ -140,6 +141,7 @@ class WebSocketClient:
             carrier.dataReceived(leftover)
         if self._stream.preamble.kind is Kind.TCP:
             self._stream.splice = splice
+            self._stream.on_abort = self._cut if self._can_half_close else None
             return
         self._stream.on_leave = lambda: carrier.notify(LEAVING)
         if self._stream.leaving:
@@ -155,14 +157,26 @@ class WebSocketClient:
 
     def _keep_alive(self) -> None:
         """Ping the client from time to time, because HTTP proxies cut connections that are silent."""
-        if self._carrier is not None:
+        if self._is_cut:
+            self._splice.abort()
+        elif self._carrier is not None:
             self._carrier.notify(b"keep-alive")
             self._pings.set(PING_INTERVAL)
 
     def _broken(self, end: SpliceEnd, reason: Failure) -> bool:
         gone = FailureKind.CLIENT_GONE if end is self._splice.left else FailureKind.LOST
         self._failure = self._failure or gone.value
-        return False
+        if end is self._splice.right and self._stream.on_abort is not None:
+            self._cut("the service has reset the connection, or the agent's tunnel was lost")
+        return end is self._splice.right and self._is_cut
+
+    def _cut(self, reason: str) -> None:
+        """Close the stream to the service, and tell the client why before its connection is reset."""
+        if self._carrier is not None and not self._is_cut:
+            self._is_cut = True
+            self._carrier.notify(CUT + reason.encode())
+            self._pings.set(_CUT_DELAY)
+            self._splice.right.transport.abortConnection()
 
     def _ended(self, received: int, sent: int) -> None:
         self._carrier = None

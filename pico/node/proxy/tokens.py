@@ -10,7 +10,7 @@ from twisted.internet.interfaces import IReactorTime
 from pico.access.shared_caches import private_lines
 from pico.base.bounded import BoundedDict
 from pico.base.names import DEFAULT_TENANT, TENANT_HEADERS, EndpointKey, TenantId, authorization_of, tenant_header
-from pico.errors import RemoteProtocolError
+from pico.errors import RemoteProtocolError, TenantNotCovered
 from pico.net.http.exchange import Exchange
 from pico.net.http.responses import SHARED_LINES
 from pico.node.interfaces import Identity, IVerifier
@@ -94,7 +94,7 @@ def identify(verifier: IVerifier, owner: TenantId, header: HeaderLookup) -> Iden
     try:
         identity = verifier.verify(with_owner)
     except RemoteProtocolError as error:
-        if error.reason != "unknown tenant":
+        if error.reason != "unknown tenant" or isinstance(error, TenantNotCovered):
             raise
         sender = error.sender
     else:
@@ -115,7 +115,8 @@ def is_for_tenant(error: RemoteProtocolError, header: HeaderLookup, endpoint: st
     if error.sender is None:
         return error.code == 503 and has_token_of_tenant(header)
     endpoints = getattr(error.sender, "endpoints", None)
-    return bool(getattr(error.sender, "tenant", "")) and (endpoints is None or endpoint in endpoints)
+    has_tenant = bool(error.sender.tenant) or getattr(error.sender, "tenants", None) is not None
+    return has_tenant and (endpoints is None or endpoint in endpoints)
 
 
 def check_other_site(identity: Identity, other: str, *, alone: bool = False) -> None:

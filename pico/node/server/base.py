@@ -30,6 +30,7 @@ from pico.node.facts import Facts
 from pico.node.interfaces import INodeView, NodeStatus
 from pico.node.proxy.domains import Domains
 from pico.node.proxy.headers import TrustedProxies, header_rule
+from pico.node.proxy.streams import ConnectedClients
 from pico.node.server.tokens import PortVerifiers
 from pico.node.tokens.revocations import Revocations
 from pico.node.tokens.seen import SeenTokens
@@ -281,6 +282,11 @@ class Part:
     def holds_connections(self) -> bool:
         """Whether the part has connections that cannot move to a new process, so that this process should wait."""
         return False
+
+    @property
+    def connected(self) -> Sequence[ConnectedClients]:
+        """The TCP clients of an optional part, for which a shutdown waits."""
+        return ()
 
     def undrain(self) -> None:
         """Cancel a drain, and accept agents, clients or nodes again."""

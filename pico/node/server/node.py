@@ -195,7 +195,7 @@ def _assemble(
         agents,
         clients,
         raw_clients,
-        ssh=ssh.make_port(verifiers, agents) if ssh is not None else None,
+        ssh=ssh.make_port(verifiers, agents, clients.port.streams) if ssh is not None else None,
     )
     drain_manager = DrainManager(node, [cluster, agents, clients, ssh or Part()], cluster.announce_drain)
     actions = drain_actions(node.view, drain_manager.drain, drain_manager.undrain)

@@ -7,8 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 import attrs
 
 from pico.node.proxy.client_connections import ClientConnections
-from pico.node.proxy.client_ports import TCPPorts
-from pico.node.proxy.passthrough import Passthrough
+from pico.node.proxy.streams import ConnectedClients
 from pico.node.server.agents import Agents
 from pico.node.server.base import Part
 from pico.node.server.certificates import Certificates
@@ -64,6 +63,6 @@ class Parts:
         return {name: listener.shown for name, listener in self.listeners.items()}
 
     @property
-    def connected(self) -> Sequence[ClientConnections | TCPPorts | Passthrough]:
+    def connected(self) -> Sequence[ClientConnections | ConnectedClients]:
         """The objects that track client connections, for every protocol except UDP."""
-        return [self.clients.port.clients, self.raw_clients.tcp, self.raw_clients.passthrough]
+        return [self.clients.port.clients, self.raw_clients.tcp, self.raw_clients.passthrough, *self.ssh.connected]

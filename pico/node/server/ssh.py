@@ -1,18 +1,20 @@
-"""The part of a node that accepts tunnels from ``ssh -R``, on the proxy port or on a dedicated port.
+"""The part of a node that accepts SSH clients, on the proxy port or on a dedicated port.
 
 All nodes of a cluster have the same host key, because SSH clients refuse a server whose key has changed. The key is
 derived from the cluster's secret. A node without a cluster secret generates a key and stores it in ``state_dir``.
+Clients without Ed25519, such as many in Java, get an ECDSA key that is derived from it.
 """
 
 from __future__ import annotations
 
-from base64 import b64decode
+import random
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import cast
 
 from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric.ec import SECP256R1, derive_private_key
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
@@ -20,7 +22,6 @@ from cryptography.hazmat.primitives.serialization import (
     Encoding,
     NoEncryption,
     PrivateFormat,
-    PublicFormat,
     SSHPrivateKeyTypes,
     load_ssh_private_key,
 )
@@ -34,13 +35,16 @@ from pico.config.addresses import parse_address
 from pico.config.exposure import ssh_access
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError, describe_error
+from pico.net.http.headers import RequestIds
 from pico.node.interfaces import IVerifier
+from pico.node.proxy.streams import ConnectedClients, RawStreams
 from pico.node.server.agents import Agents, upstream_settings
 from pico.node.server.base import Node, Part
 from pico.node.server.listener import PortListener, behind_balancers
-from pico.node.server.tokens import SSH_HOST_KEY, PortVerifiers, cluster_keys
+from pico.node.server.tokens import SSH_HOST_KEY, AllowAll, PortVerifiers, cluster_keys
 from pico.node.ssh.agents import AgentMaker, OwnNodeEndpoint
 from pico.node.ssh.authorized_keys import AuthorizedKey
+from pico.node.ssh.direct import Connector
 from pico.node.ssh.interfaces import SSHLimits
 from pico.node.ssh.login import AgentVerifier, CredentialChecker, KeyRing, LoginRules, fingerprint, read_keys
 from pico.node.ssh.transport import SSHServerFactory
@@ -75,6 +79,12 @@ def load_host_key(config: ServerConfig) -> tuple[SSHPrivateKeyTypes, bool]:
         ) from None
 
 
+def _ecdsa_key_for(key: Key) -> Key:
+    """Derive a second host key. Every number of 255 bits is a valid private key on the curve, except for zero."""
+    derived = HKDF(SHA256(), 32, None, b"pico ssh host key ecdsa 1").derive(key.privateBlob())
+    return Key(derive_private_key(int.from_bytes(derived, "big") >> 1, SECP256R1()))
+
+
 def _host_key_file(config: ServerConfig) -> StateFile[bytes]:
     return StateFile(Path(config.state_dir) / SSH_HOST_KEY, bytes, bytes)
 
@@ -97,7 +107,14 @@ def make_rules(config: ServerConfig) -> LoginRules:
         ssh_access(config),
         tenants=frozenset(tenant.id for tenant in config.tenants if tenant.auth.required),
         ends_with_token=lambda tenant: (settings.tenants.get(tenant) or settings).end_with_token,
+        clients_end_with_token=not config.proxy.auth.disable_disconnect_on_expiry,
     )
+
+
+def _client_verifier(verifiers: PortVerifiers) -> IVerifier | None:
+    """Return the verifier of the tokens that connect to endpoints. SSH is no way around client certificates."""
+    is_usable = not isinstance(verifiers.access, AllowAll) and not verifiers.config.proxy.tls.client_cas
+    return verifiers.access if is_usable else None
 
 
 class _InternalPort(Factory):
@@ -115,7 +132,7 @@ class _InternalPort(Factory):
 
 
 class SSH(Part):
-    """Runs the SSH server, through which a plain SSH client can act as an agent."""
+    """Runs the SSH server, through which a plain SSH client can act as an agent, or connect to endpoints."""
 
     _port: SSHServerFactory
 
@@ -131,17 +148,21 @@ class SSH(Part):
         """Wrap the verifier of agents' tokens so that it also accepts clients that have logged in with an SSH key."""
         return AgentVerifier(self._keys, agents)
 
-    def make_port(self, verifiers: PortVerifiers, agents: Agents) -> IProtocolFactory | None:
+    def make_port(self, verifiers: PortVerifiers, agents: Agents, streams: RawStreams) -> IProtocolFactory | None:
         """Create the SSH server.
 
         :return: the factory for SSH connections that arrive on the proxy port; ``None`` if SSH has a dedicated port.
         """
         node, address = self._node, self._node.config.ssh.bind_addr
         self._login = CredentialChecker(make_rules(node.config), self._keys, verifiers.agents, node.clock)
+        self._login.clients = _client_verifier(verifiers)
+        limit = node.config.proxy.http.max_connections
+        self._connector = Connector(streams, self._login, RequestIds(random.Random()), limit)
         key = Key(self._host_key)
+        keys = [key, _ecdsa_key_for(key)] if key.type() == "Ed25519" else [key]
         internal = _InternalPort(agents.port, self._stall_check_of)
         self._port = SSHServerFactory(
-            [key],
+            keys,
             self._login,
             AgentMaker(
                 node.reactor,
@@ -151,6 +172,7 @@ class SSH(Part):
             ),
             deadlines=node.deadlines,
             limits=SSHLimits(node.config.ssh.max_connections),
+            connector=self._connector,
         )
         if not address:
             return self._port
@@ -174,20 +196,23 @@ class SSH(Part):
         self._node.saver.save(_host_key_file(self._node.config), text, consequence)
 
     async def start(self) -> None:
-        public = self._host_key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
+        first, *others = (fingerprint(key.blob()) for key in self._port.publicKeys.values())
         bound = self._node.config.proxy.bind_addr
         shared = bound if bound and parse_address(bound).port else self._node.view.proxy_addr
         _log.info(
             "accepting ssh -R at {address}, with the host key {fingerprint}",
             address=self._listener.shown if self._listener is not None else shared,
-            fingerprint=fingerprint(b64decode(public.split()[1])),
+            fingerprint=first,
         )
+        for other in others:
+            _log.info("SSH clients without Ed25519 get the ECDSA key {fingerprint}", fingerprint=other)
 
     def prepare(self, config: ServerConfig) -> Callable[[], None]:
         (keys, has_invalid_lines), rules = load_keys(config), make_rules(config)
 
         def commit() -> None:
             self._port.limits = SSHLimits(config.ssh.max_connections)
+            self._connector.max_connections = config.proxy.http.max_connections
             self._login.rules = rules
             self._keys.use(keys, has_invalid_lines)
             self._port.end("your key is not authorized any more", self._keys.has_lost)
@@ -196,7 +221,7 @@ class SSH(Part):
         return commit
 
     def use_verifiers(self, verifiers: PortVerifiers) -> None:
-        self._login.verifier = verifiers.agents
+        self._login.verifier, self._login.clients = verifiers.agents, _client_verifier(verifiers)
         # A client that forwards no port has no tunnel that the port for agents could close.
         self._port.end_each(self._login.why_revoked)
 
@@ -209,6 +234,10 @@ class SSH(Part):
     @property
     def holds_connections(self) -> bool:
         return self._port.connections > 0
+
+    @property
+    def connected(self) -> Sequence[ConnectedClients]:
+        return [self._connector]
 
     def undrain(self) -> None:
         self._port.resume()

@@ -145,6 +145,7 @@ class TokenRoutes:
             status = "in use" if now - last_used < RECENT else "idle"
         return {
             "tenant": token.tenant,
+            **({"tenants": token.tenants} if token.tenants else {}),
             "subject": token.subject,
             "id": token.id,
             "endpoints": list(token.endpoints),

@@ -1,11 +1,12 @@
 """Parses the keys that may log in, in the format of OpenSSH's ``authorized_keys`` (sshd(8)), without any I/O.
 
 Lines, quotes and options are read as sshd reads them. Options for features that Pico does not offer, such as terminals
-and local forwarding, have no effect. An unknown option makes its line invalid, because ignoring a restriction would let
+and ``permitopen``, have no effect. An unknown option makes its line invalid, because ignoring a restriction would let
 the key do more than the operator intended.
 
-Two options are Pico's own: ``tenant="acme"`` names the tenant whose endpoints the key may serve, and ``ports`` lets
-these endpoints get public TCP ports. ``command="…"`` holds the arguments that a client would write after the host.
+Three options are Pico's own: ``tenant="acme"`` names the tenant whose endpoints the key may serve, ``ports`` lets these
+endpoints get public TCP ports, and ``connect="acme/db"`` lets the key connect to an endpoint instead.
+``command="…"`` holds the arguments that a client would write after the host.
 
 Public keys in the format of RFC 4716, which PuTTY saves, are read as keys without options.
 """
@@ -25,6 +26,7 @@ from typing import Final
 import attrs
 
 from pico.base.log.text import expression_of
+from pico.base.names import EndpointKey, TenantId, is_tenant, split_name
 from pico.config.addresses import is_ip
 from pico.config.kinds import Kind
 from pico.config.text import quoted
@@ -47,7 +49,17 @@ _MIN_RSA_BITS: Final = 2048
 _OPTION: Final = re.compile(r'([A-Za-z][A-Za-z0-9-]*)(="(?:\\"|\\(?!")|[^"\\])*")?(?=[, \t])')
 
 #: The options that take a value, and the flags, which take none and may begin with "no-". Most have no effect.
-_WITH_VALUE: Final = ("command", "environment", "expiry-time", "from", "permitlisten", "permitopen", "tenant", "tunnel")
+_WITH_VALUE: Final = (
+    "command",
+    "connect",
+    "environment",
+    "expiry-time",
+    "from",
+    "permitlisten",
+    "permitopen",
+    "tenant",
+    "tunnel",
+)
 _FLAGS: Final = (
     "agent-forwarding",
     "port-forwarding",
@@ -60,7 +72,7 @@ _FLAGS: Final = (
 )
 
 #: Matches an option that restricts a key, to detect it in a comment or on its own line, where it has no effect.
-_RESTRICTION: Final = re.compile(r"(?:^|[\s,])(command|expiry-time|from|permitlisten|tenant)=", re.IGNORECASE)
+_RESTRICTION: Final = re.compile(r"(?:^|[\s,])(command|connect|expiry-time|from|permitlisten|tenant)=", re.IGNORECASE)
 
 #: Match the first and the last line of a multi-line key: RFC 4716, PEM, or PuTTY's private key format.
 _BLOCK_BEGIN: Final = re.compile(r"---- ?-?BEGIN .*|PuTTY-User-Key-File-.*")
@@ -85,6 +97,7 @@ class AuthorizedKey:
     :ivar command: the arguments that apply to every client with this key; empty if the client chooses them.
     :ivar ports: whether the key's endpoints may get public TCP ports.
     :ivar needs_touch: whether a security key (FIDO) must confirm that its owner has touched it.
+    :ivar connects: the tenants and endpoint patterns from ``connect``.
     """
 
     blob: bytes
@@ -96,6 +109,7 @@ class AuthorizedKey:
     command: str = attrs.field(default="", repr=False)
     ports: bool = False
     needs_touch: bool = True
+    connects: tuple[EndpointKey, ...] = ()
 
     def allows(self, endpoint: str, port: int = 0) -> bool:
         """Return whether the key may serve an endpoint.
@@ -259,11 +273,13 @@ def _parse_key(text: str, options: Mapping[str, Sequence[str]]) -> AuthorizedKey
     misplaced = _RESTRICTION.search(comment)
     if misplaced is not None:
         raise ValueError(f"the option {misplaced[1]} is after the key, where it has no effect; move it before the key")
+    tenant, listens = _parse_tenant(options.get("tenant", ())), options.get("permitlisten", ())
     return AuthorizedKey(
         blob,
         comment.strip(),
-        tenant=_parse_tenant(options.get("tenant", ())),
-        listens=tuple(map(_parse_listen, options["permitlisten"])) if "permitlisten" in options else None,
+        tenant=tenant,
+        listens=tuple(map(_parse_listen, listens)) if listens or "connect" in options else None,
+        connects=tuple(_parse_connect(value, tenant) for value in options.get("connect", ())),
         clients=tuple(_parse_client(each) for value in options.get("from", ()) for each in value.split(",")),
         expires=min(map(_parse_time, options.get("expiry-time", ())), default=None),
         command=_parse_command(options.get("command", ())),
@@ -287,6 +303,14 @@ def _parse_tenant(values: Sequence[str]) -> str:
     if len(values) > 1:
         raise ValueError("a key has only one tenant; write a line for each")
     return str(Kind.TENANT.parse(values[0])) if values else ""
+
+
+def _parse_connect(text: str, tenant: str) -> EndpointKey:
+    """Parse the value of ``connect``: ``TENANT/ENDPOINT``, or an endpoint of the key's own tenant."""
+    key = split_name(text)
+    if not (key.endpoint and is_tenant(key.endpoint) and is_tenant(key.tenant)) or text.startswith("/"):
+        raise ValueError(f'connect={quoted(text)} is not valid; write connect="acme/db", once for each endpoint')
+    return EndpointKey(key.tenant or TenantId(tenant), key.endpoint)
 
 
 def _parse_command(values: Sequence[str]) -> str:

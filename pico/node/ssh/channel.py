@@ -33,6 +33,12 @@ _MAX_WINDOW: Final = 2**32 - 1
 _DATA_HEAD: Final = struct.Struct(">II")
 
 
+def check_max_data(size: int) -> None:
+    """Raise :class:`RemoteProtocolError` if the maximum packet size that a peer announces is too small."""
+    if size < _MIN_DATA:
+        raise RemoteProtocolError(PROTOCOL_ERROR, "a channel that takes no data, or only a little at a time")
+
+
 class Side(enum.Enum):
     """The state of one direction of a channel."""
 
@@ -92,8 +98,7 @@ class Channel:
 
     def opened(self, peer_id: int, window: int, max_data: int) -> None:
         """Record the parameters with which the peer has opened or confirmed the channel."""
-        if max_data < _MIN_DATA:
-            raise RemoteProtocolError(PROTOCOL_ERROR, "a channel that takes no data, or only a little at a time")
+        check_max_data(max_data)
         self.peer_id = peer_id
         self._max_data = min(max_data, MAX_DATA)
         self._send_window = window

@@ -44,19 +44,21 @@ from pico.config.text import quoted
 from pico.errors import ConfigError
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.waiters import background
+from pico.node.proxy.streams import TCPClient
 from pico.node.ssh.agents import AgentMaker, ForwardedService
 from pico.node.ssh.approvals import SessionPrompts
 from pico.node.ssh.arguments import Arguments, parse_arguments
 from pico.node.ssh.channel import Channel
 from pico.node.ssh.connection import (
     ChannelRefused,
-    ChannelUser,
+    ChannelRequest,
     Connection,
     ConnectionUser,
     PacketTransport,
     Reply,
     Unread,
 )
+from pico.node.ssh.direct import Connector, DirectClient
 from pico.node.ssh.interfaces import SSHLimits, SSHUser
 from pico.node.ssh.messages import Fields, OpenFailure, number
 from pico.node.ssh.terminal import Terminal, describe, describe_link
@@ -93,6 +95,16 @@ _LEAVE_TIMEOUT: Final = 5.0
 
 USAGE: Final = "forward a port to use this server, as in: ssh -R myapp:80:localhost:3000 HOST"
 
+#: Seconds between the checks whether a client can be disconnected during a shutdown.
+_IDLE_INTERVAL: Final = 0.2
+
+_SHUTTING_DOWN: Final = "the server is shutting down; connect again"
+_CONNECTING: Final = "ssh -L, -J, -W and -D reach endpoints by their names, as in: ssh -N -L 5432:db.acme:5432 HOST"
+_CANNOT_CONNECT: Final = (
+    "your login cannot connect to endpoints (-L, -J, -W, -D); use a token with the right connect, "
+    'or a key with connect="acme/db"'
+)
+
 
 class ClientTransport(PacketTransport):
     """The connection of a client that has logged in."""
@@ -120,6 +132,7 @@ class ClientTools:
     deadlines: Deadlines
     limits: SSHLimits
     unread: Unread
+    connector: Connector | None = None
     time_of_day: Callable[[], float] = time.time
 
 
@@ -181,6 +194,9 @@ class Client(ConnectionUser):
         self._arguments = Arguments()
         self._forwards: dict[tuple[bytes, int], _Forward] = {}
         self._asked = 0
+        #: The client's connections to endpoints.
+        self._direct: dict[TCPClient, DirectClient] = {}
+        self._idle_check: Deadline = tools.deadlines.watch(self._end_when_idle)
         self._terminal: Terminal | None = None
         #: The approval prompts, if the arguments let visitors request access.
         self._prompts: SessionPrompts | None = None
@@ -194,10 +210,11 @@ class Client(ConnectionUser):
 
     # ConnectionUser
 
-    def channel_requested(self, kind: bytes) -> Callable[[Connection, Channel], ChannelUser]:
-        if kind == b"direct-tcpip":
-            raise ChannelRefused("this server connects to nothing (-L, -D, -W); it only forwards ports to you (-R)")
-        if kind != b"session":
+    def channel_requested(self, request: ChannelRequest) -> None:
+        if request.kind == b"direct-tcpip":
+            self._connect(request)
+            return
+        if request.kind != b"session":
             raise ChannelRefused("this server has no such channels", OpenFailure.UNKNOWN_TYPE)
         if self._terminal is not None:
             # OpenSSH then opens a connection of its own, but does not cancel the ports that it has added to this one.
@@ -205,7 +222,20 @@ class Client(ConnectionUser):
                 self._close(forward)
                 self._show(f"{forward.endpoint}: closed, because it may belong to another ssh (ControlMaster)")
             raise ChannelRefused("this connection has a session already", OpenFailure.SHORTAGE)
-        return self._make_terminal
+        request.accept(self._make_terminal)
+
+    def _connect(self, request: ChannelRequest) -> None:
+        connector, transport = self._tools.connector, self._transport
+        if connector is None or not self._user.connects:
+            raise ChannelRefused(_CANNOT_CONNECT)
+        connector.connect(request, self._user, transport.peer, transport.host, self._direct)
+
+    def _end_when_idle(self) -> None:
+        """Disconnect the client once its connections to endpoints have ended, and it has received all their data."""
+        if self._direct or self.connection.is_sending:
+            self._idle_check.set(_IDLE_INTERVAL)
+        else:
+            self._end(_SHUTTING_DOWN)
 
     def _make_terminal(self, connection: Connection, channel: Channel) -> Terminal:
         self._terminal = Terminal(connection, channel, self)
@@ -287,18 +317,20 @@ class Client(ConnectionUser):
 
     def drain(self) -> None:
         """Finish the requests in flight, then disconnect."""
-        text = "the server is shutting down; connect again"
-        self._show(text)
+        self._show(_SHUTTING_DOWN)
         if self._stage is not _Stage.LEAVING:
             self._stage = _Stage.LEAVING
             self._deadline.clear()
-            self._stop_agents(lambda: self._end(text))
+            self._stop_agents(self._end_when_idle)
 
     def lost(self, reason: Failure) -> None:
         """Stop the client's agents and release its channels, because the connection is lost."""
         self._stage = _Stage.LEAVING
         self._deadline.cancel()
         self._hold.cancel()
+        self._idle_check.cancel()
+        for client in list(self._direct.values()):
+            client.cancel()
         self.connection.lost(reason)
         self._stop_agents(lambda: None)
         # These refer back to this object, which would then be freed only by the garbage collector.
@@ -482,9 +514,13 @@ class Client(ConnectionUser):
     # The end
 
     def _check_served(self) -> None:
-        """Disconnect a client that forwards nothing."""
+        """Disconnect a client that forwards nothing, unless it has come to connect to endpoints."""
         if self._stage is not _Stage.SERVING or self._forwards:
             return
+        if self._user.connects and not self._problems and self._terminal is not None:
+            self._show(_CONNECTING)
+            if self._direct or not self._user.serves:
+                return
         if self._terminal is None:
             self._end("; ".join(self._problems) or USAGE)
             return

@@ -9,7 +9,7 @@ from __future__ import annotations
 from abc import ABCMeta, abstractmethod
 from collections.abc import Callable
 from math import inf
-from typing import Final
+from typing import Final, TypeVar
 
 import attrs
 from twisted.internet.error import ConnectionLost
@@ -17,7 +17,7 @@ from twisted.python.failure import Failure
 
 from pico.errors import PicoError, RemoteProtocolError
 from pico.net.deadlines import Deadlines
-from pico.node.ssh.channel import MAX_DATA, Channel, Side
+from pico.node.ssh.channel import MAX_DATA, Channel, Side, check_max_data
 from pico.node.ssh.messages import PROTOCOL_ERROR, Fields, Message, OpenFailure, number, string
 
 #: The maximum number of bytes that are sent to a client in one reactor iteration.
@@ -76,6 +76,9 @@ class ChannelUser(metaclass=ABCMeta):
     @abstractmethod
     def data_sent(self) -> None:
         """Called when some of the channel's queued data has been sent."""
+
+
+_User = TypeVar("_User", bound=ChannelUser)
 
 
 class OwnChannelUser(ChannelUser):
@@ -146,12 +149,33 @@ class Reply:
             self._connection.send_replies()
 
 
+class ChannelRequest:
+    """A client's request for a channel, which is answered once: now or later.
+
+    :ivar fields: the rest of the message, which depends on the kind of channel.
+    """
+
+    def __init__(self, connection: Connection, fields: Fields) -> None:
+        self._connection = connection
+        self.kind = fields.string()
+        self.peer_id, self.window, self.max_data = fields.number(), fields.number(), fields.number()
+        self.fields = fields
+        check_max_data(self.max_data)
+
+    def accept(self, make_user: Callable[[Connection, Channel], _User]) -> _User:
+        """Confirm the channel, and return its new handler."""
+        return self._connection.accept(self, make_user)
+
+    def refuse(self, error: ChannelRefused) -> None:
+        self._connection.refuse(self, error)
+
+
 class ConnectionUser(metaclass=ABCMeta):
     """Handles the channel openings and global requests of a client."""
 
     @abstractmethod
-    def channel_requested(self, kind: bytes) -> Callable[[Connection, Channel], ChannelUser]:
-        """Return a factory for the handler of a channel that the client wants to open.
+    def channel_requested(self, request: ChannelRequest) -> None:
+        """Accept or refuse a channel that the client wants to open, now or later.
 
         :raises ChannelRefused: the client may not open such a channel.
         """
@@ -166,7 +190,7 @@ class ConnectionUser(metaclass=ABCMeta):
 class _NoUser(ConnectionUser):
     """Replaces the user of a lost connection, so that the two form no reference cycle."""
 
-    def channel_requested(self, kind: bytes) -> Callable[[Connection, Channel], ChannelUser]:
+    def channel_requested(self, request: ChannelRequest) -> None:
         raise ChannelRefused("the connection was lost", OpenFailure.CONNECT_FAILED)
 
     def global_request(self, request: bytes, fields: Fields, reply: Reply) -> None:
@@ -203,6 +227,8 @@ class Connection:
         self._channels: dict[int, ChannelUser] = {}
         #: Channels that the client has not confirmed yet.
         self._opening: dict[int, OwnChannelUser] = {}
+        #: The client's requests for channels that have no answer yet. They count as channels.
+        self._requested: set[ChannelRequest] = set()
         self._lost = False
         self._next_id = 0
         #: Channels that may have something to send, the next one first.
@@ -221,6 +247,11 @@ class Connection:
         return len(self._channels)
 
     @property
+    def is_sending(self) -> bool:
+        """Whether a channel that has ended on this side still has data for the client."""
+        return any(user.channel.queued and user.channel.ours is Side.CLOSING for user in self._channels.values())
+
+    @property
     def unanswered(self) -> float:
         """When the oldest ping without an answer was sent; infinity if there is none."""
         return self._pings[0][0] if self._pings else inf
@@ -234,10 +265,27 @@ class Connection:
         """
         if self._lost:
             raise ChannelRefused("the connection was lost", OpenFailure.CONNECT_FAILED)
+        self._check_room()
         channel = self._make_channel()
         self._channels[channel.id] = self._opening[channel.id] = make_user(channel)
         details = string(kind) + number(channel.id) + number(channel.window) + number(MAX_DATA) + data
         self._transport.send(Message.CHANNEL_OPEN, details)
+
+    def accept(self, request: ChannelRequest, make_user: Callable[[Connection, Channel], _User]) -> _User:
+        """Confirm a channel that the client has asked for."""
+        self._requested.remove(request)
+        channel = self._make_channel()
+        channel.opened(request.peer_id, request.window, request.max_data)
+        details = number(request.peer_id) + number(channel.id) + number(channel.window) + number(MAX_DATA)
+        self._transport.send(Message.CHANNEL_OPEN_CONFIRMATION, details)
+        user = self._channels[channel.id] = make_user(self, channel)
+        return user
+
+    def refuse(self, request: ChannelRequest, error: ChannelRefused) -> None:
+        """Tell the client why it does not get a channel."""
+        self._requested.discard(request)
+        details = number(request.peer_id) + number(error.code) + string(str(error)) + string(b"en")
+        self._transport.send(Message.CHANNEL_OPEN_FAILURE, details)
 
     def send_soon(self, user: ChannelUser) -> None:
         """Send a channel's queued data at the end of this reactor iteration."""
@@ -299,6 +347,7 @@ class Connection:
         self._busy.clear()
         self._pings.clear()
         self._replies.clear()
+        self._requested.clear()
         for user in list(self._channels.values()):
             opening = self._opening.pop(user.channel.id, None)
             if opening is not None:
@@ -338,18 +387,13 @@ class Connection:
         answered()
 
     def _open_requested(self, fields: Fields) -> None:
-        kind, peer_id, window, max_data = fields.string(), fields.number(), fields.number(), fields.number()
+        request = ChannelRequest(self, fields)
         try:
-            make_user = self._user.channel_requested(kind)
-            channel = self._make_channel()
+            self._check_room()
+            self._requested.add(request)
+            self._user.channel_requested(request)
         except ChannelRefused as error:
-            details = number(peer_id) + number(error.code) + string(str(error)) + string(b"en")
-            self._transport.send(Message.CHANNEL_OPEN_FAILURE, details)
-            return
-        channel.opened(peer_id, window, max_data)
-        details = number(peer_id) + number(channel.id) + number(channel.window) + number(MAX_DATA)
-        self._transport.send(Message.CHANNEL_OPEN_CONFIRMATION, details)
-        self._channels[channel.id] = make_user(self, channel)
+            self.refuse(request, error)
 
     def _open_confirmed(self, fields: Fields) -> None:
         user = self._take_opening(fields)
@@ -439,9 +483,11 @@ class Connection:
             self._channels.clear()
             self._unread.connections.pop(self, None)
 
-    def _make_channel(self) -> Channel:
-        if len(self._channels) >= self._max_channels:
+    def _check_room(self) -> None:
+        if len(self._channels) + len(self._requested) >= self._max_channels:
             raise ChannelRefused(f"more than {self._max_channels} channels at a time", OpenFailure.SHORTAGE)
+
+    def _make_channel(self) -> Channel:
         while self._next_id in self._channels:
             self._next_id += 1
         channel = Channel(self._next_id, self._max_window, self._clock.seconds())

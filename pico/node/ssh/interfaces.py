@@ -34,6 +34,9 @@ class SSHUser:
     :ivar address: the address from which the client has logged in.
     :ivar command: the arguments that the client's key prescribes; empty if the client chooses them.
     :ivar needs_touch: whether a security key (FIDO) must confirm that its owner has touched it.
+    :ivar serves: whether the user's credential can serve any endpoint.
+    :ivar connects: whether it can connect to any endpoint.
+    :ivar connects_to: the credential's only tenant, for names without a tenant; empty if it has none, or several.
     """
 
     name: str
@@ -44,6 +47,9 @@ class SSHUser:
     address: str = ""
     command: str = attrs.field(default="", repr=False)
     needs_touch: bool = True
+    serves: bool = True
+    connects: bool = False
+    connects_to: str = ""
 
 
 @attrs.frozen

@@ -3,6 +3,8 @@
 A token is verified as if an agent had sent it. The in-process agent sends the token again for each endpoint, so all
 checks that apply to other agents apply to this agent too.
 
+A token that only lets its holder connect to endpoints is verified as on the proxy port, and again for each channel.
+
 A client that logs in with a key has no token. Its agent sends a secret instead, which only this process knows. The
 secret is valid for the key's endpoints as long as the key is in ``authorized_keys``.
 """
@@ -18,6 +20,7 @@ from collections.abc import Callable, Collection, Sequence
 from hashlib import sha256
 from math import inf
 from pathlib import Path
+from typing import cast
 
 import attrs
 from twisted.internet.interfaces import IReactorTime
@@ -25,14 +28,15 @@ from zope.interface import implementer
 
 from pico.access.authenticators.password_check import Attempts
 from pico.agent.connect.settings import MAX_CONFIG, read_text
-from pico.base.names import TenantId, authorization_of
+from pico.base.names import DEFAULT_TENANT, TenantId, authorization_of, tenant_header, tenant_header_value
 from pico.config.addresses import is_local
 from pico.config.exposure import SSHAccess
-from pico.errors import ConfigError, RemoteProtocolError, TokenExpired
+from pico.errors import ConfigError, RemoteProtocolError, TenantNotCovered, TokenExpired
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.ssh.authorized_keys import AuthorizedKey, parse_keys
 from pico.node.ssh.interfaces import LoginRefused, SSHLogin, SSHUser
 from pico.node.tokens.authorized_connections import is_withdrawal
+from pico.node.tokens.verify import Endpoints
 
 
 def fingerprint(key: bytes) -> str:
@@ -151,7 +155,20 @@ class KeyRing:
         authorization = f"Bearer {secret}".encode()
         return Identity(TenantId(key.tenant), endpoints, expires, authorization, _name_of(key), ports=key.ports)
 
+    def identify_client(self, secret: str, tenant: str) -> Identity:
+        """Identify a key that connects to an endpoint of a tenant.
+
+        :raises RemoteProtocolError: 401, if the key is gone, has expired, or has no such tenant.
+        """
+        identity = self.identify(secret)
+        names = [each.endpoint for each in self._by_secret[secret].connects if each.tenant == tenant]
+        if not names:
+            detail = "no connect option of your key has this tenant; write ENDPOINT.TENANT, or add the option"
+            raise RemoteProtocolError(401, "unknown tenant", detail, identity)
+        return attrs.evolve(identity, tenant=TenantId(tenant), endpoints=Endpoints(names))
+
     def _user(self, key: AuthorizedKey, client: str) -> SSHUser:
+        tenants = {each.tenant for each in key.connects}
         return SSHUser(
             _name_of(key),
             key.tenant,
@@ -161,6 +178,9 @@ class KeyRing:
             address=client,
             command=key.command,
             needs_touch=key.needs_touch,
+            serves=key.listens != (),
+            connects=bool(tenants),
+            connects_to=tenants.pop() if len(tenants) == 1 else "",
         )
 
     def _expires(self, key: AuthorizedKey) -> float:
@@ -194,23 +214,28 @@ class LoginRules:
     :ivar access: the credentials that a client without an authorized key needs.
     :ivar tenants: the tenants that have their own keys for tokens. The SSH user name selects one of these tenants.
     :ivar ends_with_token: returns whether a tenant's connections are closed when their token expires.
+    :ivar clients_end_with_token: the same for users who can only connect to endpoints.
     """
 
     access: SSHAccess
     tenants: Collection[str] = ()
     ends_with_token: Callable[[TenantId], bool] = lambda tenant: True
+    clients_end_with_token: bool = True
 
 
+@implementer(IVerifier)
 class CredentialChecker(SSHLogin):
-    """Checks the keys and tokens of SSH clients.
+    """Checks the keys and tokens of SSH clients. As a verifier, it checks those who connect to an endpoint.
 
-    :ivar rules: the login settings. Both ``rules`` and ``verifier`` may be replaced at any time.
+    :ivar rules: the login settings. They and both verifiers may be replaced at any time.
+    :ivar clients: the verifier of clients' tokens; ``None`` if a token cannot connect through SSH.
     """
 
     def __init__(self, rules: LoginRules, keys: KeyRing, verifier: IVerifier, clock: IReactorTime) -> None:
         """:param verifier: the verifier that the upstream port uses for agents' tokens."""
         self.rules = rules
         self.verifier = verifier
+        self.clients: IVerifier | None = None
         self._attempts = Attempts()
         self._clock = clock
         self._keys = keys
@@ -219,23 +244,27 @@ class CredentialChecker(SSHLogin):
         """Whether a client without a key has logged in by a method that the current rules do not accept."""
         if user.token.startswith(_PREFIX) or self._needs_no_login(user.address):
             return False
+        if user.connects and not user.serves:
+            return self.clients is None
         return not user.token or self.rules.access is not SSHAccess.TOKEN
+
+    def verify(self, header: Callable[[bytes], bytes]) -> Identity:
+        secret = authorization_of(header).decode("latin-1").removeprefix("Bearer ")
+        if secret.startswith(_PREFIX):
+            return self._keys.identify_client(secret, tenant_header(header).decode("utf-8", "replace"))
+        if self.clients is None:
+            raise RemoteProtocolError(401, "not permitted", "tokens cannot connect through SSH; use an authorized key")
+        return self.clients.verify(header)
 
     def why_revoked(self, user: SSHUser) -> str:
         """Return why the token with which a client has logged in is no longer accepted; empty if it still is."""
         try:
             if user.token and not user.token.startswith(_PREFIX):
-                self._identify(user.token, user.tenant if user.tenant in self.rules.tenants else "")
+                verifier = self.verifier if user.serves else cast(IVerifier, self)
+                _identify(verifier, user.token, user.tenant if user.tenant in self.rules.tenants else "")
         except RemoteProtocolError as error:
             return f"its token is no longer accepted: {error.detail or error.reason}" if is_withdrawal(error) else ""
         return ""
-
-    def _identify(self, token: str, tenant: str) -> Identity:
-        headers = {
-            b"authorization": b"Bearer " + token.encode("utf-8", "replace"),
-            b"x-pico-tenant-id": tenant.encode(),
-        }
-        return self.verifier.verify(lambda name: headers.get(name, b""))
 
     def _needs_no_login(self, peer: str) -> bool:
         if self._keys.has_commands:
@@ -250,33 +279,66 @@ class CredentialChecker(SSHLogin):
         return self._keys.find(key, peer)
 
     async def check_token(self, user: str, token: str, peer: str) -> SSHUser:
+        refusal = _REFUSALS.get(self.rules.access, "")
         if self._keys.has_commands and self.rules.access is not SSHAccess.TOKEN:
-            raise LoginRefused(
-                "ssh.authorized_keys has a command or an invalid line, so clients need an authorized key"
-            )
-        refusal = _REFUSALS.get(self.rules.access)
-        if refusal:
+            refusal = "ssh.authorized_keys has a command or an invalid line, so clients need an authorized key"
+        if refusal and self.clients is None:
             raise LoginRefused(refusal)
-        if not token.strip():
+        token = token.strip()
+        if not token:
             raise LoginRefused("no token was typed")  # which is no attempt to guess one
         wait = self._attempts.begin(peer, self._clock.seconds())
         if wait:
             raise LoginRefused(f"too many attempts; try again in {wait} s")
         tenant = user if user in self.rules.tenants else ""
-        try:
-            identity = self._identify(token.strip(), tenant)
-        except RemoteProtocolError as error:
-            advice = "; with SSH, that is the user name" if self.rules.tenants and not tenant else ""
-            raise LoginRefused(f"{error.reason}: {error.detail}{advice}", error.sender) from None
+        agent, client = self._identify_both(token, tenant, may_serve=not refusal)
         self._attempts.succeeded(peer)
+        identity = cast(Identity, agent or client)
+        ends = self.rules.ends_with_token(identity.tenant) if agent else self.rules.clients_end_with_token
         return SSHUser(
             identity.subject or identity.id or user,
             identity.tenant,
-            token.strip(),
-            lambda endpoint, port: identity.may_use(endpoint),
-            identity.expires if self.rules.ends_with_token(identity.tenant) else inf,
+            token,
+            lambda endpoint, port: agent is not None and agent.may_use(endpoint),
+            identity.expires if ends else inf,
             address=peer,
+            serves=agent is not None,
+            connects=client is not None,
+            connects_to=identity.tenant,
         )
+
+    def _identify_both(self, token: str, tenant: str, *, may_serve: bool) -> tuple[Identity | None, Identity | None]:
+        """Return the identities that a token has as an agent and as a client; ``None`` for a role that it lacks.
+
+        :raises LoginRefused: it has neither.
+        """
+        found: list[Identity | None] = []
+        errors: list[RemoteProtocolError] = []
+        for verifier in (self.verifier if may_serve else None, self.clients):
+            try:
+                found.append(_identify(verifier, token, tenant) if verifier is not None else None)
+            except RemoteProtocolError as error:
+                found.append(None)
+                errors.append(error)
+        if not any(found):
+            # The verifier that knows the token's key has the true reason.
+            reason = max(errors, key=lambda each: each.sender is not None)
+            advice = "; with SSH, that is the user name" if self.rules.tenants and not tenant else ""
+            raise LoginRefused(f"{reason.reason}: {reason.detail}{advice}", reason.sender)
+        return found[0], found[1]
+
+
+def _identify(verifier: IVerifier, token: str, tenant: str) -> Identity:
+    """Verify the token of a login. A token for several tenants names one only later, with each channel."""
+    headers = {
+        b"authorization": b"Bearer " + token.encode("utf-8", "replace"),
+        b"x-pico-tenant-id": tenant_header_value(tenant).encode(),
+    }
+    try:
+        identity = verifier.verify(lambda name: headers.get(name, b""))
+    except TenantNotCovered as error:
+        return cast(Identity, error.sender)
+    return identity if identity.tenants is None else attrs.evolve(identity, tenant=DEFAULT_TENANT)
 
 
 _REFUSALS = {

@@ -1,4 +1,4 @@
-"""Presents an SSH channel as a Twisted transport, which is the connection to a client's service.
+"""Presents an SSH channel as a Twisted transport, for connections in either direction.
 
 The transport behaves like a TCP connection, with the same invariants as :mod:`pico.tunnel.stream`:
 
@@ -76,7 +76,7 @@ class _Flow(enum.Enum):
 
 @implementer(IStreamTransport, IHalfCloseableDescriptor)
 class ChannelStream(OwnChannelUser):
-    """A channel that the node has opened, acting as the transport, consumer and push producer of one protocol.
+    """A channel, acting as the transport, consumer and push producer of one protocol.
 
     :ivar protocol: the protocol that receives the data. It may be replaced at any time.
     """

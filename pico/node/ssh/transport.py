@@ -32,6 +32,7 @@ from pico.node.fair_table import FairTable
 from pico.node.ssh.agents import AgentMaker
 from pico.node.ssh.client import BY_APPLICATION, Client, ClientTools, ClientTransport
 from pico.node.ssh.connection import Unread
+from pico.node.ssh.direct import Connector
 from pico.node.ssh.interfaces import SSHLimits, SSHLogin, SSHUser
 from pico.node.ssh.messages import PROTOCOL_ERROR, Fields, number, string
 from pico.node.ssh.packets import MAX_MESSAGE, PacketReader
@@ -65,6 +66,9 @@ _KEY_EXCHANGE: Final = 30
 
 #: Seconds for which a disconnected client may read the remaining output before the connection is aborted.
 _CLOSE_TIMEOUT: Final = 5.0
+
+#: Seconds to wait for a client's algorithms. After that, the client is probably waiting for those of the server.
+_OFFER_DELAY: Final = 1.0
 
 #: The number of silent keepalive intervals after which a client is considered dead.
 _MAX_SILENCES: Final = 3
@@ -162,7 +166,10 @@ class SSHTransport(SSHServerTransport, ClientTransport, LoginTransport):
 
     def __init__(self, port: SSHServerFactory) -> None:
         self.factory = cast(Any, port)  # conch takes its host keys from there
-        self.supportedPublicKeys = port.algorithms
+        self.supportedPublicKeys = port.algorithms[:1]
+        #: Whether the host keys that this client is offered have been chosen.
+        self._has_offer = len(port.algorithms) == 1
+        self._offer_timer: Deadline = port.deadlines.watch(self._offer)
         self._port = port
         self._stage = _Stage.HANDSHAKE
         self._blocked = False
@@ -191,6 +198,7 @@ class SSHTransport(SSHServerTransport, ClientTransport, LoginTransport):
     def connectionLost(self, reason: Failure | None = None) -> None:
         self._stage = _Stage.OVER
         self._timer.cancel()
+        self._offer_timer.cancel()
         self._expiry.cancel()
         self._port.disconnected(self)
         # Both refer back to this object, and the garbage collector runs rarely in a node.
@@ -391,6 +399,29 @@ class SSHTransport(SSHServerTransport, ClientTransport, LoginTransport):
             _log.failure("a message of an SSH client could not be handled")
             self._below.abortConnection()
 
+    def sendKexInit(self) -> None:  # noqa: N802
+        if self._has_offer:
+            super().sendKexInit()
+        else:
+            self._offer_timer.set(_OFFER_DELAY)
+
+    def ssh_KEXINIT(self, packet: bytes) -> None:  # noqa: N802
+        """Offer further host keys only to a client that lacks the algorithm of the first. Clients that know the first
+        key might prefer another kind, and would then take it for a changed key.
+        """
+        if not self._has_offer:
+            fields = Fields(packet[16:])
+            _, algorithms = fields.string(), fields.string().split(b",")
+            if self._port.algorithms[0] not in algorithms:
+                self.supportedPublicKeys = self._port.algorithms
+            self._offer()
+        super().ssh_KEXINIT(packet)
+
+    def _offer(self) -> None:
+        self._has_offer = True
+        self._offer_timer.cancel()
+        self.sendKexInit()
+
     def ssh_SERVICE_REQUEST(self, packet: bytes) -> None:  # noqa: N802
         service = Fields(packet).string()
         if service != b"ssh-userauth" or not self.isEncrypted("both") or self._client is not None:
@@ -433,8 +464,11 @@ class SSHServerFactory:
         *,
         deadlines: Deadlines,
         limits: SSHLimits,
+        connector: Connector | None = None,
     ) -> None:
-        """:param host_keys: private keys, of different types."""
+        """:param host_keys: private keys, of different types. Only clients that cannot use the first get others.
+        :param connector: lets clients connect to endpoints.
+        """
         self.privateKeys = {key.sshType(): key for key in host_keys}
         self.publicKeys = {kind: key.public() for kind, key in self.privateKeys.items()}
         self.algorithms = [
@@ -443,7 +477,7 @@ class SSHServerFactory:
         self.login = login
         self.deadlines = deadlines
         self.limits = limits
-        self.tools = ClientTools(agents, deadlines, limits, Unread(limits.max_buffered))
+        self.tools = ClientTools(agents, deadlines, limits, Unread(limits.max_buffered), connector)
         self._logins: FairTable[SSHTransport, None] = FairTable()
         self._clients: FairTable[SSHTransport, None] = FairTable()
         self._draining = False

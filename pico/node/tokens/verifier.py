@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, MutableMapping
 from math import inf
 from urllib.parse import unquote, urlsplit
 
+import attrs
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTCP, IReactorTime
 from twisted.logger import Logger
@@ -15,7 +16,7 @@ from pico.base.bounded import BoundedDict
 from pico.base.names import TenantId, authorization_of, tenant_header
 from pico.config.auth import Auth, KeySet
 from pico.config.text import bare, encode_secret, readings
-from pico.errors import ConfigError, RemoteProtocolError
+from pico.errors import ConfigError, RemoteProtocolError, TenantNotCovered
 from pico.net.web_client import MAX_REDIRECTS, WebClient
 from pico.node.interfaces import Identity, IVerifier, SeenToken
 from pico.node.tokens.key_set import MAX_KEY_SET, FixedKeys, KeySource, PublishedKeys, fetch_key_set, read_key_set
@@ -109,6 +110,8 @@ class TokenVerifier:
         if identity.token is not None:
             identity.token.last_used = time_of_day
         tenant = tenant_header(header)
+        if identity.tenants is not None:
+            return _in_tenant(identity, tenant)
         if tenant and tenant != identity.tenant.encode():
             claim = f"pico.tenant of the token is {identity.tenant!r}" if identity.tenant else "it has no pico.tenant"
             detail = f"{claim}; correct connect.tenant_id (x-pico-tenant-id), or get another token"
@@ -121,11 +124,15 @@ class TokenVerifier:
         token = self._verify(credentials, time_of_day)
         if self._right not in token.rights:
             detail = f"pico.rights does not contain {self._right.value!r}; get a token with this right"
+            if token.tenants is not None and self._right is not Right.CONNECT:
+                detail = "a token for several tenants can only connect to endpoints; get a token for this purpose"
             raise RemoteProtocolError(401, "not permitted", detail, token)
         expires = inf if token.expires is None else now + token.expires - time_of_day
         ports = Right.PORTS in token.rights
         seen = self._seen.add(_summary_of(token))
-        identity = Identity(token.tenant, token.endpoints, expires, value, token.subject, token.id, ports, seen)
+        identity = Identity(
+            token.tenant, token.endpoints, expires, value, token.subject, token.id, ports, seen, tenants=token.tenants
+        )
         self._known.put(value, (identity, inf if token.expires is None else token.expires))
         return identity
 
@@ -147,12 +154,26 @@ class TokenVerifier:
         self._known.clear()
 
 
+def _in_tenant(identity: Identity, name: bytes) -> Identity:
+    """Return the identity that a token for several tenants has in the tenant that a request names."""
+    tenant = name.decode("utf-8", "surrogateescape")
+    if identity.tenants is not None and tenant in identity.tenants:
+        return attrs.evolve(identity, tenant=TenantId(tenant))
+    detail = (
+        "pico.tenant of the token does not contain this tenant; correct its name, or get another token"
+        if name
+        else "the token is for several tenants; name one, as in acme/db or db.acme, or in the header x-pico-tenant-id"
+    )
+    raise TenantNotCovered(401, "unknown tenant", detail, identity)
+
+
 def _summary_of(token: Token) -> SeenToken:
     """Return the claims that ``pico token list`` shows, shortened so that they need little memory."""
     names = token.endpoints.names if token.endpoints is not None else ("*",)
     endpoints = tuple(name[:_MAX_CLAIM] for name in names[:_MAX_NAMES]) + (("...",) if names[_MAX_NAMES:] else ())
     subject, token_id = token.subject[:_MAX_CLAIM], token.id[:_MAX_CLAIM]
-    return SeenToken(token.tenant, subject, token_id, endpoints, token.issued, token.expires)
+    tenants = str(token.tenants or "")[:_MAX_CLAIM]
+    return SeenToken(token.tenant, subject, token_id, endpoints, token.issued, token.expires, tenants)
 
 
 _NEXT_STEP = "name the tenant: --connect.tenant-id, or the header x-pico-tenant-id"

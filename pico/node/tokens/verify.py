@@ -75,12 +75,30 @@ class Endpoints:
 
 
 @attrs.frozen
+class Tenants:
+    """The tenants whose endpoints a token for several tenants can connect to.
+
+    :ivar names: their exact names; ``None`` for all tenants, including future ones.
+    """
+
+    names: frozenset[str] | None
+
+    def __contains__(self, tenant: object) -> bool:
+        is_name = isinstance(tenant, str) and tenant != DEFAULT_TENANT and is_tenant(tenant)
+        return is_name and (self.names is None or tenant in self.names)
+
+    def __str__(self) -> str:
+        return "all tenants" if self.names is None else ", ".join(sorted(self.names))
+
+
+@attrs.frozen
 class Token:
     """The claims of a valid token.
 
     :ivar endpoints: the endpoints that the holder may serve or connect to; ``None`` for all endpoints of the tenant.
     :ivar expires: the expiry in seconds since the epoch; ``None`` if the token never expires.
     :ivar issued: when the token was issued, in seconds since the epoch; ``None`` if the token does not say.
+    :ivar tenants: ``None`` unless the token is for several tenants. It then belongs to none, so ``tenant`` is empty.
     """
 
     subject: str
@@ -90,6 +108,7 @@ class Token:
     expires: float | None
     id: str
     issued: float | None = None
+    tenants: Tenants | None = None
 
 
 @attrs.frozen
@@ -121,9 +140,13 @@ class _Header(msgspec.Struct, frozen=True):
     b64: object = None
 
 
+class _AllTenants(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    all: bool
+
+
 class _Grant(msgspec.Struct, frozen=True):
     endpoints: list[str] | None = None
-    tenant: str = DEFAULT_TENANT
+    tenant: str | list[str] | _AllTenants = DEFAULT_TENANT
     rights: list[str] | None = None
 
 
@@ -177,14 +200,19 @@ def _token_of(claims: _Claims, policy: Policy) -> Token:
     rights = DEFAULT_RIGHTS | {Right.STATUS} if policy.allow_unscoped else DEFAULT_RIGHTS
     if claims.pico.rights is not None:
         rights = frozenset(right for right in Right if right.value in claims.pico.rights)
+    tenant, tenants = claims.pico.tenant, None
+    if not isinstance(tenant, str):
+        tenants = Tenants(frozenset(tenant) if isinstance(tenant, list) else None if tenant.all else frozenset())
+        tenant, rights = DEFAULT_TENANT, rights & {Right.CONNECT}
     return Token(
         subject=claims.sub or "",
-        tenant=TenantId(claims.pico.tenant) if policy.tenant is None else policy.tenant,
+        tenant=TenantId(tenant) if policy.tenant is None else policy.tenant,
         endpoints=Endpoints(names) if names is not None else None,
         rights=rights,
         expires=claims.exp,
         id=claims.jti or "",
         issued=claims.iat,
+        tenants=tenants,
     )
 
 
@@ -279,7 +307,11 @@ def _without_root(url: str) -> str:
     return url[:-1] if _ROOT.fullmatch(url) else url
 
 
-def _check_tenant(tenant: str, policy: Policy) -> None:
+def _check_tenant(tenant: str | list[str] | _AllTenants, policy: Policy) -> None:
+    if not isinstance(tenant, str):
+        if policy.tenant is not None:
+            raise RemoteProtocolError(401, "invalid token", "it is for several tenants; sign it with a key of the port")
+        return
     if not is_tenant(tenant):
         raise RemoteProtocolError(401, "invalid token", f"pico.tenant must be {TENANT_RULE}")
     if tenant and policy.tenant is not None and tenant != policy.tenant:

@@ -30,6 +30,8 @@ class Role(enum.IntEnum):
     AUTHORIZATION = 7
     X_PICO_AUTHORIZATION = 8
     X_PIKO_AUTHORIZATION = 9
+    X_PICO_TENANT_ID = 10
+    X_PIKO_TENANT_ID = 11
 
 
 _ROLES: Final = {role.name.lower().replace("_", "-").encode(): int(role) for role in Role if role}
@@ -96,7 +98,7 @@ class Fields:
     :ivar keep_alive: what Connection says about the connection; ``None`` leaves it to the HTTP version.
     :ivar connection_options: names of headers, in lower case, that Connection limits to this connection.
     :ivar upgrade: the protocols offered by Upgrade, if Connection names it.
-    :ivar has_credentials: whether there is a header that may carry a token.
+    :ivar has_credentials: whether there is a header that may carry a token, or that names a tenant.
     :ivar logs_in: whether Authorization authenticates the whole connection, so that other clients must not share it.
     :ivar note: a slot in which the application may cache data that it has derived from ``headers``.
     :ivar values: the header values by name; built by the first call of :meth:`value`.

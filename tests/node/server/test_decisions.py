@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from functools import partial
-from itertools import product
+from itertools import count, product
 from pathlib import Path
 from typing import NamedTuple
 
@@ -18,6 +18,7 @@ from twisted.internet.protocol import DatagramProtocol
 from pico.config.access import AccessRule, EndpointRules
 from pico.config.auth import ClientAuth, KeySet
 from pico.config.proxy import ClientPort, ProtectedEndpoint, Proxy, TLSPassthrough
+from pico.config.ssh import SSH as SSHServer  # noqa: N811
 from pico.config.tenants import Tenant
 from tests.node.login.support import Provider
 from tests.node.server.decision_tables import PROTECTED, TABLES
@@ -26,10 +27,12 @@ from tests.node.server.test_auth_methods import basic
 from tests.node.server.test_logins import LOGIN, Browser
 from tests.node.server.test_private import DNS, LISTENERS, PASSTHROUGH, SSH, SWITCHING, PrivateTestCase, get
 from tests.node.server.test_udp import UPGRADE
+from tests.node.ssh import support as ssh
 from tests.node.tokens.support import NOW, SECRET, jwk_of, sign
 from tests.wire.test_client_hello import openssl_hello
 
 HOST, RESOURCE, ISSUER = "web.acme.example.com", "https://web.acme.example.com", "https://issuer.example.net"
+SSH_SERVER = 22
 EVENTS = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n"
 
 #: What the service sends for each path. It leaves other requests waiting.
@@ -113,6 +116,20 @@ def datagram(test, node, lines):
     return Opened("ok" if is_answered() else "-", is_answered)
 
 
+def ssh_channel(test, node, lines):
+    """The token is the password, and the tenant is in the hostname. Failed logins are limited for each address."""
+    headers = {line.lower().partition(":")[0]: line.rpartition(" ")[2] for line in lines}
+    token = headers.get("authorization", "none")
+    client = ssh.Client(passwords=[token.encode()])
+    ssh.log_in(test.net, client, node, SSH_SERVER, f"desk-{next(test.desks)}")
+    if not client.logged_in:
+        return Opened("401", bool)
+    channel = ssh.open_direct(test.net, client, ".".join(filter(None, ("ssh", headers.get("x-pico-tenant-id")))))
+    statuses = {"no available upstreams": "502", "the rules of this node": "403", "": "401"}
+    status = next(status for text, status in statuses.items() if text in channel.refusal)
+    return Opened("ok" if channel.is_open else status, lambda: channel.is_open)
+
+
 ENTRY_POINTS = {
     "events": request(HOST, "/events"),
     "download": request(HOST, "/download"),
@@ -124,18 +141,20 @@ ENTRY_POINTS = {
     "forward-tcp": request("node", "/_pico/v1/tcp/ssh", *UPGRADE),
     "forward-host": request("x.acme.example.com", "/_pico/v1/tcp/ssh", *UPGRADE),
     "forward-udp": request("x.acme.example.com", "/_pico/v1/udp/dns", *UPGRADE),
+    "ssh": ssh_channel,
     "tcp-port": raw(SSH, b"x"),
     "udp-port": datagram,
     "passthrough": raw(PASSTHROUGH, openssl_hello(b"vault.acme.example.com", [b"h2"])),
 }
 
-CREDENTIALS = TABLES["public"].split()[1:12]
+CREDENTIALS = TABLES["public"].split()[1:16]
+SEVERAL_TENANTS = CREDENTIALS[-4:]
 
 #: The ways in which a token is withdrawn, each with the credential that the token then equals.
 WITHDRAWALS = {"revoke": "revoked", "reload": "revoked", "expiry": "expired"}
 
 #: The entry points whose host belongs to no tenant.
-WITHOUT_TENANT = ("by-header", "forward-tcp")
+WITHOUT_TENANT = ("by-header", "forward-tcp", "ssh")
 
 #: Why the audit log says that a private endpoint has refused a credential.
 REASONS = {
@@ -191,6 +210,7 @@ class DecisionTests(PrivateTestCase):
         self.keys.write_text(json.dumps({"keys": [jwk_of("ES256")]}))
         tenants = (Tenant(id="acme", domains=("*.acme.example.com",)),)
         settings = {**self.settings(protection), "login": LOGIN, "revoked_tokens": ("revoked",)}
+        settings["ssh"], self.desks = SSHServer(bind_addr=f":{SSH_SERVER}"), count()
         self.net, self.service = self.make_fleet("ab", tenants=tenants, **settings), Slow()
         self.provider = Provider(self.net)
         self.start_agent("hq", self.service, LISTENERS, private="private" in protection)
@@ -225,6 +245,10 @@ class DecisionTests(PrivateTestCase):
             "tenant": lambda: bearer(tenant="globex"),
             "right": lambda: bearer(right="serve"),
             "forged": lambda: bearer(key=SECRET[::-1]),
+            "listed": lambda: [*bearer(tenant=["globex", "acme"]), "x-pico-tenant-id: acme"],
+            "all": lambda: [*bearer(tenant={"all": True}), "x-pico-tenant-id: acme"],
+            "unlisted": lambda: [*bearer(tenant=["globex", "initech"]), "x-pico-tenant-id: acme"],
+            "unnamed": lambda: bearer(tenant={"all": True}),
             "oauth": lambda: ["Authorization: Bearer " + sign(of_issuer, "ES256", "ES256").decode()],
             "password": lambda: [basic("otter")],
             "login": lambda: [f"Cookie: __Host-pico={self.session}"],
@@ -303,12 +327,14 @@ class DecisionTests(PrivateTestCase):
         for protection in (each for each in TABLES if "private" in each):
             self.start(protection)
             for (entry, credential), outcome in parse(TABLES[protection], *CREDENTIALS).items():
-                if entry in WITHOUT_TENANT and outcome == "403" and credential != "valid":
+                if entry in WITHOUT_TENANT and outcome == "403" and credential not in ("valid", "listed", "all"):
                     continue  # The rules for all names refuse it before a token has selected the tenant.
                 # Without a tenant, some of these clients would ask for another endpoint.
-                lines = [*self.lines(credential), *(["x-pico-tenant-id: acme"] if entry in WITHOUT_TENANT else [])]
+                needs_name = entry in WITHOUT_TENANT and credential not in SEVERAL_TENANTS
+                lines = [*self.lines(credential), *(["x-pico-tenant-id: acme"] if needs_name else [])]
                 reasons = self.reasons(partial(ENTRY_POINTS[entry], self, "b", lines))
                 reasons = [each for each in reasons if each != "no endpoint for TLS"]
+                reasons = reasons[:1] if "login refused" in reasons else reasons  # The SSH client tries again.
                 self.assertEqual(len(reasons), outcome != "ok", (protection, entry, credential, reasons))
 
     def test_audit_log_has_the_true_reason_whatever_the_client_is_told(self):

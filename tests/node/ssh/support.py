@@ -25,11 +25,10 @@ from pico.net.deadlines import Deadlines
 from pico.net.ports import make_client_endpoint
 from pico.net.waiters import SingleProtocolFactory
 from pico.node.ssh.agents import AgentMaker, ForwardedService
-from pico.node.ssh.channel import Channel
 from pico.node.ssh.client import HOLD
 from pico.node.ssh.connection import (
     ChannelRefused,
-    ChannelUser,
+    ChannelRequest,
     Connection,
     ConnectionUser,
     PacketTransport,
@@ -233,6 +232,7 @@ class Client(SSHClientTransport):
         self.connection = ClientConnection(self._started)
 
     def verifyHostKey(self, hostKey: bytes, fingerprint: bytes) -> Deferred[bool]:
+        self.host_key_type = Key.fromString(hostKey).type()
         return succeed(True)
 
     def connectionSecure(self) -> None:
@@ -313,7 +313,7 @@ class _User(ConnectionUser):
     def __init__(self) -> None:
         self.replies: list[Reply] = []
 
-    def channel_requested(self, kind: bytes) -> Callable[[Connection, Channel], ChannelUser]:
+    def channel_requested(self, request: ChannelRequest) -> None:
         raise ChannelRefused("no")
 
     def global_request(self, request: bytes, fields: Fields, reply: Reply) -> None:
@@ -381,3 +381,41 @@ class Wire(PacketTransport):
 
     def start(self, protocol: RecordingProtocol) -> Deferred[IProtocol]:
         return self._service.connect(SingleProtocolFactory(protocol))
+
+
+class Direct(Service):
+    """A connection to an endpoint, as ``ssh -L`` opens it.
+
+    :ivar refusal: why the server has not opened it.
+    """
+
+    name = b"direct-tcpip"
+    refusal = ""
+    is_confirmed = False
+
+    def channelOpen(self, specificData: bytes) -> None:
+        self.is_confirmed = True
+
+    def openFailed(self, reason: ConchError) -> None:
+        self.refusal = reason.value.decode()
+
+    @property
+    def is_open(self) -> bool:
+        return self.is_confirmed and "closed" not in self.events
+
+
+def open_direct(net: MemoryNetwork, client: Client, host: str) -> Direct:
+    """Let a client that has logged in ask for a connection to a host."""
+    channel = Direct()
+    client.connection.openChannel(channel, NS(host) + struct.pack(">L", 22) + NS("127.0.0.1") + struct.pack(">L", 1))
+    net.pump()
+    return channel
+
+
+def log_in(net: MemoryNetwork, client: Client, node: str, port: int, host: str = "client") -> Client:
+    """Connect a client from a host to a complete node."""
+    factory = ClientFactory.forProtocol(lambda: client)
+    factory.noisy = False
+    net.host(host).connectTCP(node, port, factory)
+    net.pump()
+    return client
