@@ -119,8 +119,12 @@ CASES: Mapping[str, Sequence[Use]] = {
             wrong("", "Missing argument 'ADDR'"),
             wrong("{free}", "Missing argument 'ENDPOINT'"),
         )
-        for protocol in ("tcp", "udp")
+        for protocol in ("tcp", "udp", "http")
     },
+    "forward gateway": (
+        Use("--gateway.port={free} --connect.url=http://127.0.0.1:{proxy}", until="http://localhost:"),
+        wrong("7000", "Got unexpected extra"),
+    ),
     "forward start": (
         Use("--ports={free}/x --connect.url=http://127.0.0.1:{proxy}", until="→ x"),
         Use("", 1, "", "^pico: .*no ports configured"),
@@ -429,7 +433,7 @@ CASES: Mapping[str, Sequence[Use]] = {
     # tests/systemd uses these commands on a machine with systemd.
     "service": (wrong("", "Missing command"), wrong("instal", "No such command 'instal'. Did you mean 'install'")),
     "service install": (
-        wrong("forward start", "write either -c FILE, or a command"),
+        wrong("status", "write either -c FILE, or a command"),
         wrong("agent 3000 --token x", "--token: a service cannot keep this secret"),
     ),
     **{

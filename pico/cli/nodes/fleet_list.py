@@ -9,6 +9,7 @@ from urllib.parse import urlencode
 import click
 import msgspec
 
+from pico.base.names import EndpointKey, TenantId, host_of_key
 from pico.cli.command import argument, option, output_flag
 from pico.cli.nodes.admin import AdminURL, route
 from pico.cli.nodes.fleet_client import PAGE, FleetCommand, call, print_json, split_name, table
@@ -112,8 +113,10 @@ def show(agent: str, tenant: str, url: AdminURL, output: str) -> None:
     if output == "json":
         print_json(found)
         return
+    label = host_of_key(EndpointKey(TenantId(found.tenant), "x")).partition(".")[2]
     facts = {
         "agent": full_name(found.tenant, found.name) + " (ephemeral)" * found.ephemeral,
+        "hostnames": f"ENDPOINT.{label}, for the gateway and SSH" if label not in ("", found.tenant) else "",
         "state": _state(found),
         "host": found.host,
         "address": found.address,

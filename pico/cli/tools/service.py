@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 _which = argument(
     "program",
-    metavar="[agent|server]",
+    metavar="[agent|server|forward]",
     required=False,
     type=click.Choice(list(UNIT_NAMES)),
     explanation="The service from pico service install to use, if there are several services.",
@@ -42,7 +42,7 @@ _which = argument(
 
 @click.group("service", cls=Group)
 def service() -> None:
-    """Run the agent or the node of this installation as a service that starts at boot, with systemd or on Windows.
+    """Run an agent, a node or pico forward as a service that starts at boot, with systemd or on Windows.
 
     \b
     Example:
@@ -63,12 +63,12 @@ for _command in (
 @service.command("install", cls=Command, context_settings={"allow_interspersed_args": False})
 @argument(
     "arguments",
-    metavar="[agent|server ARGS...]",
+    metavar="[agent|server|forward ARGS...]",
     nargs=-1,
     type=click.UNPROCESSED,
     explanation=f"The command to run, as typed after pico. [default: the agent with your {AGENT_FILE}]",
 )
-@option(*FILE_FLAGS, "file", metavar="FILE", default="", help="Run the agent or the node that this file configures.")
+@option(*FILE_FLAGS, "file", metavar="FILE", default="", help="Run the program that this file configures.")
 @option(
     "--user", metavar="NAME", default="", help="Account of a system service. [default: its present account, or you]"
 )
@@ -84,9 +84,10 @@ def install(arguments: Sequence[str], file: str, user: str) -> None:
       pico service install -c agent.yaml
       pico service install agent http shop 3000 --password-file shop.password
       sudo pico service install server --domain example.com
+      pico service install forward gateway
     """
     if arguments and (file or arguments[0] not in UNIT_NAMES):
-        raise click.UsageError("write either -c FILE, or a command that begins with agent or server")
+        raise click.UsageError("write either -c FILE, or a command that begins with agent, server or forward")
     from pico.cli.tools.service_command import examine
     from pico.tools.service.install import install as install_service
     from pico.tools.service.install import make_plan, start_at_boot, warnings_about
@@ -188,9 +189,13 @@ def _arguments_for(file: str) -> Sequence[str]:
     if not os.path.exists(file):
         raise PicoError(f"there is no {file}; create it, or name a command: pico service install agent http shop 3000")
     program = gather({FILE_LEAVES[0].dotted: file}, {}).detect_program()
-    if program is FORWARD:
-        raise PicoError(f"{file} configures pico forward, but only an agent or a node can be installed as a service")
-    start = ["agent", "start"] if program.tree is AgentConfig else ["server"]
+    start = (
+        ["forward", "start"]
+        if program is FORWARD
+        else ["agent", "start"]
+        if program.tree is AgentConfig
+        else ["server"]
+    )
     return [*start, FILE_LEAVES[0].flag, os.path.abspath(file)]
 
 
@@ -217,7 +222,7 @@ def _installed(program: str | None) -> Sequence[tuple[str, Manager]]:
 def _only_one(program: str | None) -> tuple[str, Manager]:
     found = _installed(program)
     if len({unit for unit, _ in found}) > 1:
-        raise click.UsageError("both services are installed; add agent or server")
+        raise click.UsageError("several services are installed; add agent, server or forward")
     return found[0]
 
 

@@ -88,10 +88,11 @@ def examine(arguments: Sequence[str], root: click.Context, environment: Mapping[
     _refuse_secrets(parsed, arguments)
     flags, directory = dict(parsed.flags), configuration_directory(environment, os.path.exists)
     file = flags.get(FILE_LEAVES[0].dotted, "")
-    if not file and parsed.name == "start":
+    is_agent = arguments[0] == "agent"
+    if not file and is_agent and parsed.name == "start":
         file = flags[FILE_LEAVES[0].dotted] = os.path.join(directory, AGENT_FILE)
     config, secret_files = None, list[str]()
-    if arguments[0] == "agent":
+    if is_agent:
         with suppress(ConfigError):  # The service reports this when it starts, as the user that it really runs as.
             loaded = gather(flags, environment).load(AgentConfig)
             config, secret_files = loaded.config, list(loaded.files.values())
@@ -108,13 +109,13 @@ def examine(arguments: Sequence[str], root: click.Context, environment: Mapping[
         },
         trusted_files=[
             *([file] if file else []),
-            *([os.path.join(directory, "profiles.yaml")] if arguments[0] == "agent" else []),
+            *([os.path.join(directory, "profiles.yaml")] if arguments[0] != "server" else []),
             *(each for helper in helpers for each in _files_of(helper, environment)),
         ],
         read_files=[each for each in (*paths, *secret_files) if os.path.isfile(each)],
         # Any argument of another program could be a relative path.
         needs_directory=bool(server) or not all(map(os.path.isabs, paths)) or any(map(_RELATIVE.search, arguments)),
-        reloads=parsed.name == "server" or (bool(file) and parsed.name in ("agent", "managed", "start")),
+        reloads=parsed.name == "server" or (bool(file) and is_agent and parsed.name in ("agent", "managed", "start")),
         ends_itself=bool(config and (config.ttl or config.start_timeout)),
         uses_docker=parsed.name == "docker",
         updates=bool(config.update_key if config else flags.get("update_key")),

@@ -18,7 +18,9 @@ _FLEET_MARKER: Final = "# Written by the line that installs Pico's agent. The se
 MARKERS: Final = (MARKER, _FLEET_MARKER)
 
 #: The unit of each program. The names differ from those of the Debian package, so both can be installed.
-UNIT_NAMES: Final = {"agent": "pico-agent.service", "server": "pico-server.service"}
+UNIT_NAMES: Final = {name: f"pico-{name}.service" for name in ("agent", "server", "forward")}
+
+_ENVIRONMENTS: Final = {"server": {"PICO_WORKERS": "1"}, "agent": {"PICO_INSPECT__ALWAYS": "true"}}
 
 _PLAIN: Final = re.compile(r"[\w@+=:,./-]+", re.ASCII)
 
@@ -43,7 +45,7 @@ _QUICK_STOP: Final = "# The agent drains for two seconds.\nTimeoutStopSec=4"
 class ServiceCommand:
     """The command that a service runs.
 
-    :ivar arguments: the arguments of ``pico``, beginning with ``agent`` or ``server``.
+    :ivar arguments: the arguments of ``pico``, beginning with ``agent``, ``server`` or ``forward``.
     :ivar private: the positions of the arguments that are free text for another program, and so may contain secrets.
     :ivar trusted_files: the files that decide which code the service runs.
     :ivar read_files: the files that the command and its configuration name, and that exist.
@@ -125,7 +127,7 @@ def render(plan: ServicePlan) -> str:
     :raises PicoError: an argument or path cannot be written into a unit file.
     """
     is_node = plan.program == "server"
-    environment = {"PICO_WORKERS": "1"} if is_node else {} if plan.fleet else {"PICO_INSPECT__ALWAYS": "true"}
+    environment = {} if plan.fleet else _ENVIRONMENTS.get(plan.program, {})
     reload = [*plan.pico, "reload", *([] if is_node else ["--agent"])]
     command = plan.command
     words = [
@@ -135,7 +137,7 @@ def render(plan: ServicePlan) -> str:
     lines = [
         _FLEET_MARKER if plan.fleet else MARKER,
         "[Unit]",
-        f"Description=Pico {'node' if is_node else 'agent'}{plan.fleet and ' for '}{plan.fleet}",
+        f"Description=Pico {'node' if is_node else plan.program}{plan.fleet and ' for '}{plan.fleet}",
         *([f"{relation}={unit}" for unit in _STARTED_FIRST for relation in ("After", "Wants")] if plan.user else []),
         "",
         "[Service]",

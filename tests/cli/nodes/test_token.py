@@ -84,6 +84,26 @@ class TokenTests(SynchronousTestCase):
         self.assertEqual(claims, {"sub": "s", "iss": "i", "aud": "a", "pico": pico})
         self.assertEqual(verdict, "valid without expiry; rights: serve; endpoints: a, b-*; tenant: t")
 
+    def test_token_for_several_tenants_can_only_connect(self):
+        invoke("keys", self.name)
+        for flags, claim, shown in (
+            (["--tenant=b", "--tenant=a", "--tenant=b"], ["b", "a"], "a, b"),
+            (["--all-tenants"], {"all": True}, "all tenants"),
+        ):
+            result = invoke("inspect", self.issue("--endpoint=db", *flags), f"--key={self.name}.pub")
+            text, _, verdict = result.stdout.strip().rpartition("\n")
+            self.assertEqual(json.loads(text)["claims"]["pico"]["tenant"], claim)
+            self.assertTrue(verdict.endswith(f"rights: connect; endpoints: db; tenant: {shown}"), verdict)
+        for flags, problem in (
+            (["--all-tenants", "--right=serve"], "can only connect"),
+            (["--all-tenants", "--tenant=a"], "use either --tenant or --all-tenants"),
+            (["--tenant=a", "--tenant="], "each --tenant needs a name"),
+            ([f"--tenant=customer-{number}" for number in range(500)], "name fewer tenants"),
+        ):
+            result = invoke("issue", f"--key={self.name}.key", "--endpoint=db", *flags)
+            self.assertIn(problem, result.stderr)
+            self.assertEqual(result.stdout, "")
+
     def test_empty_tenant_is_pointed_out(self) -> None:
         invoke("keys", self.name)
         issue = ["issue", f"--key={self.name}.key", "--endpoint=a"]

@@ -37,6 +37,8 @@ class ExamineTests(SynchronousTestCase):
             ("agent -c FILE", True),
             ("server -cFILE", True),
             ("agent -c FILE docker", False),
+            ("forward start -c FILE", False),
+            ("forward gateway -c FILE", False),
             ("agent http shop 3000 -c FILE", False),
             ("agent 3000 -cFILE", False),
         ]:
