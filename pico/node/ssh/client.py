@@ -226,7 +226,7 @@ class Client(ConnectionUser):
 
     def _connect(self, request: ChannelRequest) -> None:
         connector, transport = self._tools.connector, self._transport
-        if connector is None or not self._user.connects:
+        if connector is None or not self._user.token:
             raise ChannelRefused(_CANNOT_CONNECT)
         connector.connect(request, self._user, transport.peer, transport.host, self._direct)
 

@@ -163,7 +163,7 @@ class KeyRing:
         identity = self.identify(secret)
         names = [each.endpoint for each in self._by_secret[secret].connects if each.tenant == tenant]
         if not names:
-            detail = "no connect option of your key has this tenant; write ENDPOINT.TENANT, or add the option"
+            detail = 'your key has no connect="TENANT/ENDPOINT" for this tenant; write ENDPOINT.TENANT, or add it'
             raise RemoteProtocolError(401, "unknown tenant", detail, identity)
         return attrs.evolve(identity, tenant=TenantId(tenant), endpoints=Endpoints(names))
 

@@ -170,8 +170,8 @@ class SSHTests(SeveralTenantsTestCase):
         self.assertEqual(self.reach(client, "db.acme"), ["acme"])
 
     def test_credentials_that_serve_gain_nothing(self):
-        for client in (self.log_in(token("acme", "serve")), self.log_in(options='tenant="acme",permitopen="db:22"')):
-            self.assertIn("your login cannot connect", self.reach(client, "db.acme"))
+        self.assertIn("does not contain 'connect'", self.reach(self.log_in(token("acme", "serve")), "db.acme"))
+        self.assertIn("your key has no", self.reach(self.log_in(options='tenant="acme",permitopen="db:22"'), "db.acme"))
 
     def test_credentials_that_connect_serve_only_with_permitlisten(self):
         for arguments, serves in (
