@@ -7,6 +7,7 @@ agent checks instructions against its own limits, and the node keeps reports as 
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Annotated, Final
 
 import msgspec
@@ -123,6 +124,14 @@ class ManagedService(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     def id(self) -> tuple[str, int]:
         """Identifies the request in a report. An agent drops the fields of a service that it does not know."""
         return self.endpoint, self.since
+
+    def completed_from(self, known: Iterable[ManagedService]) -> ManagedService:
+        """Add the fields that version 0.3.0 drops, if another copy has them. A request never changes."""
+        for each in known:
+            if (each.id, each.address) == (self.id, self.address):
+                kept = {name: getattr(self, name) or getattr(each, name) for name in ("own_host", "timeout", "ca")}
+                return msgspec.structs.replace(self, **kept)
+        return self
 
 
 class CheckRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -339,6 +339,10 @@ class CheckIn(Service):
         new = grant.instructions
         if new is not None and new.now > 0:
             self._offset = new.now - self._clock.seconds()
+        if new is not None:
+            new = replace(
+                new, services=tuple(each.completed_from(stored.instructions.services) for each in new.services)
+            )
         if new is not None and self._accepts(new, stored.instructions):
             stored = replace(stored, instructions=new, clock_error=self.clock_error())
         self._stored = stored

@@ -24,7 +24,7 @@ from pico.node.fleet.api.services import ServiceOutcome, ServiceOutcomes
 from pico.node.fleet.history.sentences import describe_terms, duration
 from pico.node.fleet.membership.records import full_name
 from pico.runtime.terminal import is_terminal, printable
-from pico.wire.check_in import CheckResult, Diagnosis
+from pico.wire.check_in import MAX_SERVICES_BYTES, CheckResult, Diagnosis
 from pico.wire.throughput import format_round_trip
 
 #: The number of agents in one request, which leaves room for long names.
@@ -159,6 +159,8 @@ def _read_ca(file: BinaryIO) -> str:
     found = re.findall(rb"-----BEGIN CERTIFICATE-----[\s\w+/=]+-----END CERTIFICATE-----", file.read())
     if not found:
         raise PicoError(f"--tls.root-cas: {file.name} has no certificate in PEM format")
+    if sum(map(len, found)) > 2 * MAX_SERVICES_BYTES:
+        raise PicoError(f"--tls.root-cas: {file.name} has {len(found)} certificates; keep only the service's own CA")
     return b"\n".join(found).decode()
 
 
@@ -234,7 +236,8 @@ def _warn_if_dead(url: AdminURL, outcome: ServiceOutcome, *, err: bool) -> None:
         if (service := outcome.service) is not None:
             found = call(url, "POST", path, Diagnosis, {"endpoint": service.endpoint, "connect_only": True})
             for problem in filter(None, (each.problem for each in found.results)):
-                text = f"warning: the agent cannot reach {service.address}: {problem}; check the address"
+                advice = "name its CA with --tls.root-cas" if "certificate" in problem else "check the address"
+                text = f"warning: the agent cannot reach {service.address}: {problem}; {advice}"
                 click.echo(printable(text), err=err)
 
 

@@ -339,11 +339,12 @@ class Authorizer:
 
     def review(self, requests: Iterable[Exchange]) -> None:
         """Decide again about the long-lived connections and these requests, because a token, a rule or an endpoint has
-        changed. A request that waits for its response is decided by :meth:`review_response`.
+        changed. If a request to a public endpoint waits for its response, :meth:`review_response` decides.
         """
         self._reviewed = self._clock.seconds()
         for exchange in requests:
-            if exchange.in_transit and exchange.endpoint.endpoint and not attempt_of(exchange).is_watched:
+            is_due = exchange.in_transit or (exchange.caller is not None and exchange.endpoint in self.private)
+            if is_due and exchange.endpoint.endpoint and not attempt_of(exchange).is_watched:
                 refusal = self._decide_again(exchange)
                 if refusal is not None:
                     self._close(exchange, _describe(refusal))

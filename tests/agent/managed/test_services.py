@@ -360,6 +360,8 @@ class RealServiceTests(ManagedTestCase):
         self.start()
         self.assertRegex(self.get("a", "h"), rb"(?s)timeout: 300.*HTTP/1.1 200")
         self.assertIn(b" 502 ", self.get("b", "h"))
+        self.instruct(service("a", "https://db"))  # A node of 0.3.0 has stored the same request again.
+        self.assertRegex(self.get("a", "h"), rb"(?s)timeout: 300.*HTTP/1.1 200")
 
     def test_service_that_another_agent_has_kept_out_is_opened_again(self):
         self.instruct(WEB)

@@ -38,7 +38,7 @@ ServiceAddressText = Annotated[
 #: The maximum length of an endpoint after the agent's name has been put in.
 _MAX_ENDPOINT: Final = 200
 
-_TOO_OLD: Final = "the agent ignores the CA and the response timeout until it is updated"
+_TOO_OLD: Final = "the CA and the response timeout have no effect while the agent or its node has version 0.3.0"
 
 _State = Literal["requested", "applied", "refused", "failed", "closing", "cannot be managed"]
 
@@ -171,6 +171,7 @@ def list_services(transaction: Transaction, agent: str) -> ServiceList:
     for service in read_instructions(transaction, agent).services:
         found = reported.get(service.id)
         state = states.get(found.state if found else "", "requested") if managed else "cannot be managed"
+        service = service.completed_from([found.service] if found else [])
         shown = msgspec.structs.replace(service, public=service.public and not is_private)
         is_ignored = found and (found.service.ca, found.service.timeout) != (service.ca, service.timeout)
         problem = found.problem or _TOO_OLD * bool(is_ignored) if found and managed else ""

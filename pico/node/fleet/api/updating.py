@@ -238,7 +238,7 @@ class Updating:
         found = await self._start(*await self._ledger.change(tenant, undo))
         found = found or await self._ledger.read(tenant, partial(_describe_some, [each.id for each in ended]))
         if not found:
-            detail = f"no agent has been updated to {wanted.version}; 'pico fleet list' shows the agents' versions"
+            detail = f"no agent has to go back from {wanted.version}; 'pico fleet list' shows the agents' versions"
             raise RemoteProtocolError(404, "no such agent", detail)
         return RolloutPage(found, None)
 
@@ -262,7 +262,7 @@ def _get(transaction: Transaction, caller: APICaller, rollout_id: int) -> Rollou
     for rollout in select_rollouts(transaction, "id = ?", rollout_id):
         caller.check(transaction.decode(rollout.scope, list[str], f"the rollout {rollout_id}") or ["*"], ports=False)
         return rollout
-    raise RemoteProtocolError(404, "no such rollout", "'pico fleet updates' shows the IDs")
+    raise RemoteProtocolError(404, "no such rollout", "a later one may have replaced it; name its version")
 
 
 def _undo(

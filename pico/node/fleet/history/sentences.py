@@ -17,7 +17,7 @@ _SENTENCES: Final = {
     "agent.offline": "Agent {agent} has been offline since {time}.",
     "agent.online": "Agent {agent} is back online after {absence}.",
     "agent.updated": "Agent {agent} now runs version {version}.",
-    "agent.update_failed": "Agent {agent} was not updated to {version}: {problem}",
+    "agent.update_failed": "The update of agent {agent} to {version} has failed: {problem}",
     "rollout.stopped": "The rollout of {version} has stopped, because of {problem}",
     "service.down": "The service {endpoint} of agent {agent} is down: {problem}",
     "service.up": "The service {endpoint} of agent {agent} is up again.",
@@ -97,7 +97,7 @@ def describe_state(state: str, since: datetime | None, now: float) -> str:
 def describe_duration(started: datetime, ended: datetime | None, state: str, requests: int, now: float) -> str:
     """Say how long a client's connection has lasted, such as ``3 min, open`` or ``40 s, 12 requests``."""
     text = duration((now if ended is None else ended.timestamp()) - started.timestamp())
-    if requests:
+    if requests and state == "closed":
         return f"{text}, {requests:,} request{'s' * (requests > 1)}"
     return text if state == "closed" else f"{text}, {state}"
 

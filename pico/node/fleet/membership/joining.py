@@ -118,7 +118,7 @@ class Joining:
         self, ledger: Ledger, tokens: MemberTokens, removals: Removals, clock: IReactorTime, metrics: Metrics
     ) -> None:
         self.destination = Destination("", [])
-        self.is_ready: Callable[[], bool] = lambda: True
+        self.is_ready: Callable[[], bool] = lambda: False
         self.check_in: CheckIn = lambda transaction, agent, report, is_new: None
         self._ledger = ledger
         self._tokens = tokens
