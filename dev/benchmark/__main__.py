@@ -20,6 +20,7 @@ from unittest import SkipTest
 
 from dev.benchmark.access import start_access
 from dev.benchmark.applications import start_applications
+from dev.benchmark.clients import Clients
 from dev.benchmark.fleet import make_fleet_table, measure_fleet
 from dev.benchmark.handshakes import connect
 from dev.benchmark.history import measure_history, measure_instructions
@@ -119,6 +120,11 @@ def measure_access(bench: Bench) -> None:
         bench.add("access: cost of a session, %", name, 100 * session / without - 100)
 
 
+def measure_clients(bench: Bench) -> None:
+    bench.clients = bench.clients or Clients(bench)
+    bench.clients.measure()
+
+
 MEASUREMENTS = {
     "requests": measure_requests,
     "bodies": measure_bodies,
@@ -126,6 +132,7 @@ MEASUREMENTS = {
     "http2": measure_http2,
     "tcp": measure_tcp,
     "passthrough": measure_passthrough,
+    "clients": measure_clients,
     "embedded": measure_embedded,
     "inspector": measure_inspector,
     "access": measure_access,
@@ -143,8 +150,8 @@ MEASUREMENTS = {
     "fleet-cluster": measure_cluster,
 }
 
-#: The measurements that start their programs for each sample. Alone, they run for three rounds instead of five.
-_SLOW = {"lines", *(name for name in MEASUREMENTS if name.startswith("fleet"))}
+#: The measurements that start their own programs. Alone, they run for three rounds instead of five.
+_SLOW = {"lines", "clients", *(name for name in MEASUREMENTS if name.startswith("fleet"))}
 
 
 # Main program

@@ -14,6 +14,9 @@ from pico.tools.bench.programs import NGINX, RELAY, Route, start_agent, start_ng
 from tests.net.tls import Authority
 from tests.system.case import Testbed
 
+if TYPE_CHECKING:
+    from dev.benchmark.clients import Clients
+
 HERE = Path(__file__).parent
 
 
@@ -24,6 +27,7 @@ class Bench(programs.Bench):
     :ivar streams: routes to services that do not speak HTTP, by service.
     :ivar embedded: routes to an application in `pico run`, and to the same behind an agent, by build.
     :ivar inspected: routes over an agent without and with its inspector, by build.
+    :ivar clients: the gateways and SSH clients, once they have been started.
     :ivar frp: the folder that contains frps and frpc, if slow lines are compared with frp.
     :ivar agents: the number of agents in the large cluster, if the user has chosen it.
     :ivar line_samples: the samples of slow lines, which are compared with a direct connection instead of nginx.
@@ -37,6 +41,7 @@ class Bench(programs.Bench):
     embedded: dict[str, tuple[Route, Route]] = attrs.field(factory=dict)
     inspected: dict[str, tuple[Route, Route]] = attrs.field(factory=dict)
     access: dict[str, tuple[Route, Route]] = attrs.field(factory=dict)
+    clients: Clients | None = None
     frp: Path | None = None
     agents: int | None = None
     line_samples: Samples = attrs.field(factory=dict)

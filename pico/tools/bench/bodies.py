@@ -37,7 +37,15 @@ def make_context() -> ssl.SSLContext:
 
 
 def transfer(
-    port: int, size: int, *, up: bool, at_once: int = 1, count: int = 1, tls: bool = False, host: str | None = None
+    port: int,
+    size: int,
+    *,
+    up: bool,
+    at_once: int = 1,
+    count: int = 1,
+    tls: bool = False,
+    host: str | None = None,
+    address: str = "127.0.0.1",
 ) -> float:
     """Transfer bodies over several connections.
 
@@ -49,15 +57,15 @@ def transfer(
     """
     began = time.perf_counter()
     with ThreadPoolExecutor(at_once) as pool:
-        for done in [pool.submit(_transfer, port, size, up, count, tls, host) for _ in range(at_once)]:
+        for done in [pool.submit(_transfer, (address, port), size, up, count, tls, host) for _ in range(at_once)]:
             done.result()
     return at_once * count * size * MEBIBYTE / 1e9 / (time.perf_counter() - began)
 
 
-def _transfer(port: int, size: int, up: bool, count: int, tls: bool, host: str | None) -> None:
+def _transfer(address: tuple[str, int], size: int, up: bool, count: int, tls: bool, host: str | None) -> None:
     request = _UPLOAD % (size * MEBIBYTE) if up else _DOWNLOAD % size
     buffer = memoryview(bytearray(MEBIBYTE))
-    connection = socket.create_connection(("127.0.0.1", port), timeout=60)
+    connection = socket.create_connection(address, timeout=60)
     if tls:
         connection = make_context().wrap_socket(connection, server_hostname=host)
     with connection:
