@@ -107,8 +107,10 @@ class Company:
         self.fleet("expose", name, "router", "tcp://10.0.5.2:22", *flags, status=1)
 
     def try_to_connect(self, endpoint):
-        connection = self._test.enterContext(socket.create_connection(("127.0.0.1", self.ports[endpoint]), 2))
-        return connection if echoes(connection) else connection.close()
+        with suppress(ConnectionResetError):  # A node may refuse the connection that quickly.
+            connection = self._test.enterContext(socket.create_connection(("127.0.0.1", self.ports[endpoint]), 2))
+            return connection if echoes(connection) else connection.close()
+        return None
 
     def connect(self, endpoint, timeout=TIMEOUT):
         return eventually(lambda: self.try_to_connect(endpoint), endpoint, timeout=timeout, interval=0.2)
