@@ -92,14 +92,19 @@ class _NodeEndpoint:
         return protocol
 
 
-class _NodeBackend(ServiceBackend):
-    """The pool of HTTP connections to one node."""
+class _Node:
+    """One node, and the pool of HTTP connections to it."""
 
     def __init__(self, client: NodeClient, cache: HeaderCache, deadlines: Deadlines) -> None:
-        self.node, self.url = _NodeEndpoint(client), client.settings.url
+        self.endpoint, self.url = _NodeEndpoint(client), client.settings.url
         self.rewriter = HostRewriter(b"https" if self.url.secure else b"http", self.url.authority)
-        super().__init__(
-            self.node, max_idle=_MAX_IDLE, idle_timeout=_IDLE_TIMEOUT, cache=cache, limits=LIMITS, deadlines=deadlines
+        self.backend = ServiceBackend(
+            self.endpoint,
+            max_idle=_MAX_IDLE,
+            idle_timeout=_IDLE_TIMEOUT,
+            cache=cache,
+            limits=LIMITS,
+            deadlines=deadlines,
         )
 
 
@@ -109,14 +114,16 @@ class Nodes:
     def __init__(self, clients: Sequence[NodeClient], clock: IReactorTime) -> None:
         self.cache = HeaderCache(header_rule)
         self.deadlines = Deadlines(clock)
-        self.backends = [_NodeBackend(each, self.cache, self.deadlines) for each in clients]
+        nodes = [_Node(each, self.cache, self.deadlines) for each in clients]
+        self.by_backend: dict[Backend | None, _Node] = {each.backend: each for each in nodes}
+        self.backends: list[Backend] = [each.backend for each in nodes]
         self.choice = NodeChoice()
         self._clients = clients
         self._settings = clients[0].settings
 
     @property
     def urls(self) -> Sequence[str]:
-        return [each.url.text for each in self.backends]
+        return [each.url.text for each in self.by_backend.values()]
 
     @property
     def token(self) -> str:
@@ -202,19 +209,19 @@ class WebForwarder(Gateway):
 
     def reroute(self, exchange: Exchange, failed: Backend, kind: FailureKind) -> Backend | None:
         backends = self.nodes.backends
-        self.nodes.choice.index = (backends.index(cast(_NodeBackend, failed)) + 1) % len(backends)
+        self.nodes.choice.index = (backends.index(failed) + 1) % len(backends)
         return backends[self.nodes.choice.index]
 
     def rewrite_request(self, exchange: Exchange) -> tuple[bytes, list[bytes]]:
-        backend, key, token = cast(_NodeBackend, exchange.backend), exchange.endpoint, self.nodes.token
-        exchange.attempt = backend.rewriter  # A repeated request keeps its Host.
-        lines = uncached_request_lines(exchange.head, backend.rewriter)
+        node, key, token = self.nodes.by_backend[exchange.backend], exchange.endpoint, self.nodes.token
+        exchange.attempt = node.rewriter  # A repeated request keeps its Host.
+        lines = uncached_request_lines(exchange.head, node.rewriter)
         lines += [b"x-pico-endpoint: " + key.endpoint.encode(), FORWARDER_HEADER + b": 1"]
         if key.tenant:
             lines.append(TENANT_HEADERS[0] + b": " + tenant_header_value(key.tenant).encode())
         if token:
             lines.append(TOKEN_HEADERS[0] + b": Bearer " + token.encode())
-        return backend.url.path.encode() + exchange.head.path, lines
+        return node.url.path.encode() + exchange.head.path, lines
 
     def rewrite_response(self, exchange: Exchange, head: ResponseHead) -> list[bytes] | Response:
         lines = uncached_response_lines(head, cast(HostRewriter, exchange.attempt), exchange.head)
@@ -243,7 +250,8 @@ class WebForwarder(Gateway):
     def _describe(self, exchange: Exchange) -> str:
         if exchange.response is not None:
             return "a response was cut; the token may have expired or been revoked, or the agent has disconnected"
-        return cast(_NodeBackend, exchange.backend).node.problem or "the node closed the connection without a response"
+        problem = self.nodes.by_backend[exchange.backend].endpoint.problem
+        return problem or "the node closed the connection without a response"
 
 
 class ForwardedWebPort(WebForwarder):

@@ -79,7 +79,7 @@ class UsageErrorTests(SynchronousTestCase):
                 "pico forward tcp: ADDR: 'x' has no port; write host:port, or :port for all interfaces",
             ),
             ("forward tcp 1", "pico forward tcp: Missing argument 'ENDPOINT'."),
-            ("forward 1 e", "pico forward: No such command '1'. Must be start, tcp or udp."),
+            ("forward 1 e", "pico forward: No such command '1'. Must be gateway, http, start, tcp or udp."),
             (
                 "agent http e 1 --http-client.keep-alive-timeout=30s",
                 "pico agent http: --http-client.keep-alive-timeout: Pico does not probe connections to a service",

@@ -12,6 +12,7 @@ _DEFAULTS: Mapping[str, Sequence[tuple[Sequence[str], str]]] = {
     ),
     "run": ((("connect.url", "server.url", "url"), "http://localhost:8001"),),
     "forward": ((("connect.url", "url"), "http://localhost:8000"),),
+    "forward gateway": ((("connect.url", "url"), "http://localhost:8000"), (("gateway.port",), "7000")),
     "demo": (
         (("proxy-port",), "8000"),
         (("upstream-port",), "8001"),

@@ -29,6 +29,6 @@ class PlacesTests(SynchronousTestCase):
 
     def test_unknown_port_is_an_error(self) -> None:
         self.assertEqual(
-            unknown_ports("localhost:7000 127.0.0.1:7001 :7002 [::1]:7003"), {"7000", "7001", "7002", "7003"}
+            unknown_ports("localhost:7004 127.0.0.1:7001 :7002 [::1]:7003"), {"7004", "7001", "7002", "7003"}
         )
         self.assertEqual(unknown_ports("localhost:8000 127.0.0.1:39084 21:54:57 a:1"), set())

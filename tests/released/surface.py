@@ -117,6 +117,7 @@ def _add_commands(surface: Surface) -> None:
         known: set[str] = set()
         for program in PROGRAMS:
             flags = {leaf.dotted for leaf in keys_of(program.tree).leaves if leaf.setting.kind is not Kind.LISTENERS}
+            flags -= {each for each in flags if each.startswith("gateway.")}  # Only one command has them.
             if flags <= settings.keys():
                 surface.offers.add(f"{name}: all flags of {program.name}")
                 known |= {flag_of(path) for dotted in flags for path in settings[dotted].leaf.paths}

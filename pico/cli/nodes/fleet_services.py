@@ -82,11 +82,12 @@ def as_url(address: str) -> str:
     "--host-header",
     metavar="HOST",
     default="",
-    help="Host that an HTTP service gets: rewrite for its own address, preserve for the client's. [default: the "
-    "client's, unless that only names the node]",
+    help="Host that an HTTP service gets: rewrite for its own address, preserve for the client's. A host that "
+    "only names the node is rewritten without this flag. [default: the client's host]",
 )
 @option(
     "--response-timeout",
+    common=False,
     metavar="DURATION",
     default="0",
     callback=read_duration,
@@ -101,10 +102,17 @@ def as_url(address: str) -> str:
     help="PEM file of the certificates to trust for an HTTPS service, instead of those of the agent's system.",
 )
 @option("--tls.insecure-skip-verify", "insecure", is_flag=True, help="Accept any certificate of an HTTPS service.")
-@option("--tls.legacy", "legacy", is_flag=True, help="Accept the obsolete TLS versions and ciphers of old devices.")
+@option(
+    "--tls.legacy",
+    "legacy",
+    is_flag=True,
+    common=False,
+    help="Accept the obsolete TLS versions and ciphers of old devices.",
+)
 @option(
     "--http-client.max-conns",
     "max_conns",
+    common=False,
     type=click.IntRange(min=0),
     metavar="NUMBER",
     default=0,

@@ -154,7 +154,7 @@ class ClientStream:
     :ivar refusal: why the authorizer has refused the client; ``None`` if it has not, or if the client must not know.
     :ivar leaving: whether the upstream or this node is about to shut down.
     :ivar on_leave: called when ``leaving`` is set.
-    :ivar on_abort: if set, :meth:`abort` leaves it to this function to close an open stream, and gives it the reason.
+    :ivar on_abort: is called with the reason before :meth:`abort` closes an open stream.
     :ivar preamble: the endpoint, protocol and client address with which the stream is opened.
     :ivar splice: for TCP, the splice between the client's connection (left) and the stream (right).
     """
@@ -234,12 +234,12 @@ class ClientStream:
 
     def abort(self, reason: str = "") -> None:
         """Close the stream, or stop opening it: its client is not permitted any more."""
+        if reason and self.on_abort is not None:
+            self.on_abort(reason)
         if self._stage in (_Stage.OPENING, _Stage.PENDING):
             self._give_up()
             is_hidden = self._streams.authorizer.hides(self.attempt, self.endpoint)
             self.fail(FailureKind.NO_BACKEND if is_hidden else FailureKind.REFUSED)
-        elif reason and self.on_abort is not None:
-            self.on_abort(reason)
         elif self.splice is not None:
             self.splice.abort()
         elif self._stream is not None:

@@ -40,9 +40,6 @@ from pico.wire.websocket.handshake import check_request, response_lines
 #: Seconds between pings.
 PING_INTERVAL: Final = 30.0
 
-#: Seconds between the notice that says why a connection is cut and its reset, which discards what has not been sent.
-_CUT_DELAY: Final = 0.1
-
 #: The path prefixes of stream requests. The endpoint's name follows the prefix.
 UDP_PATH: Final = b"/_pico/v1/udp/"
 STREAM_PATHS: Final = (b"/_pico/v1/tcp/", b"/_piko/v1/tcp/", UDP_PATH)
@@ -106,7 +103,6 @@ class WebSocketClient:
         self._server = server
         self._carrier: WebSocketTransport | None = None
         self._failure = ""
-        self._is_cut = False
         self._pings = streams.deadlines.watch(self._keep_alive)
         self._splice = Splice(self._ended, self._broken)
         path = head.path.partition(b"?")[0].decode("latin-1")
@@ -135,13 +131,12 @@ class WebSocketClient:
         carrier = websocket(cast(IProtocol, splice.left), ByteStream(Side.SERVER))
         leftover = server.switch(cast(IProtocol, carrier))
         stream.attach(cast(IProtocol, splice.right))
-        self._carrier = carrier
+        self._carrier, self._stream.on_abort = carrier, self._announce_cut
         self._pings.set(PING_INTERVAL)
         if leftover:
             carrier.dataReceived(leftover)
         if self._stream.preamble.kind is Kind.TCP:
             self._stream.splice = splice
-            self._stream.on_abort = self._cut if self._can_half_close else None
             return
         self._stream.on_leave = lambda: carrier.notify(LEAVING)
         if self._stream.leaving:
@@ -157,26 +152,22 @@ class WebSocketClient:
 
     def _keep_alive(self) -> None:
         """Ping the client from time to time, because HTTP proxies cut connections that are silent."""
-        if self._is_cut:
-            self._splice.abort()
-        elif self._carrier is not None:
+        if self._carrier is not None:
             self._carrier.notify(b"keep-alive")
             self._pings.set(PING_INTERVAL)
 
     def _broken(self, end: SpliceEnd, reason: Failure) -> bool:
         gone = FailureKind.CLIENT_GONE if end is self._splice.left else FailureKind.LOST
         self._failure = self._failure or gone.value
-        if end is self._splice.right and self._stream.on_abort is not None:
-            self._cut("the service has reset the connection, or the agent's tunnel was lost")
-        return end is self._splice.right and self._is_cut
+        if end is self._splice.right:
+            self._announce_cut("the service has reset the connection, or the agent's tunnel was lost")
+        return False
 
-    def _cut(self, reason: str) -> None:
-        """Close the stream to the service, and tell the client why before its connection is reset."""
-        if self._carrier is not None and not self._is_cut:
-            self._is_cut = True
-            self._carrier.notify(CUT + reason.encode())
-            self._pings.set(_CUT_DELAY)
-            self._splice.right.transport.abortConnection()
+    def _announce_cut(self, reason: str) -> None:
+        """Tell Pico's own clients why their connection is about to be reset. One that is not reading misses it."""
+        carrier, self._carrier = self._carrier, None
+        if carrier is not None and self._can_half_close:
+            carrier.notify(CUT + reason.encode())
 
     def _ended(self, received: int, sent: int) -> None:
         self._carrier = None

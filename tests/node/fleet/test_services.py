@@ -70,7 +70,7 @@ class ChangeTests(ServiceTestCase):
         self.expose("web", public=True)
         self.assertEqual([self.status(), self.status("site"), self.status("site", CLIENT)], [200, 502, 200])
 
-    def test_new_service_gets_its_own_name_and_an_earlier_one_stays_as_it_is_when_it_is_exposed_again(self):
+    def test_new_service_gets_its_own_name_and_exposing_a_service_again_changes_nothing(self):
         def host():
             self.fleet.advance(2)
             self.fleet.request(b"GET / HTTP/1.1\r\nHost: a\r\nx-pico-endpoint: web\r\n\r\n", node="b")
@@ -82,7 +82,10 @@ class ChangeTests(ServiceTestCase):
         self.fleet.store.execute("""UPDATE agent_instructions SET data = replace(data, '"own_host":true,', '')""")
         self.expose("web", "http://localhost:4001", public=True)
         self.expose("other")
-        self.assertEqual(host(), b"a")
+        self.assertEqual(host(), b"localhost:4001")  # The agent remembers what a node of 0.3.0 has dropped.
+        self.assertNotIn(
+            "own_host", self.fleet.store.execute("SELECT data FROM agent_instructions")[0][0].split("}")[0]
+        )
 
     def test_closing_ends_connections_and_leaves_other_endpoints_alone(self):
         self.fleet.host("device-hq").listenTCP(4001, slow := Service(b""))

@@ -115,15 +115,14 @@ class NameResolverTests(SynchronousTestCase):
         self.clock.advance(RETRY_INTERVAL)
         self.assertEqual(len(self.resolver.waiting), 1)
 
-    def test_lookup_times_out(self) -> None:
+    def test_attempt_after_a_timeout_shares_the_lookup_that_is_still_in_progress(self) -> None:
         self.watch(("name", 2))
         self.clock.advance(LOOKUP_TIMEOUT)
         self.clock.advance(RETRY_INTERVAL)
-        self.assertEqual(len(self.resolver.waiting), 2)
-        self.resolver.answer("10.0.0.2")
+        self.assertEqual(len(self.resolver.waiting), 1)
         self.assertIsNone(self.seeds.resolve("name"))
-        self.resolver.answer("10.0.0.3")
-        self.assertEqual(self.seeds.resolve("name"), "10.0.0.3")
+        self.resolver.answer("10.0.0.2")
+        self.assertEqual(self.seeds.resolve("name"), "10.0.0.2")
 
     def test_names_of_members_are_resolved_on_demand(self) -> None:
         self.assertIsNone(self.seeds.resolve("member"))

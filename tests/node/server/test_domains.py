@@ -126,8 +126,9 @@ class HostTests(DomainsTestCase):
         self.serve("app", "umbrella")
         for lines, answer in [
             (["x-pico-endpoint: other"], "acme/other"),
-            (["x-pico-tenant-id: umbrella"], "acme/app"),
-            (["x-piko-tenant-id: umbrella", "x-pico-endpoint: other"], "acme/other"),
+            (["x-pico-tenant-id: acme"], "acme/app"),
+            (["x-pico-tenant-id: umbrella"], "502 no available upstreams"),
+            (["x-piko-tenant-id: umbrella", "x-pico-endpoint: other"], "502 no available upstreams"),
         ]:
             self.assertEqual(self.answer("app.acme.example", *lines), answer)
         # Without a host of the tenant, the header is worth nothing.
