@@ -127,6 +127,8 @@ class AddressBook:
             raise RemoteProtocolError(409, "too many addresses", detail)
         detail = ""
         for address in derive_addresses(self._nodes.urls, key):
+            if self._keys.get(address) == key:  # Its port is still bound, so the next candidate would be chosen.
+                raise RemoteProtocolError(503, "address is closing", "another request has just closed it; ask again")
             if address in self._keys:
                 detail = f"its address belongs to {self._keys[address].name}; use pico forward tcp for one of them"
                 raise RemoteProtocolError(409, "address collision", detail)
@@ -143,12 +145,11 @@ class AddressBook:
                 return
         raise RemoteProtocolError(503, "cannot listen", detail)
 
-    def _close(self, key: EndpointKey) -> Deferred[None]:
+    def _close(self, key: EndpointKey) -> Deferred[EndpointKey]:
         port, listening = self._ports.pop(key)
-        del self._keys[port.address]
         closing = listening.stopListening() or succeed(None)
         port.close()
-        return closing
+        return closing.addCallback(lambda _: self._keys.pop(port.address))
 
     def _changed(self, key: EndpointKey) -> None:
         self._unopened.discard(key.name)

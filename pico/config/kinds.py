@@ -101,7 +101,7 @@ def parse_full_name(name: str) -> str:
 
     :raises ValueError: the name is not valid.
     """
-    tenant, slash, endpoint = name.strip().partition("/")
+    tenant, slash, endpoint = name.partition("/")  # Not stripped, because " acme" is another tenant than "acme".
     if slash and not (tenant and is_tenant(tenant)):
         raise ValueError(f"{quoted(name)} is not TENANT/ENDPOINT, such as acme/db; a tenant is {TENANT_RULE}")
     return f"{tenant}/{parse_endpoint(endpoint)}" if slash else parse_endpoint(name)
