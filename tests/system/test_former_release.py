@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 
 from tests.node.fleet.support import Device
 from tests.node.server.test_udp import UPGRADE
@@ -11,20 +12,26 @@ from tests.node.tokens.support import SECRET
 from tests.system.balancers import HAProxy
 from tests.system.case import Node, SystemTestCase, pico, run
 from tests.system.crowd import Crowd
+from tests.system.customers import CUSTOMERS, Company, token
 from tests.system.fleets import FleetTestCase, ask
-from tests.system.http_client import fetch
+from tests.system.http_client import Response, fetch
 from tests.system.installation import CURRENT, RELEASED, Installation
 from tests.system.load import RATE, REQUESTS
 from tests.system.postgres import PostgreSQL
-from tests.system.processes import eventually, free_port
+from tests.system.processes import DEADLINE, eventually, free_port
 from tests.system.receiver import JOINED, REMOVED
 from tests.system.rolling import KEY, STEP, RollingTestCase, RoutingMonitor
 from tests.system.services import HTTPService, WebSocketEcho
 from tests.system.ssh_clients import SSHFiles
+from tests.system.test_forward import exchange
 from tests.system.test_revocation import RevocationCase
+from tests.system.test_ssh_connect import ALL_CUSTOMERS, NamedEcho, ssh, through_ssh
 
 #: The commit of version 0.2.0.
 FIRST_WITH_FLEET = "97a6913c"
+
+#: The commit of version 0.3.0, whose tokens have at most one tenant.
+LAST_WITH_ONE_TENANT = "ebf4ce0d"
 
 
 def fixed_ports() -> dict[str, object]:
@@ -303,3 +310,69 @@ class RevokeCommandTests(RevocationCase):
         listed = self.command(a, "list")
         self.assertIn("ada", listed.stdout)
         self.assertIn("the tokens of node b are missing", listed.stderr)
+
+
+class SeveralTenantsTests(SystemTestCase):
+    """The agents of both customers are connected to a node of 0.3.0."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.files = SSHFiles(self.testbed.directory / "ssh")
+        self.company = Company(self.testbed, f"{ALL_CUSTOMERS} {self.files.public}\n")
+        self.new = self.company.node
+        self.old = self.company.add_node(Installation(self.testbed.directory / "venv", LAST_WITH_ONE_TENANT).pico)
+        self.pages = {customer: self.testbed.run(HTTPService(customer)) for customer in CUSTOMERS}
+        self.echoes = {customer: self.testbed.run(NamedEcho(customer)) for customer in CUSTOMERS}
+        for customer in CUSTOMERS:
+            self.company.serve(f"{customer}/echo", "tcp", self.echoes[customer].port, self.old)
+            self.company.serve(f"{customer}/admin", "http", self.pages[customer].port, self.old)
+        self.tokens = (token(), token(list(CUSTOMERS)))
+
+    def get(self, node: Node, tenant: str, credential: str, header: str = "x-pico-authorization") -> Response:
+        named = [("x-pico-tenant-id", tenant)] if tenant else []
+        return node.fetch("/describe", endpoint="admin", headers=[(header, f"Bearer {credential}"), *named])
+
+    def test_new_node_leads_to_the_agents_of_the_old_node(self) -> None:
+        eventually(lambda: self.get(self.new, CUSTOMERS[-1], token()).status == 200, "the last agent to be known")
+        gateway = self.company.gateway()
+        for customer in CUSTOMERS:
+            for response in (
+                *(self.get(self.new, customer, each) for each in self.tokens),
+                gateway.get(f"admin.{customer}", "/describe"),
+            ):
+                self.assertEqual(response.header("x-service"), customer)
+                self.assertNotIn(b"Bearer", response.body)
+            ports = [self.company.forward("tcp", f"{customer}/echo")[1]]
+            for password in (token(), ""):
+                ports.append(free_port())
+                command = ssh(self.files, self.new.proxy, "-N", f"-L{ports[-1]}:echo.{customer}:1", password=password)
+                self.testbed.start("ssh", command.words, environment=command.environment)
+            for port in ports:
+                echo = eventually(lambda port=port: exchange(port, b"hello"), "the port to be open")
+                self.assertEqual(echo, f"{customer}\nhello".encode())
+            with socket.create_connection(gateway.address(f"{customer}/echo"), DEADLINE) as connection:
+                self.assertEqual(connection.recv(100), f"{customer}\n".encode())
+
+    def test_new_tokens_and_keys_open_nothing_at_the_old_node(self) -> None:
+        for credential in self.tokens:
+            for tenant in ("acme", ""):
+                for header in ("x-pico-authorization", "Authorization"):
+                    self.assertIn(self.get(self.old, tenant, credential, header).status, (401, 502))
+        gateway = self.company.gateway({"connect.url": f"http://127.0.0.1:{self.old.proxy}"})
+        self.assertIn(gateway.get("admin.acme").status, (401, 502))
+        with socket.create_connection(gateway.address("acme/echo"), DEADLINE) as connection:
+            self.assertRaises(ConnectionResetError, connection.recv, 100)
+        for password in (*self.tokens, ""):
+            for forwarding in (("-W", "echo.acme:1"), ("-N", f"-Radmin:80:127.0.0.1:{self.pages['acme'].port}")):
+                command = ssh(self.files, self.old.proxy, "-oNumberOfPasswordPrompts=1", *forwarding, password=password)
+                done = through_ssh(command)
+                self.assertEqual(done.returncode, 255)
+                self.assertIn(b"Permission denied", done.stderr)
+        self.assertEqual([each.counts for each in self.pages.values()], [{}, {}])
+        self.assertEqual([each.accepted for each in self.echoes.values()], [0, 0])
+        self.assertEqual(self.get(self.old, "acme", token("acme")).header("x-service"), "acme")
+        # The old node ignores the tenant if a public endpoint has the name, but that service gets no token.
+        self.company.serve("admin", "http", self.testbed.run(HTTPService("public")).port, self.old)
+        response = gateway.get("admin.acme", "/describe")
+        self.assertEqual(response.header("x-service"), "public")
+        self.assertNotIn(b"Bearer", response.body)

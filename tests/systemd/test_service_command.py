@@ -103,6 +103,22 @@ class ServiceCommandTests(MachineCase):
         self.as_ada("pico service uninstall agent; test -e .local/state/pico/access/key")
         self.wait_for(502, url=url)
 
+    def test_gateway_starts_at_boot_and_opens_its_addresses_again(self):
+        self.by_sudo("service install server")
+        self.by_sudo("service install agent http shop 4000")
+        self.by_sudo("service install forward gateway")
+        self.wait_for(200, url="http://shop.localhost:7000/hello.txt")
+        address = json.loads(self.machine.run("curl -fsS -X PUT localhost:7000/addresses/shop"))
+        url = "http://{host}:{port}/hello.txt".format(**address)
+        self.wait_for(200, url=url)
+        saved = "grep -rqs --include='gateway-*.json' shop /home/ada/.local/state /var/lib"
+        eventually(lambda: self.machine.try_run(saved).returncode == 0, "the address to be saved")
+
+        self.machine.__exit__()
+        self.machine.__enter__()
+        self.machine.run("systemd-run --quiet python3 -m http.server 4000 --directory /root/pages")
+        self.wait_for(200, url=url)
+
     def test_failed_installation_restores_the_service_and_root_runs_no_user_files(self):
         self.by_sudo("service install server")
         failed = self.machine.try_run(f"cd /; SUDO_UID=1000 {_PICO} service install server --log.level=loud")

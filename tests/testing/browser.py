@@ -18,7 +18,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.executables import tool
 
-_ARGUMENTS = ["--disable-quic", "--host-resolver-rules=MAP * 127.0.0.1"]
+_ARGUMENTS = ["--disable-quic", "--host-resolver-rules=MAP * 127.0.0.1, EXCLUDE 127.*.*.*"]
 
 
 class Visitor:

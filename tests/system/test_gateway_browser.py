@@ -1,0 +1,186 @@
+"""The web pages of customers' devices in Chromium, through the gateway and through ``pico forward http``."""
+
+from __future__ import annotations
+
+import socket
+from base64 import b64encode
+from hashlib import sha256
+
+from aiohttp import web
+from playwright.sync_api import Page
+
+from tests.system.case import SharedTestbedTestCase, Testbed
+from tests.system.customers import Company, Gateway, token
+from tests.system.services import LoopThread
+from tests.testing.browser import Visitor
+
+_PAGE = """<!doctype html><title>Device</title><h1>{name}</h1>
+<form method="post" action="/upload" enctype="multipart/form-data"><input type="file" name="file"><button>Send</button>
+</form>"""
+
+#: Ways for a page to send a request to ``url``. Each script ends when the browser has the response.
+REQUESTS = {
+    "image": "const image = new Image(); image.onload = image.onerror = done; image.src = url",
+    "script": "add('script', {src: url, onload: done, onerror: done})",
+    "frame": "add('iframe', {src: url, onload: done})",
+    "fetch": "fetch(url).then(done, done)",
+    "opaque-fetch": "fetch(url, {method: 'POST', mode: 'no-cors', referrerPolicy: 'no-referrer'}).then(done, done)",
+    "websocket": "const socket = new WebSocket(url.replace('http', 'ws')); socket.onopen = socket.onerror = done",
+    "sandbox": "add('iframe', {sandbox: '', srcdoc: `<img src='${url}'>`, onload: done})",
+    "redirected-image": "add('img', {src: `/redirect?to=${url}`, onload: done, onerror: done})",
+}
+
+#: Ways for a page to send the browser to ``url``.
+NAVIGATIONS = {
+    "link": "add('a', {href: url}).click()",
+    "link-without-referrer": "add('a', {href: url, rel: 'noreferrer'}).click()",
+    "form": "add('form', {action: url, method: 'post'}).submit()",
+    "redirect": "location = `/redirect?to=${url}`",
+}
+
+_ADD = (
+    "const add = (tag, properties) => document.body.appendChild(Object.assign(document.createElement(tag), properties))"
+)
+
+
+class Device(LoopThread):
+    """A device's web server, which uses its ``Host`` in redirects and cookies.
+
+    :ivar requests: the path and the headers of each request.
+    """
+
+    def __init__(self, name: str) -> None:
+        super().__init__()
+        self.name = name
+        self.requests: list[tuple[str, str]] = []
+
+    def attempts(self) -> set[str]:
+        """Return the names of the attempts that have arrived."""
+        return {path.removeprefix("/attempt/") for path, _ in self.requests if path.startswith("/attempt/")}
+
+    async def listen(self, sock: socket.socket) -> None:
+        runner = web.ServerRunner(web.Server(self._respond))
+        await runner.setup()
+        await web.SockSite(runner, sock).start()
+
+    async def _respond(self, request: web.BaseRequest) -> web.StreamResponse:
+        self.requests.append((request.path, repr(request.raw_headers)))
+        if "Upgrade" in request.headers:
+            return await self._echo(request)
+        if request.path == "/redirect":
+            return web.Response(status=302, headers={"Location": request.query["to"]})
+        if request.path == "/login":
+            if request.headers.get("Authorization") != "Basic " + b64encode(b"ada:otter").decode():
+                return web.Response(status=401, headers={"WWW-Authenticate": 'Basic realm="device"'})
+            cookie = f"session={self.name}; Domain={request.url.host}; HttpOnly; SameSite=Strict"
+            return web.Response(status=302, headers={"Location": f"http://{request.host}/home", "Set-Cookie": cookie})
+        if request.path == "/home":
+            return web.Response(text=f"session: {request.cookies.get('session')}")
+        if request.path == "/upload":
+            if request.headers["Origin"] != f"http://{request.host}":
+                return web.Response(status=403, text="wrong origin")
+            part = await (await request.multipart()).next()
+            return web.Response(text=sha256(await part.read()).hexdigest())
+        return web.Response(text=_PAGE.format(name=self.name), content_type="text/html")
+
+    async def _echo(self, request: web.BaseRequest) -> web.StreamResponse:
+        websocket = web.WebSocketResponse()
+        await websocket.prepare(request)
+        async for message in websocket:
+            await websocket.send_str(f"{self.name}: {message.data}")
+        return websocket
+
+
+class BrowserTests(SharedTestbedTestCase):
+    acme: Device
+    globex: Device
+    gateway: Gateway
+    forwarded: str
+
+    @classmethod
+    def set_scene(cls, testbed: Testbed) -> None:
+        company = Company(testbed)
+        cls.acme, cls.globex = testbed.run(Device("acme")), testbed.run(Device("globex"))
+        for device in (cls.acme, cls.globex):
+            company.serve(f"{device.name}/admin", "http", device.port)
+        company.serve("acme/router", "http", cls.acme.port, more=["--rewrite-host"])
+        cls.gateway = company.gateway()
+        cls.forwarded = f"http://localhost:{company.forward('http', 'acme/admin')[1]}"
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.acme.requests.clear()
+        self.own, self.foreign = self.gateway.url("admin.acme"), self.gateway.url("admin.globex")
+        # Refused requests are errors in the console, so the visitor's problems are not checked.
+        visitor = Visitor([], size=(1000, 700), dark=False, scripts=True)
+        self.addCleanup(visitor.context.close)
+        self.page: Page = visitor.page
+
+    def attempt_all(self, source: str, target: str) -> set[str]:
+        """Let a page try each way to send a request to acme's device, and return the ways that have arrived."""
+        self.acme.requests.clear()
+        self.assertEqual(self.page.goto(source).status, 200)
+        for name, script in REQUESTS.items():
+            function = f"url => new Promise(end => {{ const done = () => end(); {_ADD}; {script} }})"
+            self.page.evaluate(function, f"{target}/attempt/{name}")
+        for name, script in NAVIGATIONS.items():
+            self.page.goto(source)
+            with self.page.expect_navigation(url=f"{target}/attempt/{name}"):
+                self.page.evaluate(f"url => {{ {_ADD}; {script} }}", f"{target}/attempt/{name}")
+        return self.acme.attempts()
+
+    def test_only_the_own_page_of_a_customer_reaches_it(self) -> None:
+        # A sandboxed frame has no origin, so it is foreign even in the customer's own page.
+        expected = {*REQUESTS, *NAVIGATIONS} - {"sandbox"}
+        address = "http://{}:{}".format(*self.gateway.address("acme/admin"))
+        for target in (self.own, self.forwarded, address):
+            self.assertEqual(self.attempt_all(self.foreign, target), set(), target)
+            self.assertEqual(self.attempt_all(target, target), expected, target)
+
+    def test_page_cannot_open_an_address(self) -> None:
+        self.page.goto(f"http://localhost:{self.gateway.port}")
+        self.assertEqual(self.page.inner_text("h1"), "Gateway")
+        response = self.page.goto(f"http://localhost:{self.gateway.port}/addresses")
+        self.assertEqual(response.status, 403)
+        self.assertEqual(self.page.evaluate("fetch('/addresses/acme/db', {method: 'PUT'}).then(r => r.status)"), 403)
+
+    def test_link_of_another_customer_is_followed_after_a_click(self) -> None:
+        self.page.goto(self.foreign)
+        with self.page.expect_navigation():
+            self.page.evaluate("url => { location = url }", f"{self.own}/attempt/link")
+        self.assertEqual((self.page.inner_text("h1"), self.acme.attempts()), ("Open this page?", set()))
+        with self.page.expect_navigation():
+            self.page.click("text=Continue >> nth=-1")
+        self.assertEqual((self.page.inner_text("h1"), self.acme.attempts()), ("acme", {"link"}))
+
+    def test_typed_address_does_not_vouch_for_a_redirect_to_another_customer(self) -> None:
+        for target in (self.own, self.forwarded):
+            self.page.goto(f"{self.foreign}/redirect?to={target}/attempt/redirect")
+            self.assertEqual((self.page.inner_text("h1"), self.acme.attempts()), ("Leave this site?", set()))
+            with self.page.expect_navigation():
+                self.page.click("a")
+            self.assertEqual((self.page.inner_text("h1"), self.acme.attempts()), ("Open this page?", set()))
+
+    def test_login_redirect_cookie_upload_and_websocket_work_and_the_token_stays_secret(self) -> None:
+        firmware = bytes(range(256)) * 2000
+        echo = """new Promise((done, fail) => {
+            const socket = new WebSocket(`ws://${location.host}/`)
+            Object.assign(socket, {onopen: () => socket.send('hello'), onmessage: m => done(m.data), onerror: fail})
+        })"""
+        for url in (self.own, self.gateway.url("router.acme"), self.forwarded):
+            self.page.goto(url.replace("//", "//ada:otter@") + "/login")
+            self.assertEqual(self.page.evaluate("location.origin + location.pathname"), f"{url}/home")
+            self.assertEqual(self.page.inner_text("body"), "session: acme")
+            self.page.goto(url)
+            self.assertEqual(self.page.evaluate(echo), "acme: hello")
+            self.page.set_input_files("input", {"name": "firmware", "mimeType": "text/plain", "buffer": firmware})
+            with self.page.expect_navigation():
+                self.page.click("button")
+            self.assertEqual(self.page.inner_text("body"), sha256(firmware).hexdigest())
+        self.page.goto(f"{self.foreign}/home")
+        self.assertEqual(self.page.inner_text("body"), "session: None")
+        self.assertEqual([each for each in self.acme.requests if token().rpartition(".")[2] in each[1]], [])
+
+    def test_offline_customer_gets_a_page_that_says_so(self) -> None:
+        self.assertEqual(self.page.goto(self.gateway.url("admin.initech")).status, 502)
+        self.assertIn("offline", self.page.inner_text("body"))
