@@ -56,10 +56,10 @@ class Clients:
         cert, key = authority.write_files(folder, "localhost")
         (folder / "ca.pem").write_bytes(authority.certificate)
         (folder / "keys").write_text('connect="acme/db" ' + (testbed.directory / "ssh/user.pub").read_text())
-        run = partial(subprocess.check_output, cwd=folder)
+        run = partial(subprocess.check_output, cwd=folder, text=True)
         run([program, "token", "keys"])
         for holder, tenants in (("agent", "--tenant=acme"), ("gateway", "--all-tenants")):
-            (folder / holder).write_bytes(run([program, "token", "issue", "--endpoint=db", tenants]))
+            (folder / holder).write_text(run([program, "token", "issue", "--endpoint=db", tenants]))
         node = start_node(
             self._bench,
             [program],

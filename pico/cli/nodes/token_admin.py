@@ -118,7 +118,7 @@ def list_tokens(url: AdminURL, output: str) -> None:
     "--tenant",
     metavar="NAME",
     default="",
-    help="Tenant of the tokens. [default: tokens without a tenant, and those for several tenants]",
+    help="Tenant of the tokens. A token for several tenants has none. [default: tokens without a tenant]",
 )
 @output_flag(["text", "json"], "Output format.")
 def revoke(subject: str, tenant: str, url: AdminURL, output: str) -> None:
