@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import socket
+from urllib.parse import quote
 
-from tests.system.case import SystemTestCase
-from tests.system.customers import Company, token
+from tests.system.case import SystemTestCase, pico
+from tests.system.customers import Company, Gateway, token
+from tests.system.fleets import FleetTestCase
 from tests.system.http_client import Client, fetch, request_bytes
-from tests.system.processes import DEADLINE, eventually
+from tests.system.processes import DEADLINE, PICO, eventually
 from tests.system.services import HTTPService
 from tests.system.test_ssh_connect import NamedEcho
 
@@ -105,3 +107,19 @@ class GatewayTests(SystemTestCase):
         forward.wait_for_log("acme/echo: a connection was cut: .* the agent's tunnel was lost")
         self.assertRaises(ConnectionResetError, self.connect, ("127.0.0.1", port))
         forward.wait_for_log("acme/echo: 502: .*no agent serves this endpoint now")
+
+
+class FleetTests(FleetTestCase):
+    def test_service_that_the_fleet_has_exposed_gets_its_own_name(self) -> None:
+        (node,) = self.start_nodes(f"sqlite://{self.testbed.directory}/fleet.db", 1)
+        identity = f"--connect.identity={self.testbed.directory}/identity.json"
+        self.assertEqual(pico("join", self.invite("acme/hq"), identity).returncode, 0)
+        self.testbed.start("agent", [*PICO, "agent", "managed", "--target=127.0.0.1", identity])
+        eventually(lambda: "127.0.0.1" in self.output("fleet", "show", "acme/hq").partition("targets")[2], "the report")
+        own = f"127.0.0.1:{self.testbed.run(HTTPService()).port}"
+        self.output("fleet", "expose", "acme/hq", "admin", f"http://{own}")
+        gateway = Gateway(self.testbed, {"connect.url": f"http://127.0.0.1:{node.proxy}", "connect.token": token()})
+        self.assertEqual(dict(gateway.get("admin.acme", "/describe").json()["headers"])["host"], own)
+        redirect = f"HTTP/1.1 302 Found\r\nLocation: http://{own}/home\r\nContent-Length: 0\r\n\r\n"
+        response = gateway.get("admin.acme", f"/raw?bytes={quote(redirect)}")
+        self.assertEqual(response.header("location"), f"{gateway.url('admin.acme')}/home")
