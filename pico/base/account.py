@@ -16,11 +16,12 @@ def account_name() -> str:
     Any account can set their variables, so the name also has the account that the process runs as, unless that is root.
     """
     if sys.platform == "win32":
-        return os.environ.get("USERNAME", "")
-    uid = os.geteuid()
-    name = f"uid {uid}"
-    with suppress(KeyError):
-        name = pwd.getpwuid(uid).pw_name
+        uid, name = -1, os.environ.get("USERNAME", "")
+    else:
+        uid = os.geteuid()
+        name = f"uid {uid}"
+        with suppress(KeyError):
+            name = pwd.getpwuid(uid).pw_name
     caller = os.environ.get("SUDO_USER") or os.environ.get("DOAS_USER") or name
     found = caller if uid == 0 or caller == name else f"{name} for {caller}"
     return found.encode("utf-8", "replace").decode()
