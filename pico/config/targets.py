@@ -84,6 +84,7 @@ def parse_target(text: str) -> Target:
     """
     found = _WITH_PORTS.fullmatch(text)
     host, ports = (found[1], [_parse_ports(each, text) for each in found[2].split(",")]) if found else (text, [])
+    ports.sort(key=lambda each: (each.start, each.stop))
     if len(text) > 255:
         raise ValueError(f"{quoted(text)} is longer than 255 characters; split it into several targets")
     if _SEVERAL.fullmatch(host):
@@ -97,7 +98,9 @@ def parse_target(text: str) -> Target:
         network = ip_network(re.sub(r"^\[(.*:.*)\]", r"\1", host))
     except ValueError as error:
         if "host bits" in str(error):
-            raise ValueError(f"{quoted(text)} is not the start of a network; write that, or only an address") from None
+            start = ip_network(host.replace("[", "").replace("]", ""), strict=False)
+            problem = f"{quoted(text)} is not the start of a network; write {start}, or only an address"
+            raise ValueError(problem) from None
         raise ValueError(
             f"{quoted(text)} is not a host, an address or a network with optional ports, such as localhost, "
             "db:5432 or 10.0.5.0/24:80,443"

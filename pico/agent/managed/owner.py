@@ -221,8 +221,10 @@ class OwnerLink:
             timed_targets=timed,
             services=self._services.add_to(Report()).services,
         )
-        if self._status_file.save(lambda _: status, "pico service status shows less") and is_due:
-            with suppress(OSError):
+        with suppress(OSError):
+            if not self._status_file.save(lambda _: status, "pico service status shows less"):
+                self._status_file.path.unlink()  # No status is better than an outdated one.
+            elif is_due:
                 os.utime(self._status_file.path)
 
 

@@ -52,7 +52,7 @@ def choose(words: str) -> FleetInstallation | None:
     if found and own_installation() is None and _has_other_agent():
         choices.append("for the service pico-agent, see 'pico service --help'; its commands take the argument agent")
     if len(choices) > 1:
-        raise click.UsageError("this machine has several agents; run the command of one:\n  " + "\n  ".join(choices))
+        raise click.UsageError("this machine has several agents; run the command of one: " + "; or ".join(choices))
     for each in found:
         each.require_rights(f"service {words}")
     return next(iter(found), None)
@@ -107,7 +107,7 @@ def _confirm(installation: FleetInstallation, text: str, is_applied: Callable[[O
         )
     click.echo(text)
     if status is None:
-        warn(["the agent does not report its status, so it may not be running; the change is saved"])
+        warn(["the change is saved, but the agent reports no status; it is not running, or its disk is full"])
 
 
 def _allowed(status: OwnerStatus) -> list[str]:
@@ -191,7 +191,7 @@ def prepare(replace: bool, **values: object) -> None:
 @argument("folder", explanation="What pico service prepare has printed.")
 def activate(folder: str) -> None:
     """Start the service of an installation, and say whether it connects."""
-    from pico.agent.managed.owner import read_settings
+    from pico.agent.managed.owner import read_approvals, read_settings
     from pico.tools.service import setup
     from pico.tools.service.fleets import find_installations, status_lines
     from pico.tools.service.install import InvokingUser, start_at_boot
@@ -205,7 +205,8 @@ def activate(folder: str) -> None:
     account = f"the account {installation.service}" if installation.is_system else "you, without root's rights"
     click.echo(f"installed in {folder}; the agent runs as {account}")
     updates = "it installs the fleet's signed updates" if config.update_key else "it never updates itself"
-    click.echo(f"it may reach {', '.join(config.targets) or 'nothing'}, and {updates}")
+    timed = [f"{each.target} for a time" for each in read_approvals(installation.folder) if each.end > time.time()]
+    click.echo(f"it may reach {', '.join([*config.targets, *timed]) or 'nothing'}, and {updates}")
     click.echo(f"to see and change that, begin with: {command} service status")
     if sys.platform != "win32" and not has_systemd():
         click.echo(f"not started, because this machine has no systemd; let a supervisor run: {command} service run")

@@ -18,7 +18,7 @@ from pico.tools.service.units import UNIT_NAMES, InstalledService
 #: What the beginning of a line of the status means.
 _ADVICE: Final = {
     "problem": (Level.FAIL, "correct the file; until then it allows nothing"),
-    "waiting for you": (Level.WARN, "if you agree, use: pico service allow"),
+    "waiting for you": (Level.WARN, "if you agree, run: {command} service allow ADDRESS"),
     "not open": (Level.WARN, "tell the fleet's operator"),
 }
 
@@ -40,7 +40,7 @@ def check_installation(installation: FleetInstallation, unit: Mapping[str, objec
         yield ok(subject, connection) if status.connected else fail(subject, connection, f"see: {command} service logs")
         for line in others:
             level, advice = _ADVICE.get(line.partition(":")[0], (Level.OK, ""))
-            yield Finding(level, subject, line, advice)
+            yield Finding(level, subject, line, advice.format(command=command))
     # On Windows, an administrator cannot start a process as a virtual account.
     if sys.platform != "win32":
         options = installation.as_account(installation.record().environment)

@@ -58,7 +58,7 @@ if sys.platform == "win32":
 #: The variable that the command on the PATH sets, because it stands for no particular installation.
 ANY_FLEET: Final = "_PICO_ANY_FLEET"
 
-#: The file that makes a folder an installation.
+#: The file that says to which fleet an installation belongs.
 FLEET_FILE: Final = "fleet.json"
 
 _MAX_STATUS_BYTES: Final = 256 * 1024
@@ -196,8 +196,9 @@ class FleetInstallation:
             finally:
                 os.close(lock)
         except OSError as error:
-            advice = "; run this command as an administrator" * isinstance(error, PermissionError)
-            raise PicoError(f"cannot change {error.filename or self.folder}: {error.strerror}{advice}") from None
+            advice = f"the limits stay as they are, so to end all access now, stop the service {self.service}"
+            advice = "run this command as an administrator" if isinstance(error, PermissionError) else advice
+            raise PicoError(f"cannot change {error.filename or self.folder}: {error.strerror}; {advice}") from None
 
     def status(self) -> OwnerStatus | None:
         """Return the agent's own status, which is untrusted text; ``None`` if it has given no sign of life."""
@@ -240,18 +241,29 @@ class FleetInstallation:
         :raises PicoError: nothing was changed.
         """
         with self.changing():
-            (text, config), former = read_settings(self.folder), read_approvals(self.folder)
-            targets = [each for each in config.targets if not _is_same(each, target)]
+            # A damaged file allows nothing, and must not keep a target in the other file open.
+            text, written, former, damage = "", list[str](), list[Approval](), ""
+            try:
+                former += read_approvals(self.folder)
+            except PicoError as error:
+                damage = str(error)
+            try:
+                text, config = read_settings(self.folder)
+                written += config.targets
+            except PicoError as error:
+                damage = str(error)
+            targets = [each for each in written if not _is_same(each, target)]
             timed = [each for each in former if not _is_same(each.target, target)]
             remaining = [*targets, *(each.target for each in timed if each.end > time.time())]
-            if (len(targets), len(timed)) == (len(config.targets), len(former)):
+            if (len(targets), len(timed)) == (len(written), len(former)):
                 raise PicoError(
-                    f"{target} is not one of the targets, so nothing was changed; name one of them as a whole: "
+                    damage
+                    or f"{target} is not one of the targets, so nothing was changed; name one of them as a whole: "
                     f"{', '.join(remaining) or 'there are none'}"
                 )
             if len(timed) < len(former):
                 self.write(APPROVALS_FILE, msgspec.json.encode(timed))
-            if len(targets) < len(config.targets):
+            if len(targets) < len(written):
                 self._write_targets(text, targets)
         return remaining
 
@@ -268,9 +280,22 @@ def with_targets(text: str, targets: Sequence[str]) -> str:
     root, line = yaml.compose(text, yaml.BaseLoader), f"targets: {json.dumps(targets)}"
     for key, value in root.value if isinstance(root, yaml.MappingNode) else ():
         if key.value == "targets":
-            last = value.value[-1] if isinstance(value, yaml.SequenceNode) and not value.flow_style else value
+            is_block = isinstance(value, yaml.SequenceNode) and not value.flow_style
+            if is_block and targets:
+                return _with_items(text, value.value, targets)
+            last = value.value[-1] if is_block else value
             return text[: key.start_mark.index] + line + text[last.end_mark.index :]
     return f"{text.rstrip()}\n{line}\n"
+
+
+def _with_items(text: str, items: Sequence[yaml.Node], targets: Sequence[str]) -> str:
+    """Change a list that has one line for each target, so that each comment stays with its target."""
+    lines, known = [f"{each}\n" for each in text.removesuffix("\n").split("\n")], [each.value for each in items]
+    last = items[-1].start_mark
+    dash = lines[last.line][: last.column]
+    lines.insert(last.line + 1, "".join(f"{dash}{json.dumps(each)}\n" for each in targets if each not in known))
+    removed = {each.start_mark.line for each in items if each.value not in targets}
+    return "".join(line for number, line in enumerate(lines) if number not in removed)
 
 
 def _is_same(one: str, other: str) -> bool:
@@ -278,11 +303,12 @@ def _is_same(one: str, other: str) -> bool:
 
 
 def find_installations() -> list[FleetInstallation]:
-    """Return the system's installations, and those of this user."""
+    """Return the system's installations and those of this user, including those that have lost a file."""
     return [
-        FleetInstallation(path.parent.name, is_system)
+        FleetInstallation(path.name, is_system)
         for is_system in ((True,) if sys.platform == "win32" or is_root() else (True, False))
-        for path in sorted(parent_folder(is_system=is_system).glob(f"*/{FLEET_FILE}"))
+        for path in sorted(parent_folder(is_system=is_system).glob("*"))
+        if any(os.path.lexists(path / name) for name in (FLEET_FILE, AGENT_FILE))
     ]
 
 

@@ -13,7 +13,7 @@ import shutil
 import stat
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
@@ -25,7 +25,7 @@ import yaml
 from pico.agent.connect.identity import read_identity
 from pico.agent.connect.settings import identity_path
 from pico.agent.managed.limits import make_targets
-from pico.agent.managed.owner import APPROVALS_FILE, parse_settings, read_settings
+from pico.agent.managed.owner import APPROVALS_FILE, parse_settings, read_approvals, read_settings
 from pico.config.addresses import parse_node_url
 from pico.config.agent import AgentConfig
 from pico.config.directories import AGENT_FILE
@@ -63,7 +63,9 @@ _DRAFT: Final = "joining.yaml"
 _SHARED_COMMAND: Final = """\
 #!/bin/sh
 # Written by the line that installs Pico's agent. The program of any installation can manage all of them.
-for pico in {parent}/*/pico; do {variable}=1 exec "$pico" "$@"; done
+for pico in {parent}/*/pico; do [ -x "${{pico%/*}}/python" ] && {variable}=1 exec "$pico" "$@"; done
+echo "pico: the program is damaged; to repair it, paste the line again" >&2
+exit 1
 """
 
 #: A user's PATH often lacks the folders of the programs that manage accounts.
@@ -111,8 +113,12 @@ def prepare(invitation: Invitation, config: AgentConfig, flags: Mapping[str, str
             finally:
                 (folder / _DRAFT).unlink()
             installation.write(AGENT_FILE, settings)
-            approvals = folder / APPROVALS_FILE
-            installation.write(APPROVALS_FILE, approvals.read_bytes() if approvals.exists() else b"[]")
+            approvals: Sequence[object] = ()
+            try:
+                approvals = read_approvals(folder)
+            except ConfigError:
+                warn(f"{folder / APPROVALS_FILE} was damaged, so all timed targets have ended")
+            installation.write(APPROVALS_FILE, msgspec.json.encode(approvals))
             installation.write(FLEET_FILE, msgspec.json.encode(FleetRecord(invitation.database, network)))
     except PicoError as error:
         # If a node's response was lost, only the stored key can repeat the join.
@@ -272,13 +278,15 @@ def _shared_command(is_system: bool) -> tuple[Path, str]:
 
 def remove(installation: FleetInstallation, warn: Warn) -> None:
     """End all access, and delete the installation with its identity and its account."""
-    with installation.changing():
-        status = installation.status()
-        # Without these files, the agent closes all connections, with or without a service manager.
-        for name in (AGENT_FILE, APPROVALS_FILE):
-            (installation.folder / name).unlink(missing_ok=True)
-        if status is not None and status.timed_targets:
-            time.sleep(1.5)  # The agent reports their end.
+    try:
+        with installation.changing():
+            status = installation.status()
+            # Without these files, the agent closes all connections, with or without a service manager.
+            for name in (AGENT_FILE, APPROVALS_FILE):
+                (installation.folder / name).unlink(missing_ok=True)
+            if status is not None and status.timed_targets:
+                time.sleep(1.5)  # The agent reports their end.
+    finally:  # A folder that cannot be changed must not keep the service running.
         if sys.platform == "win32":
             windows.uninstall(installation.service, must_exist=False)
         elif has_systemd() and installation.manager.has(installation.unit):

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.agent.managed.owner import OWNER_STATUS_FILE, read_approvals, read_settings
 from pico.config.targets import overlap
 from pico.errors import PicoError
-from pico.tools.service.fleets import FleetInstallation, with_targets
+from pico.tools.service.fleets import FleetInstallation, find_installations, with_targets
 from pico.tools.service.install import network_variables
 from pico.tools.service.units import ServiceCommand, ServicePlan, parse_unit, render, render_private
 
@@ -18,7 +18,8 @@ class TextTests(SynchronousTestCase):
     def test_only_the_targets_change_in_a_file_that_was_edited(self):
         rows = {
             "# ours\ntargets: [a] # why\nlog: {}\n": '# ours\ntargets: ["b"] # why\nlog: {}\n',
-            "targets:\n- a\n- c\n# keys\nupdate_key: []\n": 'targets: ["b"]\n# keys\nupdate_key: []\n',
+            "targets:\n- a\n- c\n# keys\nupdate_key: []\n": 'targets:\n- "b"\n# keys\nupdate_key: []\n',
+            "targets:\n  - b # 1\n  # ours\n  - c # 2": "targets:\n  - b # 1\n  # ours\n",
             "targets:\nlog: {}\n": 'targets: ["b"]\nlog: {}\n',
             "targets: a, c\r\nlog: {}\r\n": 'targets: ["b"]\r\nlog: {}\r\n',
             "log: {} # é": 'log: {} # é\ntargets: ["b"]\n',
@@ -96,6 +97,20 @@ class InstallationTests(SynchronousTestCase):
         ):
             self.assertIn(expected, str(self.assertRaises(PicoError, call, *arguments)))
         self.assertEqual(self.targets(), before)
+
+    def test_damaged_file_keeps_no_target_of_the_other_file_open(self):
+        self.installation.allow("router:80,22", 60)
+        self.installation.write("agent.yaml", b"targets: [oops")
+        self.assertEqual(self.installation.disallow("router:22,80"), [])
+        self.assertIn("agent.yaml", str(self.assertRaises(PicoError, self.installation.disallow, "db")))
+        self.installation.write("agent.yaml", b"targets: [db]")
+        self.installation.write("timed-targets.json", b"x")
+        self.assertEqual(self.installation.disallow("db"), [])
+        self.assertEqual(read_settings(self.installation.folder)[1].targets, ())
+
+    def test_installation_without_its_record_is_still_found(self):
+        self.patch(os, "geteuid", lambda: 1000)
+        self.assertIn(self.installation, find_installations())
 
     def test_status_is_read_only_from_a_recent_regular_file(self):
         path = self.installation.state / OWNER_STATUS_FILE
