@@ -273,9 +273,8 @@ def status(program: str | None, output: str) -> None:
         connected = record["state"] == "active" and bool(re.search("(?<!not )connected to", str(record["status"])))
         records.append({**record, "connected": connected, **(msgspec.to_builtins(told) if told else {})})
         own = status_lines(told) if told else [_one_line(record)]
-        own += [f"the agent is not running; for the reason, run: {each.command} service logs"] * (
-            record["state"] != "active"
-        )
+        if record["state"] != "active":
+            own.append(f"the agent is not running; for the reason, run: {each.command} service logs")
         is_alone = len(installations) + len(others) == 1
         lines += own if is_alone else [f"{each.command}:", *(f"  {line}" for line in own)]
     click.echo(json.dumps(records, indent=2) if output == "json" else "\n".join(lines))
