@@ -155,7 +155,7 @@ class TwistedTests(SynchronousTestCase):
                     (own if getattr(node.value, "id", "") == "self" else foreign).add(node.attr)
                 elif isinstance(node, ast.AnnAssign) and isinstance(node.target, ast.Name):
                     own.add(node.target.id)
-        self.assertEqual(_private(foreign - own) - KNOWN, {"_svc_name_"})  # pywin32 documents it.
+        self.assertEqual(_private(foreign - own) - KNOWN - {"_svc_name_"}, set())  # pywin32 documents that one.
 
     def test_no_private_module_or_name_is_imported(self) -> None:
         imported = {

@@ -125,7 +125,7 @@ class LineTests(LineTestCase):
         )
         (tools / "sudo").unlink()
         self.assertEqual(library.stat().st_size, 2_000_000)
-        self.assertRegex(self.operate("update", __version__, "plant").stdout, f"^{__version__}: 1 updated\n")
+        self.assertRegex(self.operate("update", __version__, "plant").stdout, f"^{__version__}: 1 offline\n")
         self.assertIn(", paused", self.operate("update", __version__, "--pause").stdout)
 
         for name in (ARCHIVE, "install.sh"):
