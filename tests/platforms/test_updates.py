@@ -10,10 +10,13 @@ from tests.system.processes import eventually
 
 RELEASED, RELEASED_VERSION = FILES / "ebf4ce0d/standalone", "0.3.0"
 
-#: Code that makes a release connect to its nodes, but fail each request.
+#: Code that makes a release connect to its nodes, but fail each request. It cannot change compiled modules.
 _BREAKS = {
     "90.0.0": "sys.addaudithook(lambda event, given: event == 'socket.connect' and given[1][1] == {port} and 1 / 0)",
-    "91.0.0": "import pico.agent.http.listener as http; http.request_lines = None",
+    "91.0.0": (
+        "from pico.net.transport import DirectClient as client; write = client.write\n"
+        "client.write = lambda self, data: 1 / 0 if self.getPeer().port == {port} else write(self, data)"
+    ),
 }
 
 
