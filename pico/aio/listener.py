@@ -78,5 +78,5 @@ async def connect(
     from pico.config.addresses import PROXY_PORT
 
     key = split_name(endpoint)
-    settings = load_forward(server=server, token=token, tenant=key.tenant or tenant, profile=profile)
-    return await open_connection(NodeClient(agent_settings(settings, PROXY_PORT)), key.endpoint)
+    settings = agent_settings(load_forward(server=server, token=token, tenant=tenant, profile=profile), PROXY_PORT)
+    return await open_connection(NodeClient(attrs.evolve(settings, tenant=key.tenant or settings.tenant)), key.endpoint)

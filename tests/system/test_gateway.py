@@ -3,15 +3,39 @@
 from __future__ import annotations
 
 import socket
+import sys
 from urllib.parse import quote
 
-from tests.system.case import SystemTestCase, pico
+from tests.system.case import SystemTestCase, pico, run
 from tests.system.customers import Company, Gateway, token
 from tests.system.fleets import FleetTestCase
 from tests.system.http_client import Client, fetch, request_bytes
-from tests.system.processes import DEADLINE, PICO, eventually
+from tests.system.processes import DEADLINE, PICO, eventually, free_port
 from tests.system.services import HTTPService
 from tests.system.test_ssh_connect import NamedEcho
+
+#: Programs that print the greeting of the endpoint that their arguments name.
+_SDK_CLIENTS = (
+    """
+import asyncio, sys, pico.aio
+async def main(name, server, token):
+    reader, writer = await pico.aio.connect(name, server=server, token=token)
+    print((await reader.readline()).decode(), end="")
+asyncio.run(main(*sys.argv[1:]))
+""",
+    """
+import sys, pico.client
+from twisted.internet import defer, protocol, task
+class Greeted(protocol.Protocol):
+    done = defer.Deferred()
+    def dataReceived(self, data):
+        self.done.callback(print(data.decode(), end=""))
+async def main(reactor, name, server, token):
+    await pico.client.connect(name, protocol.Factory.forProtocol(Greeted), server=server, token=token)
+    await Greeted.done
+task.react(main, sys.argv[1:])
+""",
+)
 
 
 class GatewayTests(SystemTestCase):
@@ -41,6 +65,24 @@ class GatewayTests(SystemTestCase):
         self.company.token_file.write_text(token(subject="successor"))
         eventually(lambda: gateway.get("admin.acme").status == 200, "the new token", interval=0.2)
         self.connect(address)
+
+    def test_clients_of_both_sdks_name_the_tenant(self):
+        self.company.serve("Müller GmbH/echo", "tcp", self.testbed.run(NamedEcho("mueller")).port)
+        server = f"http://127.0.0.1:{self.company.node.proxy}"
+        for program in _SDK_CLIENTS:
+            for name, greeting in (("acme/echo", "acme\n"), ("Müller GmbH/echo", "mueller\n"), ("echo", "")):
+                ended = run([sys.executable, "-c", program, name, server, token()])
+                self.assertEqual((ended.stdout, "name one" in ended.stderr), (greeting, not greeting), ended.stderr)
+
+    def test_gateway_needs_no_file_as_in_a_sidecar(self):
+        port, url = free_port(), f"http://127.0.0.1:{self.company.node.proxy}"
+        settings = {"PICO_CONNECT__URL": url, "PICO_CONNECT__TOKEN": token(), "PICO_GATEWAY__PORT": str(port)}
+        environment = {**settings, "STATE_DIRECTORY": "/proc/none", "HOME": "/proc/none"}
+        gateway = self.testbed.start("gateway", [*PICO, "forward", "gateway"], environment=environment)
+        gateway.wait_for_log(f"http://localhost:{port}")
+        address = fetch(port, "/addresses/acme/echo", "PUT", endpoint=None).json()
+        gateway.wait_for_log("cannot write .* ask for their addresses again")
+        self.connect((address["host"], address["port"]))
 
     def test_next_node_is_used_when_one_fails(self) -> None:
         others = [self.company.add_node(), self.company.add_node()]
