@@ -193,6 +193,10 @@ class TCPPortTests(SystemTestCase):
             client = TCPClient(node.host, port)
         except ConnectionRefusedError:
             return False
+        except ConnectionResetError:
+            # Linux resets a connection that still waits to be accepted when its port closes.
+            self.assertRaises(ConnectionRefusedError, TCPClient, node.host, port)
+            return False
         with contextlib.closing(client):
             self.assertTrue(client.works())
         return True
