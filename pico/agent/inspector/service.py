@@ -54,8 +54,7 @@ _SCRIPTS: Final = ("ask.js", "body.js", "compare.js", "detail.js", "list.js", "p
 _FILES: Final = {
     "": ("pico.agent.inspector", "page.html"),
     **{name: ("pico.agent.inspector", name) for name in _SCRIPTS},
-    "style.css": ("pico.net.pages", "style.css"),
-    "preact.js": ("pico.net.pages", "preact.js"),
+    **{name: ("pico.net.pages", name) for name in ("style.css", "preact.js", "icons.js")},
 }
 
 

@@ -16,8 +16,8 @@ from pico.net.http.responses import Response
 from pico.net.pages.routes import Handler
 from pico.net.pages.site import PageRequest
 from pico.node.admin.overview import Problem
-from pico.node.admin.page import PAGE_SIZE, agents_document, icon, table_section
-from pico.node.admin.sessions import AGENT, AGENTS, cookies_of, html_page
+from pico.node.admin.page import PAGE_SIZE, agents_document, html_page, icon, table_section
+from pico.node.admin.sessions import AGENT, AGENTS, cookies_of
 from pico.node.fleet.api.connections import ClientConnection, ConnectionFilter, ConnectionPage, select_connections
 from pico.node.fleet.api.listing import (
     AgentDetails,

@@ -25,8 +25,8 @@ from pico.net.waiters import background
 from pico.node.admin import page
 from pico.node.admin.forward import ARGUMENT
 from pico.node.admin.overview import NodeOverview, Overview, Problem, attention, combine
-from pico.node.admin.page import Frame, Selection
-from pico.node.admin.sessions import EVENTS, PAGE, DashboardSessions, cookies_of, detail_of, html_page, redirect
+from pico.node.admin.page import Frame, Selection, html_page
+from pico.node.admin.sessions import EVENTS, PAGE, DashboardSessions, cookies_of, detail_of, redirect
 from pico.node.interfaces import IGossipView, INodeView
 
 REPORT = "/status/overview"

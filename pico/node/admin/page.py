@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from html import escape
+from http import HTTPStatus
 from itertools import dropwhile, zip_longest
 from math import ceil
 from operator import not_
@@ -16,9 +17,15 @@ from urllib.parse import urlencode
 
 import attrs
 
+from pico.net.http.responses import Response
+from pico.net.pages.routes import make_page
+from pico.net.pages.site import PAGE_LINES
 from pico.node.admin.overview import Certificate, EndpointRow, NodeRow, Overview, Problem, attention, share, slowest
 from pico.node.admin.traffic import INTERVAL, FailedRequest
 from pico.wire.throughput import format_rate, format_round_trip
+
+#: The headers of a page with forms. Without a referrer, browsers would not say that a form comes from this page.
+FORM_LINES = tuple(line.replace(b"no-referrer", b"same-origin") for line in PAGE_LINES)
 
 #: The number of endpoints per page, and the maximum numbers of rows in the tables of errors and certificates.
 PAGE_SIZE = 100
@@ -98,18 +105,21 @@ def document(frame: Frame, parts: Mapping[str, str], last: str) -> str:
 
     :param last: the ID of the state that the page shows, from which its event stream continues.
     """
-    return _html(
+    return html_document(
         frame.title or "Overview",
         f'{_SYMBOLS}{parts["top"]}{parts["strip"]}<main data-last="{escape(last)}">{parts["state"]}'
         f'<div class="cluster">{parts["side"]}{parts["list"]}</div></main>',
-        script=True,
+        "/dashboard/",
+        "dashboard.js",
     )
 
 
 def agents_document(title: str, cluster: str, main: str, *, signed_in: bool) -> str:
     """Render a page about the fleet's agents, which has no live updates."""
     header = f'<header class="bar">{_MARK}{_name(cluster)}{_navigation("Agents")}'
-    return _html(title, f'{_SYMBOLS}{header}<p class="end"></p>{_SIGN_OUT * signed_in}</header><main>{main}</main>')
+    return html_document(
+        title, f'{_SYMBOLS}{header}<p class="end"></p>{_SIGN_OUT * signed_in}</header><main>{main}</main>'
+    )
 
 
 def _name(cluster: str) -> str:
@@ -127,7 +137,7 @@ def _navigation(current: str) -> str:
 def sign_in(title: str, problem: str = "") -> str:
     """Render the sign-in page, which asks for a token."""
     hint = escape(problem) or "The browser keeps it in a cookie until you close it."
-    return _html(
+    return html_document(
         "Sign in",
         f"""<header class="bar">{_MARK}{_name(title)}</header>
 <main><form class="first" method="post" action="/dashboard"><h1>Sign in</h1>
@@ -148,7 +158,14 @@ _SYMBOLS = "<svg hidden>{}</svg>".format(
 )
 
 
-def _html(title: str, body: str, *, script: bool = False) -> str:
+def html_page(text: str, status: int = HTTPStatus.OK) -> Response:
+    return make_page(text.encode("utf-8", "replace"), b"text/html; charset=utf-8", status, FORM_LINES)
+
+
+def html_document(title: str, body: str, folder: str = "/dashboard/", *files: str) -> str:
+    """Render a document that loads the common style sheet and further style sheets and scripts from a folder."""
+    tags = {"css": '<link rel="stylesheet" href="{}">', "js": '<script type="module" src="{}"></script>'}
+    loaded = "\n".join(tags[name.rpartition(".")[2]].format(escape(folder + name)) for name in ("style.css", *files))
     return f"""<!doctype html>
 <html lang="en">
 <head>
@@ -157,8 +174,7 @@ def _html(title: str, body: str, *, script: bool = False) -> str:
 <title>{escape(title)} · Pico</title>
 <link rel="icon" href="data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'%3E%3Cpath
  fill='%23008594' d='M5 1h6v5H5zM5 8h6v7H5z'/%3E%3C/svg%3E">
-<link rel="stylesheet" href="/dashboard/style.css">
-{'<script type="module" src="/dashboard/dashboard.js"></script>' if script else ""}
+{loaded}
 </head>
 <body>{body}</body>
 </html>

@@ -21,9 +21,10 @@ from pico.config.addresses import is_local
 from pico.net.http.origins import SAME_ORIGIN, parse_origin
 from pico.net.http.responses import Response
 from pico.net.pages.routes import Check, error_page, make_page
-from pico.net.pages.site import PAGE_LINES, PageRequest
+from pico.net.pages.site import PageRequest
 from pico.node.admin import page
 from pico.node.admin.forward import ARGUMENT
+from pico.node.admin.page import FORM_LINES, html_page
 
 PAGE = "/dashboard"
 EVENTS = "/dashboard/events"
@@ -40,9 +41,6 @@ COOKIE = "pico-dashboard"
 
 #: The maximum number of dashboard cookies that are tried. A browser sends one for each path and domain that has set it.
 _MAX_COOKIES = 8
-
-# Without a referrer, browsers would not say that a form comes from this page.
-_LINES = tuple(line.replace(b"no-referrer", b"same-origin") for line in PAGE_LINES)
 
 
 class _Session(msgspec.Struct, frozen=True):
@@ -125,12 +123,10 @@ class DashboardSessions:
         return f"Set-Cookie: {COOKIE}={value}; Path={PAGE}; HttpOnly; SameSite=Strict{secure}{lasts}".encode("ascii")
 
 
-def html_page(text: str, status: int = HTTPStatus.OK) -> Response:
-    return make_page(text.encode("utf-8", "replace"), b"text/html; charset=utf-8", status, _LINES)
-
-
 def redirect(*lines: bytes) -> Response:
-    return make_page(b"", b"text/plain", HTTPStatus.SEE_OTHER, (*_LINES, b"Location: " + PAGE.encode("ascii"), *lines))
+    return make_page(
+        b"", b"text/plain", HTTPStatus.SEE_OTHER, (*FORM_LINES, b"Location: " + PAGE.encode("ascii"), *lines)
+    )
 
 
 def detail_of(refusal: Response) -> str:
