@@ -25,23 +25,12 @@ from pico.config.agent import AgentConfig, ForwardConfig, ListenerConfig, Operat
 from pico.config.directories import state_directory
 from pico.config.faults import Fault, InvalidConfig
 from pico.config.fields import Path, Tree
+from pico.config.file_reader import EMPTY_KEY, Node, Section, from_file
 from pico.config.keys import FILE_LEAVES, PROFILE, Keys, SourcedValue, Values, keys_of
 from pico.config.kinds import Kind
 from pico.config.named_paths import private_paths_in
-from pico.config.sources import (
-    EMPTY_KEY,
-    Node,
-    ReadSecret,
-    SecretFiles,
-    Section,
-    build,
-    check_values,
-    complete_protocol,
-    conflicts,
-    from_environment,
-    from_file,
-    from_flags,
-)
+from pico.config.secret_files import ReadSecret, SecretFiles
+from pico.config.sources import build, check_values, complete_protocol, conflicts, from_environment, from_flags
 from pico.config.tenants import Tenant
 from pico.config.text import typed
 

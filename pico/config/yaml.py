@@ -16,7 +16,7 @@ from collections.abc import Mapping
 import yaml
 
 from pico.config.faults import Fault
-from pico.config.sources import Listing, Node, Scalar, Section
+from pico.config.file_reader import Listing, Node, Scalar, Section
 from pico.config.text import decode_secret, quoted
 
 #: A dollar sign followed by another one, by a name in braces, by an unclosed brace, by a name, or by a character that

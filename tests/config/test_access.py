@@ -6,9 +6,9 @@ from pico.config.access import simple_rules
 from pico.config.agent import AgentConfig, ListenerConfig
 from pico.config.faults import InvalidConfig
 from pico.config.load import load
+from pico.config.secret_files import SecretFile
 from pico.config.server import ServerConfig
 from pico.config.show import show_yaml
-from pico.config.sources import SecretFile
 
 START = "listeners:\n- endpoint_id: shop\n  addr: 3000\n  access:"
 

@@ -8,8 +8,8 @@ from pico.config.agent import AgentConfig, ListenerConfig, parse_listener
 from pico.config.faults import InvalidConfig
 from pico.config.fields import leaves
 from pico.config.load import load
+from pico.config.secret_files import SecretFile
 from pico.config.server import ServerConfig
-from pico.config.sources import SecretFile
 from pico.config.tenants import Tenant
 
 

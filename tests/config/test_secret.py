@@ -8,8 +8,8 @@ from pico.config.agent import AgentConfig
 from pico.config.faults import InvalidConfig
 from pico.config.fields import variable_of
 from pico.config.load import Loaded, load
+from pico.config.secret_files import SecretFile
 from pico.config.server import ServerConfig
-from pico.config.sources import SecretFile
 from tests.config.support import yaml_of
 
 PLAIN, FILE = "PICO_CONNECT__TOKEN", "PICO_CONNECT__TOKEN_FILE"

@@ -9,9 +9,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.config.agent import AgentConfig, ListenerConfig
 from pico.config.keys import FILE_LEAVES, PROGRAMS, keys_of
 from pico.config.load import Loaded, load
+from pico.config.secret_files import SecretFile
 from pico.config.server import ServerConfig
 from pico.config.show import reference, show_json, show_yaml
-from pico.config.sources import SecretFile
 from tests.config.support import compatible, samples, yaml_of
 
 AGENT = """\

@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config import yaml
 from pico.config.faults import Fault
-from pico.config.sources import Listing, Scalar, Section
+from pico.config.file_reader import Listing, Scalar, Section
 from pico.config.text import encode_secret
 from pico.config.yaml import Variables, read
 

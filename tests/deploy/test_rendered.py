@@ -13,8 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.agent import AgentConfig
 from pico.config.load import load
+from pico.config.secret_files import ReadSecret, SecretFile
 from pico.config.server import ServerConfig
-from pico.config.sources import ReadSecret, SecretFile
 from pico.config.text import parse_duration
 from tests.deploy.charts import CHARTS, DIGEST, HELM, KEY, NAMESPACE, RENDERINGS, Rendering, digest
 from tests.deploy.pods import Pod, check_pod, of_kind, part, parts, pods

@@ -19,7 +19,7 @@ from pico.config import directories
 from pico.config.addresses import PROXY_PORT, UPSTREAM_PORT, parse_node_url
 from pico.config.agent import AgentConfig, ForwardConfig
 from pico.config.load import Loaded, Profiles, load
-from pico.config.sources import SecretFile
+from pico.config.secret_files import SecretFile
 from pico.config.text import bare, decode_config, decode_secret, token_in
 from pico.errors import ConfigError, PicoError
 

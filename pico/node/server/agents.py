@@ -19,7 +19,8 @@ from pico.node.server.listener import make_listener
 from pico.node.server.tokens import PortVerifiers, note_refused_rights
 from pico.node.upstream.admission import TunnelLimits
 from pico.node.upstream.known_endpoints import KnownEndpoints
-from pico.node.upstream.port import TunnelChecks, UpstreamPort, UpstreamPortSettings
+from pico.node.upstream.open_tunnels import TunnelChecks
+from pico.node.upstream.port import UpstreamPort, UpstreamPortSettings
 from pico.node.upstream.privacy import Privacy
 from pico.node.upstream.protection import Protection
 from pico.node.upstream.rebalancer import Rebalancer
@@ -87,15 +88,15 @@ class Agents(Part):
             time_of_day=node.time_of_day,
         )
         self.port.client_of = TrustedProxies(config.proxy.trusted_proxies).client_of
-        self.port.traffic.of_other_processes = node.view.tunnels_of_other_processes
+        self.port.open_tunnels.traffic.of_other_processes = node.view.tunnels_of_other_processes
         cluster.remotes.on_opened = self._remote_opened
-        cluster.remotes.on_closed = self.port.traffic.remote_closed
+        cluster.remotes.on_closed = self.port.open_tunnels.traffic.remote_closed
         node.registry.on_down = cluster.publish_down
         self.listener = make_listener(node, "upstream", config.upstream, self.port, issued)
 
     def _remote_opened(self, remote: RemoteUpstream) -> None:
         remote.bandwidth = self.bandwidths.of(remote.key.tenant)
-        self.port.traffic.remote_opened(remote)
+        self.port.open_tunnels.traffic.remote_opened(remote)
 
     def open(self) -> None:
         note_refused_rights(self._started_with)
@@ -125,7 +126,7 @@ class Agents(Part):
         return commit
 
     def use_verifiers(self, verifiers: PortVerifiers) -> None:
-        self.port.use_verifier(verifiers.tunnels)
+        self.port.open_tunnels.use_verifier(verifiers.tunnels)
 
     def drain(self) -> None:
         self.port.drain()
@@ -143,7 +144,7 @@ class Agents(Part):
         self.privacy.stop()
         self.protection.stop()
         await self.listener.close()
-        self.port.close()
+        self.port.open_tunnels.close()
 
 
 def _known_endpoints(node: Node, name: str, which: str) -> KnownEndpoints:

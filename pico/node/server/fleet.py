@@ -114,7 +114,7 @@ class Fleet(Part):
         ledger.on_published = published
         ledger.chores += [close_expired, advance_all]
         ledger.observers.append(forget_removed)
-        agents.port.observers.append(self._tunnel_changed)
+        agents.port.open_tunnels.observers.append(self._tunnel_changed)
         node.facts.observers.append(self._facts_changed)
         node.others_changed.observers.append(self._others_changed)
         self._joining = Joining(ledger, tokens, removals, node.clock, node.metrics)
@@ -156,7 +156,7 @@ class Fleet(Part):
 
     def _facts_changed(self, keys: Sequence[FactKey]) -> None:
         if any(key.kind is FactKind.RESTRICTED_AGENT for key in keys):
-            self._agents.port.managed.check()
+            self._agents.port.open_tunnels.managed.check()
 
     def _tunnel_changed(self, tunnel: TunnelUpstream) -> None:
         if CHECK_IN in tunnel.capabilities and tunnel.agent.member_id:

@@ -91,7 +91,7 @@ class Monitoring(Part):
         self._is_running = False
         #: The names and expiry times of the certificates whose failed renewal has been recorded.
         self._failed_renewals: set[tuple[str, str]] = set()
-        agents.port.observers.append(self._tunnel_changed)
+        agents.port.open_tunnels.observers.append(self._tunnel_changed)
         ledger.observers += [track_membership, record_membership]
         services = Services(ledger, fleet.removals, self._prepare, node.clock)
         listing = AgentListing(ledger, self._prepare)

@@ -94,7 +94,7 @@ class Operators(Part):
             verifiers,
             facts,
             self._forwarder,
-            tunnels=agents.port.identities,
+            tunnels=agents.port.open_tunnels.identities,
             clients=clients.authorizer.identities,
         )
         gossip = GossipView(membership, clock=node.clock, forget=config.cluster.node_expiry) if membership else None
@@ -116,7 +116,7 @@ class Operators(Part):
         )
         self._site = make_admin_site(
             view,
-            NodeTunnels(node, agents.port),
+            NodeTunnels(node, agents.port.open_tunnels),
             gossip,
             node.metrics,
             clock=node.clock,
@@ -208,7 +208,7 @@ class NodeReporter:
         """
         node, now, traffic = self._node, self._node.time_of_day(), self._traffic
         endpoints, last_errors = traffic.endpoints(tenant), traffic.errors(tenant)
-        tunnels = self._agents.notable(tenant, _MAX_TUNNELS)
+        tunnels = self._agents.open_tunnels.notable(tenant, _MAX_TUNNELS)
         down = [DownService(each.key.name, each.name or each.address, each.problem) for each in tunnels if each.problem]
         agents, speeds = _agent_ids(tunnels), _speeds(tunnels)
         if tenant:

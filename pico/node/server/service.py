@@ -132,7 +132,7 @@ class Shutdown:
         """Let requests in flight finish within the grace period, abort the rest, and close everything."""
         agents, clients, view = self._parts.agents, self._parts.clients, self._node.view
         was_open = view.open
-        _log.info("draining: {requests} in flight", requests=pluralize(agents.port.in_flight, "request"))
+        _log.info("draining: {requests} in flight", requests=pluralize(agents.port.open_tunnels.in_flight, "request"))
         self._drain_manager.stopping = True
         self._drain_manager.drain(retires=self._retires)
         delay = self._drain_manager.drained_at + self._drain_delay - self._node.clock.seconds()
@@ -186,16 +186,16 @@ class Shutdown:
     async def _wait_for_agents(self, end: float) -> None:
         """Wait until agents have replaced their tunnels, as long as there is another active node."""
         until = min(self._drain_manager.drained_at + _MIGRATION_TIMEOUT, end)
-        moved = False
+        moved, tunnels = False, self._parts.agents.port.open_tunnels
         while not moved and not self._skips_waiting and self._node.view.has_active_others and self._left(until):
-            moved = await self._wait(self._parts.agents.port.when_moved, min(_CHECK_INTERVAL, self._left(until)))
+            moved = await self._wait(tunnels.when_moved, min(_CHECK_INTERVAL, self._left(until)))
 
     async def _close_tunnels(self, end: float) -> None:
         """Close the remaining tunnels once they are idle, unless there is no other active node to move to."""
         if self._node.view.has_active_others:
             last_call = end - min(_LAST_CALL, self._grace_period / 2)
             await self._wait_for_clients(last_call)
-            await self._wait(lambda: self._parts.agents.port.end(self._left(last_call)), self._left(end))
+            await self._wait(lambda: self._parts.agents.port.open_tunnels.end(self._left(last_call)), self._left(end))
 
     async def _leave_cluster(self, end: float) -> None:
         """Leave the cluster once other nodes have stopped sending requests to the tunnels that remain here."""
@@ -291,8 +291,8 @@ class NodeService(Service):
     def status(self) -> str:
         """A one-line summary of the node's state."""
         if not self.running:
-            return f"draining: {pluralize(self.agents.in_flight, 'request')} left"
-        tunnels = pluralize(self.agents.upstreams, "tunnel")
+            return f"draining: {pluralize(self.agents.open_tunnels.in_flight, 'request')} left"
+        tunnels = pluralize(self.agents.open_tunnels.count, "tunnel")
         status = f"{tunnels}, {pluralize(len(self.view.upstream_endpoints()), 'endpoint')}"
         if self.view.leaving:
             status = f"drained: {status}"

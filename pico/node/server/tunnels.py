@@ -9,16 +9,16 @@ from zope.interface import implementer
 from pico.base.names import EndpointKey, TenantId
 from pico.node.interfaces import ITunnels, TunnelStatus
 from pico.node.server.base import Node
-from pico.node.upstream.port import UpstreamPort
+from pico.node.upstream.open_tunnels import OpenTunnels
 
 
 @implementer(ITunnels)
 class NodeTunnels:
     """Lists the tunnels of all processes of a node. For another process's tunnel, only the endpoint is known."""
 
-    def __init__(self, node: Node, port: UpstreamPort) -> None:
+    def __init__(self, node: Node, own: OpenTunnels) -> None:
         self._node = node
-        self._port = port
+        self._own = own
         self._started_at = node.clock.seconds()
         #: The numbers assigned to other processes' tunnels, keyed by the endpoint and the tunnel's index in the
         #: endpoint.
@@ -29,13 +29,13 @@ class NodeTunnels:
     ) -> tuple[Sequence[TunnelStatus], int]:
         counts = self._node.view.tunnels_of_other_processes()
         held = [(key, position) for key, count in counts.items() for position in range(count)]
-        self._numbers = {each: self._numbers.get(each) or self._port.take_number() for each in held}
+        self._numbers = {each: self._numbers.get(each) or self._own.take_number() for each in held}
         others = [
             self._status_of(key, number)
             for (key, _), number in self._numbers.items()
             if endpoint in (None, key.endpoint) and tenant in (None, key.tenant)
         ]
-        own, total = self._port.tunnels(endpoint, after, limit, tenant)
+        own, total = self._own.tunnels(endpoint, after, limit, tenant)
         found = sorted([*own, *(each for each in others if each.number > after)], key=lambda each: each.number)
         return found[:limit], total + len(others)
 

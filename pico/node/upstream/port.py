@@ -1,11 +1,7 @@
-"""The upstream port: accepts tunnels from agents, and registers them.
+"""The upstream port: decides whether an agent may open a tunnel, and completes the handshake.
 
-A tunnel is registered in the reactor iteration in which its 101 response is written, and removed in the iteration in
-which its agent sends GOAWAY or its session ends. The response lists only capabilities that the agent has offered; see
-``docs/internals/tunnel.md``.
-
-A joined agent that has no other tunnel keeps a *control tunnel*, over which it hears of new instructions and
-permissions. Such a tunnel belongs to no endpoint, and is not registered.
+The response lists only capabilities that the agent has offered; see ``docs/internals/tunnel.md``. An accepted tunnel is
+handed to :mod:`pico.node.upstream.open_tunnels`.
 """
 
 from __future__ import annotations
@@ -13,17 +9,14 @@ from __future__ import annotations
 import enum
 import re
 import time
-from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from ipaddress import IPv6Address
 from math import inf
 
 import attrs
-from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IAddress, IProtocol, IProtocolFactory
 from twisted.logger import Logger
-from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from pico.base.metrics import Metrics
@@ -46,47 +39,37 @@ from pico.config.server import AdminMetrics
 from pico.errors import RemoteProtocolError
 from pico.net.addresses import format_address, format_host_port
 from pico.net.congestion import prefer_bbr, rely_on_pings
-from pico.net.deadlines import Deadline, Deadlines
+from pico.net.deadlines import Deadlines
 from pico.net.http.headers import header_value
 from pico.net.http.responses import Response, error_response
 from pico.net.http.server import Application, HTTPServerProtocol, RequestHandler, ServerSettings, host_of
 from pico.net.http1.server import HTTP1ServerProtocol
 from pico.net.transport import end_handshake, reset_on_exit, socket_of
-from pico.net.waiters import wait_until
 from pico.net.websocket import WebSocketTransport
 from pico.node.fair_table import FairTable
-from pico.node.interfaces import Identity, ITunnels, IVerifier, TunnelStatus
-from pico.node.tokens.audit import log_connection, log_disconnection, log_refusal
-from pico.node.tokens.authorized_connections import AuthorizedConnections
+from pico.node.interfaces import Identity, IVerifier
+from pico.node.tokens.audit import log_connection, log_refusal
 from pico.node.upstream.admission import (
     ConnectingAgent,
-    TenantTunnels,
     TunnelLimits,
     endpoint_of,
     keepalive_for,
-    may_get_port,
     offered_by,
     read_agent,
 )
-from pico.node.upstream.agent_notices import AgentNotices
-from pico.node.upstream.managed import ManagedTunnels
-from pico.node.upstream.metrics import TunnelTraffic
-from pico.node.upstream.rebalancer import Rebalancer, close_idle
+from pico.node.upstream.open_tunnels import CONTROL, OpenTunnels, TunnelChecks
+from pico.node.upstream.rebalancer import Rebalancer
 from pico.node.upstream.registry import Registry
-from pico.node.upstream.status import status_of
 from pico.node.upstream.tunnel import StallCheck, TunnelUpstream
-from pico.tunnel.bandwidth import Bandwidth
-from pico.tunnel.errors import describe_disconnect
-from pico.tunnel.session import STALL_CHECK_INTERVAL, TunnelSession, TunnelSettings
+from pico.tunnel.session import TunnelSession, TunnelSettings
 from pico.tunnel.stream_pool import StreamPoolSettings
 from pico.wire.check_in import CHECK_IN, PRIVATE, SERVICE_STATE
-from pico.wire.fleet import AGENT_PATHS, RENEW, RENEW_NOW, WAIT
+from pico.wire.fleet import AGENT_PATHS, RENEW, WAIT
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import Header, HeaderCache
 from pico.wire.websocket.connection import ByteStream, Side
 from pico.wire.websocket.handshake import check_request, refusal_lines, response_lines
 from pico.wire.yamux.session import Role
-from pico.wire.yamux.stream import GoAwayCode
 
 #: The capabilities that this node implements.
 CAPABILITIES = frozenset(
@@ -96,9 +79,6 @@ CAPABILITIES = frozenset(
 #: The capabilities of a control tunnel, and the maximum number of one agent's control tunnels at a node.
 _OF_CONTROL = frozenset({GO_AWAY, RENEW, CHECK_IN, WAIT})
 MAX_CONTROLS = 4
-
-#: Stands for the endpoint of a control tunnel in logs.
-_CONTROL = "(control)"
 
 #: The minimum seconds between two warnings that the node is full.
 _WARNING_INTERVAL = 60.0
@@ -156,26 +136,11 @@ class _Stage(enum.Enum):
     DRAINING = "draining"
 
 
-@attrs.frozen
-class TunnelChecks:
-    """What other parts of the node decide about a tunnel. None of these has a default, which would permit everything.
-
-    :ivar closing_of: see :class:`ManagedTunnels`.
-    :ivar check_without_rules: raises RemoteProtocolError if an agent without access rules cannot be accepted for now.
-    :ivar on_grant: called with a tunnel before it is registered, when its token was renewed, and when it has closed.
-    :ivar bandwidth_of: returns the limit on a tenant's bandwidth.
-    """
-
-    closing_of: Callable[[str, str, str], int]
-    check_without_rules: Callable[[EndpointKey, ConnectingAgent], None]
-    on_grant: Callable[[TunnelUpstream], None]
-    bandwidth_of: Callable[[TenantId], Bandwidth | None]
-
-
-@implementer(IProtocolFactory, ITunnels)
+@implementer(IProtocolFactory)
 class UpstreamPort(Application):
     """The protocol factory of the upstream port, and the HTTP application that upgrades requests to tunnels.
 
+    :ivar open_tunnels: the tunnels that the port has accepted.
     :ivar proxy_port: this node's proxy port, which agents show in their output; 0 while it is not bound.
     :ivar public_port: the port of ``proxy.public_url``; 0 if clients connect to the proxy port directly.
     :ivar fleet: responds to the requests with which agents join the fleet and renew their tokens.
@@ -184,8 +149,6 @@ class UpstreamPort(Application):
     :ivar tls_port: the port at which clients reach TLS passthrough endpoints; 0 if there is none.
     :ivar access_lines: returns the header lines that tell an agent how clients reach its endpoint. It raises
         RemoteProtocolError if clients cannot reach the endpoint.
-    :ivar observers: are called with a tunnel that has opened or closed, or whose agent has reported on its service.
-    :ivar managed: the tunnels of managed services.
     :ivar client_of: returns the address of an agent from the peer's address and the headers of a trusted proxy.
     """
 
@@ -203,38 +166,30 @@ class UpstreamPort(Application):
         time_of_day: Callable[[], float] = time.time,
     ) -> None:
         """:param cache: the header cache for agents' requests, and for the responses that come through tunnels."""
-        self._registry = registry
-        self._verifier = verifier
         self._checks = checks
         self._settings = settings
         self._cache = cache
-        self._clock = clock = deadlines.clock
+        self._clock = deadlines.clock
         self._deadlines = deadlines
         self._turn = deadlines.turn
-        self._rebalancer = rebalancer
         self._connections = 0
         #: Connections without a tunnel, by client.
         self._handshakes: FairTable[HTTPServerProtocol, None] = FairTable()
         self._stage = _Stage.OPEN
-        self._stall_check: Deadline = deadlines.watch(self._check_stalled)
         #: The connections of in-process agents (for SSH clients), each with its stall check.
         self._internal: dict[object, StallCheck | None] = {}
-        #: All tunnels, the oldest first, and whether their agents run within this process.
-        self._upstreams: dict[TunnelUpstream, bool] = {}
-        self._tenants = TenantTunnels()
-        self._authorized = AuthorizedConnections[TunnelUpstream](
-            lambda upstream, identity: self._verifier.verify(identity.header),
-            self._token_expired,
-            self._token_revoked,
+        self.open_tunnels = OpenTunnels(
+            registry,
+            verifier=verifier,
+            checks=checks,
+            port_for=lambda tunnel: self.port_for(tunnel),
+            max_endpoints=self.max_endpoints,
+            traffic=settings.traffic,
             deadlines=deadlines,
-            ask_to_renew=lambda upstream: upstream.notify(RENEW_NOW),
-            on_outdated=TunnelUpstream.set_outdated,
+            metrics=metrics,
+            rebalancer=rebalancer,
+            time_of_day=time_of_day,
         )
-        #: The control tunnels, and how many of them each agent has.
-        self._controls: set[TunnelUpstream] = set()
-        self._control_counts: Counter[str] = Counter()
-        self.managed = ManagedTunnels(checks.closing_of, self._service_ended, deadlines, time_of_day)
-        self._notices = AgentNotices(registry, self._renew, self._tell_observers)
         self.fleet: Application | None = None
         self.proxy_port = 0
         self.proxy_secure = False
@@ -243,8 +198,6 @@ class UpstreamPort(Application):
         self.access_lines: Callable[[EndpointKey], Sequence[bytes]] = lambda key: ()
         self.port_for: Callable[[TunnelUpstream], int] = lambda tunnel: 0
         self.client_of: Callable[[str, Sequence[Header]], str] = lambda peer, headers: peer
-        self.observers: list[Callable[[TunnelUpstream], None]] = []
-        self._next_number = 1
         self._next_warning = -inf
         self._refusals = metrics.counters(
             "pico_upstreams_refused",
@@ -256,31 +209,11 @@ class UpstreamPort(Application):
             "pico_upstreams_connections_refused",
             "Connections to the upstream port that were closed because the port's connection limit was reached.",
         )
-        self._stalls = metrics.counter(
-            "pico_upstreams_stalled",
-            "How often the agent of a tunnel with requests in flight did not respond to a ping within a second.",
-        )
-        metrics.gauge(
-            "pico_upstreams_connected_upstreams",
-            "Tunnels connected to this node.",
-            lambda: len(self._upstreams),
-        )
-        metrics.gauge(
-            "pico_upstreams_registered_endpoints",
-            "Endpoints with a tunnel to this node.",
-            lambda: len(registry.keys()),
-        )
-        metrics.gauge(
-            "pico_upstreams_down_services",
-            "Agents that keep a tunnel open only to report that their service is down.",
-            lambda: sum(registry.down.values()),
-        )
-        self.traffic = TunnelTraffic(metrics, self._upstreams.keys(), clock, settings.traffic, self.max_endpoints)
 
     def configure(self, settings: UpstreamPortSettings) -> None:
         """Use these settings for new tunnels."""
         self._settings = settings
-        self.traffic.settings = settings.traffic
+        self.open_tunnels.traffic.settings = settings.traffic
 
     def max_endpoints(self, tenant: str) -> int:
         """The maximum number of a tenant's endpoints; 0 for any number.
@@ -288,14 +221,10 @@ class UpstreamPort(Application):
         :param tenant: may also be the owner of an endpoint without a tenant, which has no limit.
         """
         settings = self._settings
-        is_tenant = tenant and (tenant in self._tenants or not re.fullmatch(f"[0-9a-f]{{{OWNER_DIGITS}}}", tenant))
+        looks_like_owner = re.fullmatch(f"[0-9a-f]{{{OWNER_DIGITS}}}", tenant)
+        is_tenant = tenant and (tenant in self.open_tunnels.tenants or not looks_like_owner)
         limits = settings.tenants.get(TenantId(tenant), settings.tenant_defaults if is_tenant else None)
         return limits.max_endpoints if limits is not None else 0
-
-    def take_number(self) -> int:
-        """Allocate a tunnel number that is unique in this process."""
-        self._next_number += 1
-        return self._next_number - 1
 
     def build_internal(self, addr: IAddress | None, stall_check: StallCheck | None = None) -> IProtocol | None:
         """Accept an in-process agent. Such an agent cannot move to another node, so :meth:`drain` ignores it."""
@@ -356,12 +285,12 @@ class UpstreamPort(Application):
         try:
             endpoint = endpoint_of(head)
             step = "authorization"
-            identity = self._verifier.verify(partial(header_value, head.headers))
+            identity = self.open_tunnels.verifier.verify(partial(header_value, head.headers))
             step = "endpoint"
             key = EndpointKey(identity.tenant, self._permitted(endpoint, head, host, identity))
             step = "path"
             access = self.access_lines(key) if key.endpoint else ()
-            times = self.managed.admit(head, key, identity.subject)
+            times = self.open_tunnels.managed.admit(head, key, identity.subject)
             step = "upgrade"
             lines = [b"Upgrade: websocket", b"Connection: Upgrade", *response_lines(check_request(head))]
             step = self._stage.value
@@ -378,11 +307,11 @@ class UpstreamPort(Application):
             self._refuse(server, error_response(error.code, error.reason, error.detail, lines=more), step)
             return None
         upstream = self._accept(server, agent, key, lines, access, self._settings.tunnel_for(head))
-        log_connection(key.endpoint or _CONTROL, upstream.address, identity)
+        log_connection(key.endpoint or CONTROL, upstream.address, identity)
         if upstream.session is not None:
             limits = self._settings.tenants.get(key.tenant) or self._settings
-            self._authorized.add(upstream, key, identity, expires=limits.end_with_token)
-            self.managed.add(upstream, times)
+            self.open_tunnels.authorized.add(upstream, key, identity, expires=limits.end_with_token)
+            self.open_tunnels.managed.add(upstream, times)
         return None
 
     def _permitted(self, endpoint: str, head: RequestHead, host: str, identity: Identity) -> str:
@@ -392,7 +321,7 @@ class UpstreamPort(Application):
         """
         if endpoint and identity.may_use(endpoint):
             return endpoint
-        has_room = identity.member is not None and self._control_counts[identity.subject] < MAX_CONTROLS
+        has_room = identity.member is not None and self.open_tunnels.controls_of(identity.subject) < MAX_CONTROLS
         if not endpoint and not has_room and identity.member is not None:
             raise RemoteProtocolError(429, "too many control tunnels", "", identity)
         if endpoint:
@@ -416,8 +345,8 @@ class UpstreamPort(Application):
             error = "node is starting" if self._stage is _Stage.STARTING else "node is draining"
             raise RemoteProtocolError(503, error, _ELSEWHERE)
         if key.tenant and key.endpoint:
-            self._tenants.check(key, agent, settings.tenants.get(key.tenant, settings.tenant_defaults))
-        if len(self._upstreams) + len(self._controls) >= settings.max_tunnels:
+            self.open_tunnels.tenants.check(key, agent, settings.tenants.get(key.tenant, settings.tenant_defaults))
+        if self.open_tunnels.count_with_controls >= settings.max_tunnels:
             if self._clock.seconds() >= self._next_warning:
                 self._next_warning = self._clock.seconds() + _WARNING_INTERVAL
                 _log.warn(
@@ -426,18 +355,6 @@ class UpstreamPort(Application):
                     count=settings.max_tunnels,
                 )
             raise RemoteProtocolError(503, "too many tunnels", _ELSEWHERE)
-
-    def use_verifier(self, verifier: IVerifier) -> None:
-        """Switch to a new token verifier, and close the tunnels whose tokens it refuses.
-
-        Load the verifier's keys first. Until they are loaded, existing tunnels stay but new agents are told to retry.
-        """
-        self._verifier = verifier
-        self._authorized.check_all()
-
-    def identities(self) -> list[Identity]:
-        """Return the identity of the agent of each tunnel."""
-        return self._authorized.identities()
 
     # Starting and draining
 
@@ -448,76 +365,13 @@ class UpstreamPort(Application):
         self._stage = _Stage.STARTING
 
     def drain(self) -> None:
-        """Refuse new tunnels, and ask agents to connect to another node.
-
-        An agent keeps its tunnel, which still gets requests, until the replacement is connected. Piko agents keep their
-        tunnels until :meth:`end`, because they reconnect only after losing a tunnel and may know no other node.
-        """
+        """Refuse new tunnels, and ask agents to connect to another node."""
         self._stage = _Stage.DRAINING
-        for upstream in [*self._movable(), *self._controls]:
-            if upstream.session is not None and not upstream.session.going_away:
-                upstream.session.go_away()
+        self.open_tunnels.ask_to_move()
 
     def resume(self) -> None:
         """Accept tunnels. Agents that were asked to move will still do so, possibly back to this node."""
         self._stage = _Stage.OPEN
-
-    def when_moved(self) -> Deferred[None]:
-        """Wait until the agents that :meth:`drain` asked to move have moved. Requests may still be in progress."""
-        return wait_until(lambda: next(self._movable(), None) is None, self._clock)
-
-    def end(self, busy_timeout: float) -> Deferred[None]:
-        """Close the remaining tunnels, whose agents were not asked to move or found no other node.
-
-        These agents reconnect only after the tunnel has closed, so a tunnel stays in the registry until it is idle.
-
-        :param busy_timeout: seconds for which busy tunnels still get new requests.
-        :return: a Deferred that fires when no tunnel is left. Cancelling it leaves the remaining tunnels open.
-        """
-        closing = close_idle(self._upstreams.keys(), self._registry, self._clock, busy_timeout, self._withdraw)
-        return Deferred.fromCoroutine(closing)
-
-    def close(self) -> None:
-        """Close every tunnel now."""
-        for upstream in [*self._upstreams, *self._controls]:
-            upstream.close()
-
-    @property
-    def in_flight(self) -> int:
-        """Requests and other streams in flight in all tunnels."""
-        return sum(upstream.in_flight for upstream in self._upstreams)
-
-    @property
-    def upstreams(self) -> int:
-        """The number of tunnels, including those that are leaving."""
-        return len(self._upstreams)
-
-    # ITunnels
-
-    def tunnels(
-        self, endpoint: str | None, after: int, limit: int, tenant: TenantId | None = None
-    ) -> tuple[Sequence[TunnelStatus], int]:
-        found: list[TunnelStatus] = []
-        total = 0
-        now = self._clock.seconds()
-        for upstream in self._upstreams:
-            if endpoint is not None and upstream.key.endpoint != endpoint:
-                continue
-            if tenant is not None and upstream.key.tenant != tenant:
-                continue
-            total += 1
-            if upstream.number > after and len(found) < limit:
-                found.append(status_of(upstream, self._authorized.identity_of(upstream), now))
-        return found, total
-
-    def notable(self, tenant: str, limit: int) -> Sequence[TunnelStatus]:
-        """Describe some tunnels of a tenant, or of all: those whose service is down first, and unused tunnels last."""
-        own = [each for each in self._upstreams if not tenant or each.key.tenant == tenant]
-        chosen = (
-            sorted(own, key=lambda each: (not each.problem, not each.requests))[:limit] if len(own) > limit else own
-        )
-        now = self._clock.seconds()
-        return [status_of(each, self._authorized.identity_of(each), now) for each in chosen]
 
     def _accept(
         self,
@@ -539,7 +393,7 @@ class UpstreamPort(Application):
             cache=self._cache,
             deadlines=self._deadlines,
             settings=self._settings.pool,
-            number=self.take_number(),
+            number=self.open_tunnels.take_number(),
         )
         session = TunnelSession(
             Role.SERVER,
@@ -548,8 +402,8 @@ class UpstreamPort(Application):
             timers=self._deadlines,
             settings=settings,
             on_stream=None,
-            on_going_away=lambda: self._agent_leaves(upstream),
-            on_closed=lambda reason: self._closed(upstream, server, reason),
+            on_going_away=lambda: self.open_tunnels.agent_leaves(upstream),
+            on_closed=lambda reason: self.open_tunnels.closed(upstream, server, reason),
             on_room=upstream.open_waiting,
         )
         upstream.session = session
@@ -561,12 +415,7 @@ class UpstreamPort(Application):
         self._handshakes.pop(server)
         end_handshake(server.transport)
         server.send_head(101, b"", lines, length=None)
-        if key.endpoint:
-            self._register(upstream, is_internal=server in self._internal)
-        else:
-            self._controls.add(upstream)
-            self._control_counts[agent.member_id] += 1
-        self._tell_observers(upstream)
+        self.open_tunnels.add(upstream, is_internal=server in self._internal)
         if settings.bbr:
             prefer_bbr(socket_of(server.transport))
         rely_on_pings(socket_of(server.transport), settings.keepalive_interval)
@@ -576,25 +425,11 @@ class UpstreamPort(Application):
             reset_on_exit(server.transport)
         else:
             upstream.carrier = carrier
-            carrier.on_notice = partial(self._notices.received, upstream)
+            carrier.on_notice = partial(self.open_tunnels.notices.received, upstream)
         leftover = server.switch(carrier)
         if leftover:
             carrier.dataReceived(leftover)
         return upstream
-
-    def _register(self, upstream: TunnelUpstream, *, is_internal: bool) -> None:
-        self._upstreams[upstream] = is_internal
-        self._tenants.add(upstream.key, upstream.agent)
-        if len(self._upstreams) == 1:
-            self._stall_check.set(STALL_CHECK_INTERVAL)
-        self._registry.add(upstream)
-        self.traffic.opened(upstream)
-        if self._rebalancer is not None:
-            self._rebalancer.added(upstream)
-
-    def _tell_observers(self, upstream: TunnelUpstream) -> None:
-        for observer in self.observers:
-            observer(upstream)
 
     def _lines_for(self, upstream: TunnelUpstream, access: Sequence[bytes]) -> Sequence[bytes]:
         """Return the header lines that tell an agent the agreed capabilities and how clients reach its endpoint."""
@@ -637,101 +472,6 @@ class UpstreamPort(Application):
         self._handshakes.pop(oldest)
         oldest.abort()
         return True
-
-    def _token_expired(self, upstream: TunnelUpstream) -> None:
-        if not upstream.available:
-            # The agent has connected a new tunnel. This tunnel only finishes its current requests.
-            upstream.close_when_unused()
-            return
-        self._withdraw(upstream)
-        upstream.close(GoAwayCode.TOKEN_EXPIRED)
-
-    def _token_revoked(self, upstream: TunnelUpstream, reason: str) -> None:
-        self._withdraw(upstream)
-        upstream.close(GoAwayCode.TOKEN_REVOKED, reason)
-
-    def _service_ended(self, upstream: TunnelUpstream) -> None:
-        self._withdraw(upstream)
-        upstream.close(detail="its service has expired or was closed")
-
-    def _check_stalled(self) -> None:
-        """Look for agents that do not respond to requests."""
-        if self._upstreams:
-            self._stall_check.set(STALL_CHECK_INTERVAL)
-        for upstream in [each for each in self._upstreams if each.in_flight or each.stalled]:
-            if upstream.check():
-                self._stalls.value += 1
-                _log.info(
-                    "tunnel does not respond: {endpoint} from {peer}",
-                    endpoint=upstream.key.name,
-                    peer=upstream.address,
-                )
-
-    def _renew(self, upstream: TunnelUpstream, authorization: bytes) -> None:
-        """Apply what the new token of a joined agent grants to the agent's open tunnel."""
-        identity, former = self._authorized.renew(upstream, authorization), upstream.agent
-        if identity is None:
-            return
-        ports = may_get_port(identity, former.capabilities)
-        agent = upstream.agent = attrs.evolve(former, identity=identity, may_get_port=ports)
-        if upstream.key.endpoint and (agent.is_private, agent.may_get_port) != (former.is_private, former.may_get_port):
-            self._checks.on_grant(upstream)
-            if agent.is_private != former.is_private:
-                upstream.notify(f"this endpoint is now {'private' if upstream.private else 'public'}")
-            if agent.may_get_port and upstream.available and (port := self.port_for(upstream)):
-                upstream.notify(f"clients now reach this endpoint at port {port}")
-            self._registry.changed(upstream.key)
-        upstream.set_outdated(False)
-
-    def _agent_leaves(self, upstream: TunnelUpstream) -> None:
-        self._withdraw(upstream)
-        if upstream.key.endpoint:
-            _log.info("tunnel leaving: {endpoint} from {peer}", endpoint=upstream.key.name, peer=upstream.address)
-
-    def _closed(self, upstream: TunnelUpstream, server: HTTPServerProtocol, reason: Failure) -> None:
-        if upstream in self._controls:
-            self._controls.remove(upstream)
-            self._control_counts[upstream.agent.member_id] -= 1
-            if not self._control_counts[upstream.agent.member_id]:
-                del self._control_counts[upstream.agent.member_id]
-        else:
-            self.traffic.closed(upstream, reason)
-            self._unregister(upstream)
-            self._registry.closed(upstream)
-            self._upstreams.pop(upstream, None)
-            if upstream.problem:
-                self._registry.count_down(upstream.key, -1)
-            self._tenants.remove(upstream.key, upstream.agent)
-        self.managed.remove(upstream)
-        self._authorized.remove(upstream)
-        self._notices.closed(upstream)
-        upstream.stop()
-        self._checks.on_grant(upstream)
-        self._tell_observers(upstream)
-        server.switched_lost()
-        detail = upstream.end or describe_disconnect(reason, "the agent closed it")
-        key = EndpointKey(upstream.key.tenant, upstream.key.endpoint or _CONTROL)
-        _log.info(
-            "tunnel closed: {endpoint} from {peer}: {reason}",
-            endpoint=key.name,
-            peer=upstream.address,
-            reason=detail,
-        )
-        log_disconnection(key, upstream.address, upstream.agent.identity, detail)
-
-    def _withdraw(self, upstream: TunnelUpstream) -> None:
-        self._unregister(upstream)
-        upstream.leave()
-
-    def _unregister(self, upstream: TunnelUpstream) -> None:
-        self._registry.remove(upstream)
-        if self._rebalancer is not None:
-            self._rebalancer.removed(upstream)
-
-    def _movable(self) -> Iterator[TunnelUpstream]:
-        """Tunnels whose agents understand GOAWAY and have not sent it yet."""
-        external = (upstream for upstream, is_internal in self._upstreams.items() if not is_internal)
-        return (upstream for upstream in external if upstream.available and GO_AWAY in upstream.capabilities)
 
     def _refuse(self, server: HTTPServerProtocol, response: Response, reason: str) -> None:
         self._count_refusal(response.status, reason)

@@ -20,7 +20,7 @@ from pico.config.server import Admin, AdminMetrics, ServerConfig, Upstream
 from pico.errors import ListenError
 from pico.node.interfaces import ITunnels
 from pico.node.server.service import NodeService
-from pico.node.upstream.port import UpstreamPort
+from pico.node.upstream.open_tunnels import OpenTunnels
 from tests.node.admin.support import Response, fetch
 from tests.node.server.clusters import KEY, GossipCluster
 from tests.node.server.support import ADMIN, UPSTREAM, Network, Service
@@ -257,8 +257,8 @@ class StatusTests(SynchronousTestCase):
         error = self.assertRaises(ListenError, second.privilegedStartService)
         self.assertIn("server.bind_addr", str(error))
 
-    def test_upstream_port_provides_the_interface(self) -> None:
-        verifyClass(ITunnels, UpstreamPort)
+    def test_open_tunnels_provide_the_interface(self) -> None:
+        verifyClass(ITunnels, OpenTunnels)
 
 
 class ForwardedRequestTests(SynchronousTestCase):

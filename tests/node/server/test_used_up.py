@@ -41,9 +41,9 @@ class UsedUpTests(SynchronousTestCase):
         self.assertEqual(sum(isinstance(event, AgentConnected) for event in self.net.events), 2)
 
         # The first tunnel is closed after its last response.
-        self.assertEqual(self.node.agents.upstreams, 2)
+        self.assertEqual(self.node.agents.open_tunnels.count, 2)
         self.net.send(self.service.connections[0], OK)
         self.assertEqual((slow.status, slow.body), (200, b"hello"))
         self.net.advance(2)
-        self.assertEqual(self.node.agents.upstreams, 1)
+        self.assertEqual(self.node.agents.open_tunnels.count, 1)
         self.assertEqual(self.post(), (200, b"hello"))

@@ -22,7 +22,8 @@ from pico.net.ports import listen_tcp, make_client_endpoint
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.proxy.headers import header_rule
 from pico.node.server.tokens import AllowAll
-from pico.node.upstream.port import TunnelChecks, UpstreamPort, UpstreamPortSettings
+from pico.node.upstream.open_tunnels import TunnelChecks
+from pico.node.upstream.port import UpstreamPort, UpstreamPortSettings
 from pico.node.upstream.rebalancer import Rebalancer
 from pico.node.upstream.registry import Registry
 from pico.testing import MemoryNetwork, RecordingProtocol
@@ -104,11 +105,11 @@ class PortTestCase(SynchronousTestCase):
 
     def tearDown(self) -> None:
         self.listening.stopListening()
-        self.port.close()
+        self.port.open_tunnels.close()
         for pipe in self.network.pipes:
             pipe.left.abortConnection()
         self.network.advance(STALL_CHECK_INTERVAL + 0.1)
-        self.assertEqual((self.port.upstreams, self.registry.endpoints()), (0, {}))
+        self.assertEqual((self.port.open_tunnels.count, self.registry.endpoints()), (0, {}))
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def make_rebalancer(self) -> Rebalancer | None:

@@ -21,7 +21,7 @@ class DrainTests(PortTestCase):
         self.network.pump()
         tunnel.session.go_away()
         self.network.pump()
-        self.assertEqual((self.registry.endpoints(), upstream.available, self.port.upstreams), ({}, False, 1))
+        self.assertEqual((self.registry.endpoints(), upstream.available, self.port.open_tunnels.count), ({}, False, 1))
         stream.write(b"still here")
         self.network.pump()
         self.assertEqual(echo.received, b"still here")
@@ -72,7 +72,7 @@ class DrainTests(PortTestCase):
         self.tunnel()
         first, second = self.dial(), self.dial()
         self.port.drain()
-        moved, given_up = self.port.when_moved(), self.port.when_moved()
+        moved, given_up = self.port.open_tunnels.when_moved(), self.port.open_tunnels.when_moved()
         given_up.addErrback(lambda _: None)
         given_up.cancel()
         first.session.go_away()
@@ -81,7 +81,7 @@ class DrainTests(PortTestCase):
         second.session.close()
         self.network.advance(0.1)
         self.successResultOf(moved)
-        self.successResultOf(self.port.when_moved())
+        self.successResultOf(self.port.open_tunnels.when_moved())
         self.assertEqual(len(self.registry), 1)
 
 
@@ -93,7 +93,7 @@ class EndTests(PortTestCase):
         busy = self.dial(user=user)
         working = next(upstream for upstream in self.registry if upstream.capabilities)
         (waiter,) = load(working, 1)
-        ended = self.port.end(10)
+        ended = self.port.open_tunnels.end(10)
         self.network.pump()
         self.assertIs(idle.lost, ConnectionDone)
         self.assertTrue(idle.received.endswith(RECONNECT))
@@ -103,13 +103,13 @@ class EndTests(PortTestCase):
         working.release(waiter.client)
         self.network.advance(0.5)
         self.successResultOf(ended)
-        self.assertEqual((user.told[-1], self.port.upstreams), ("closed", 0))
+        self.assertEqual((user.told[-1], self.port.open_tunnels.count), ("closed", 0))
 
     def test_busy_tunnel_of_a_piko_agent_gets_no_new_requests_for_a_moment_so_that_it_can_end(self) -> None:
         self.tunnel()
         (working,) = self.registry
         (waiter,) = load(working, 1)
-        ended = self.port.end(60)
+        ended = self.port.open_tunnels.end(60)
         chosen = []
         for seconds in (0.2, 0.5, 4.0, 0.5):
             self.network.advance(seconds)
@@ -125,23 +125,23 @@ class EndTests(PortTestCase):
         self.dial()
         (working,) = self.registry
         load(working, 1)
-        ended = self.port.end(1)
+        ended = self.port.open_tunnels.end(1)
         self.network.advance(1.1)
-        self.assertEqual((len(self.registry), working.available, self.port.upstreams), (0, False, 1))
+        self.assertEqual((len(self.registry), working.available, self.port.open_tunnels.count), (0, False, 1))
         self.network.advance(10)
         self.assertNoResult(ended)
         ended.addErrback(lambda _: None)
         ended.cancel()
-        self.assertEqual((self.port.upstreams, working.in_flight), (1, 1))
+        self.assertEqual((self.port.open_tunnels.count, working.in_flight), (1, 1))
 
     def test_idle_tunnels_are_closed_over_a_second(self) -> None:
         self.replace_port(attrs.evolve(DEFAULTS, max_tunnels=100, max_connections=100))
         for _ in range(50):
             self.tunnel()
-        ended = self.port.end(10)
+        ended = self.port.open_tunnels.end(10)
         left = []
         while not ended.called:
-            left.append(self.port.upstreams)
+            left.append(self.port.open_tunnels.count)
             self.network.advance(0.1)
         self.assertGreater(len(left), 5)
         self.assertLess(len(left), 15)
@@ -153,13 +153,13 @@ class CloseTests(PortTestCase):
         self.dial(user=user)
         pikos, ours = self.tunnel(), self.tunnel(PICO)
         upstreams = list(self.registry)
-        self.port.close()
+        self.port.open_tunnels.close()
         self.network.advance(0.1)
         self.assertEqual(user.told, ["closed"])
         self.assertEqual([(each.available, each.session) for each in upstreams], [(False, None)] * 3)
         self.assertIs(pikos.lost, ConnectionDone)
         self.assertEqual([peer.received.endswith(RECONNECT) for peer in (pikos, ours)], [True, False])
-        self.assertEqual((self.port.upstreams, self.registry.endpoints()), (0, {}))
+        self.assertEqual((self.port.open_tunnels.count, self.registry.endpoints()), (0, {}))
 
     def test_protocol_error_removes_the_tunnel(self) -> None:
         peer = self.tunnel()
@@ -168,4 +168,4 @@ class CloseTests(PortTestCase):
         self.send(peer, bytes.fromhex("828b 00000000") + b"\xff" * 11)
         self.network.advance(0.1)
         self.assertIsNotNone(peer.lost)
-        self.assertEqual((self.port.upstreams, self.registry.endpoints()), (0, {}))
+        self.assertEqual((self.port.open_tunnels.count, self.registry.endpoints()), (0, {}))

@@ -23,12 +23,12 @@ class InternalAgentTests(PortTestCase):
         self.port.drain()
         self.network.pump()
         self.assertEqual(user.told, [])
-        self.successResultOf(self.port.when_moved())
+        self.successResultOf(self.port.open_tunnels.when_moved())
 
     def test_further_agent_is_accepted_during_a_drain(self) -> None:
         self.port.drain()
         self.dial()
-        self.assertEqual(self.port.upstreams, 1)
+        self.assertEqual(self.port.open_tunnels.count, 1)
 
     def test_agent_is_refused_until_the_node_has_started(self) -> None:
         self.port.hold()

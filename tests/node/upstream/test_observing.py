@@ -39,7 +39,7 @@ class LogTests(PortTestCase):
 
     def test_node_closes_the_tunnel(self) -> None:
         self.dial()
-        self.port.close()
+        self.port.open_tunnels.close()
         self.assert_logged("tunnel closed: this node closed it")
 
     def test_connection_is_lost(self) -> None:
@@ -91,4 +91,4 @@ class MetricsTests(PortTestCase):
         self.dial("f")
         for number, upstream in enumerate(self.registry, 1):
             load(upstream, number)
-        self.assertEqual((self.port.in_flight, self.port.upstreams), (3, 2))
+        self.assertEqual((self.port.open_tunnels.in_flight, self.port.open_tunnels.count), (3, 2))

@@ -234,10 +234,10 @@ class TokenTests(PortTestCase):
 
     def test_tunnels_that_a_new_verifier_refuses_are_closed(self) -> None:
         tunnel = self.tunnel(b"Authorization: Bearer good")
-        self.port.use_verifier(OneToken())
+        self.port.open_tunnels.use_verifier(OneToken())
         self.network.pump()
         self.assertIsNone(tunnel.lost)
-        self.port.use_verifier(OneToken(b"Bearer another"))
+        self.port.open_tunnels.use_verifier(OneToken(b"Bearer another"))
         self.network.pump()
         self.assertIsNotNone(tunnel.lost)
         self.assert_refused(request(b"/pico/v1/upstream/e", b"Authorization: Bearer good"), 403, "unknown token")
@@ -257,10 +257,10 @@ class TokenTests(PortTestCase):
         (waiter,) = load(upstream, 1)
         tunnel.session.go_away()
         self.network.advance(11)
-        self.assertEqual((self.port.upstreams, self.port.in_flight, waiter.failure), (1, 1, None))
+        self.assertEqual((self.port.open_tunnels.count, self.port.open_tunnels.in_flight, waiter.failure), (1, 1, None))
         upstream.release(waiter.client)
         self.network.pump()
-        self.assertEqual(self.port.upstreams, 0)
+        self.assertEqual(self.port.open_tunnels.count, 0)
 
 
 class LimitTests(PortTestCase):
@@ -283,7 +283,7 @@ class LimitTests(PortTestCase):
         tunnels = [self.dial() for _ in range(3)]
         tunnels[0].session.go_away()
         self.network.pump()
-        self.assertEqual((len(self.registry), self.port.upstreams), (2, 3))
+        self.assertEqual((len(self.registry), self.port.open_tunnels.count), (2, 3))
         self.assert_sent_elsewhere()
 
     def test_connections_above_the_limit_are_closed(self) -> None:
@@ -371,5 +371,5 @@ class TimeoutTests(PortTestCase):
         self.assertEqual(len(self.registry), 2)
         self.network.advance(0.4)
         self.assertIsNotNone(dead.lost)
-        self.assertEqual((len(self.registry), self.port.upstreams), (1, 1))
+        self.assertEqual((len(self.registry), self.port.open_tunnels.count), (1, 1))
         self.assertNotIn("closed", alive.told)

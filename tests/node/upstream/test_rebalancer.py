@@ -87,7 +87,7 @@ class RebalancerTests(PortTestCase):
         self.assert_counted(2, 0)
         lines = [formatEvent(event) for event in events if event["log_namespace"] == "upstream"]
         self.assertEqual(lines, ["rebalancing: 4 tunnels, average is 2; asking agents to connect to another node"])
-        statuses, _ = self.port.tunnels(None, 0, 10)
+        statuses, _ = self.port.open_tunnels.tunnels(None, 0, 10)
         self.assertEqual([status.leaving for status in statuses], [True, True, False, False])
         upstream = self.registry.choose(EndpointKey(DEFAULT_TENANT, "a"), ())
         assert upstream is not None
@@ -103,7 +103,7 @@ class RebalancerTests(PortTestCase):
         self.assertEqual(self.asked, "0123")
         self.network.advance(100)
         self.assertEqual([user.told for user in self.users], [["leaves"]] * 4)
-        self.assertEqual(self.port.upstreams, 4)
+        self.assertEqual(self.port.open_tunnels.count, 4)
 
     def test_piko_agents_are_moved_by_closing_idle_tunnels(self) -> None:
         peers = [self.tunnel(target=b"/piko/v1/upstream/e%d" % number) for number in range(4)]

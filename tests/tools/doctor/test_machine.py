@@ -9,8 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.config.agent import AgentConfig, HTTPClient, ListenerConfig
 from pico.config.load import load
 from pico.config.proxy import Proxy, ProxyHTTP
+from pico.config.secret_files import SecretFile
 from pico.config.server import Admin, ServerConfig, Upstream
-from pico.config.sources import SecretFile
 from pico.tools.doctor.finding import Level
 from pico.tools.doctor.machine import (
     Unit,
