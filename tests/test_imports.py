@@ -30,6 +30,7 @@ LEVELS: dict[str, list[set[str]]] = {
         {"__main__"},
     ],
     "pico.node": [
+        {"grants"},
         {"interfaces", "facts", "fair_table", "parent"},
         {"tokens", "gossip"},
         {"cluster"},

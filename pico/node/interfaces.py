@@ -11,6 +11,7 @@ from zope.interface import Attribute, Interface
 
 from pico.base.names import OWNER_DIGITS, EndpointKey, NodeId, TenantId
 from pico.net.http.client import Backend
+from pico.node.grants import Grant
 from pico.wire.link_streams import Caller
 
 
@@ -55,7 +56,8 @@ class Identity:
     :ivar id: the token's ``jti`` claim; may be empty.
     :ivar token: the record of the token for ``pico token list``; ``None`` if the sender has no token.
     :ivar member: ``None`` unless the sender has joined the fleet.
-    :ivar tenants: if the sender's token is for several tenants, those tenants. ``tenant`` is the one that it has named.
+    :ivar grants: ``None`` unless the sender has a token for several tenants, or is a member of staff. ``tenant`` is
+        then the tenant that the sender has named.
     :ivar caller: the subject and the ID, as logs and agents get them.
     """
 
@@ -68,7 +70,7 @@ class Identity:
     ports: bool = True
     token: SeenToken | None = attrs.field(default=None, eq=False, repr=False)
     member: JoinedAgentClaims | None = None
-    tenants: Container[str] | None = None
+    grants: Sequence[Grant] | None = None
     caller: Caller = attrs.field(
         init=False, eq=False, repr=False, default=attrs.Factory(lambda self: Caller(self.subject, self.id), True)
     )

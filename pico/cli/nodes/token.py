@@ -161,7 +161,7 @@ def issue(
         raise click.UsageError("name an --endpoint")
     now = int(time.time())
     several = _several_tenants(tenants, all_tenants, rights)
-    tenant, rights = ("", ["connect"]) if several else ("".join(tenants[:1]), rights)
+    tenant, rights = ("", rights or ["connect"]) if several else ("".join(tenants[:1]), rights)
     grant = {"endpoints": list(endpoints), "tenant": several or tenant, "rights": list(rights)}
     claims = {
         "sub": subject,
@@ -207,8 +207,8 @@ def _several_tenants(tenants: Sequence[str], all_tenants: bool, rights: Sequence
         raise click.UsageError("use either --tenant or --all-tenants")
     if not all(name and is_tenant(name) for name in names):
         raise click.UsageError(f"each --tenant needs a name of {TENANT_RULE}")
-    if set(rights) - {"connect"}:
-        raise click.UsageError("a token for several tenants can only connect; remove the other values of --right")
+    if set(rights) & {"serve", "operate"}:
+        raise click.UsageError("a token for several tenants can never serve or operate; remove that value of --right")
     return names or {"all": True}
 
 

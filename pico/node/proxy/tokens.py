@@ -115,7 +115,7 @@ def is_for_tenant(error: RemoteProtocolError, header: HeaderLookup, endpoint: st
     if error.sender is None:
         return error.code == 503 and has_token_of_tenant(header)
     endpoints = getattr(error.sender, "endpoints", None)
-    has_tenant = bool(error.sender.tenant) or getattr(error.sender, "tenants", None) is not None
+    has_tenant = bool(error.sender.tenant) or getattr(error.sender, "grants", None) is not None
     return has_tenant and (endpoints is None or endpoint in endpoints)
 
 

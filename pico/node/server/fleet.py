@@ -1,4 +1,4 @@
-"""The part of a node that runs the fleet: its database, the routes for agents, and the API for operators."""
+"""The part of a node that runs the fleet: its database, and the routes for agents."""
 
 from __future__ import annotations
 
@@ -23,11 +23,7 @@ from pico.net.waiters import wait_until
 from pico.node.cluster.member_table import EndpointChanges
 from pico.node.cluster.published import NodeProperty
 from pico.node.facts import FactKey, FactKind
-from pico.node.fleet.api.callers import Callers
-from pico.node.fleet.api.inviting import Inviting, Reach, Terms
-from pico.node.fleet.api.management import Management
-from pico.node.fleet.api.routes import API
-from pico.node.fleet.api.updating import Updating
+from pico.node.fleet.api.inviting import Reach, Terms
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.joining import Destination, Joining
 from pico.node.fleet.membership.ledger import DatabaseHealth, Ledger
@@ -44,7 +40,6 @@ from pico.node.proxy.access import find_rules, make_tables
 from pico.node.server.agents import Agents
 from pico.node.server.base import Node, Part
 from pico.node.server.cluster import Cluster
-from pico.node.server.facts import SharedFacts
 from pico.node.server.tokens import PortVerifiers, cluster_keys
 from pico.node.upstream.tunnel import TunnelUpstream
 from pico.wire.check_in import CHECK_IN, Instructions, Report
@@ -70,11 +65,10 @@ class _AgentRoutes(Site):
 
 
 class Fleet(Part):
-    """Lets agents join and renew their tokens, and lets operators manage them.
+    """Lets agents join and renew their tokens, and delivers their instructions.
 
     :ivar ledger: the way to the database.
-    :ivar api: the routes under ``/fleet``, which the admin port serves.
-    :ivar callers: authenticates the requests for those routes.
+    :ivar releases: the releases that agents download.
     """
 
     def __init__(
@@ -82,7 +76,6 @@ class Fleet(Part):
         node: Node,
         verifiers: PortVerifiers,
         cluster: Cluster,
-        facts: SharedFacts,
         agents: Agents,
         removals: Removals,
         tokens: MemberTokens,
@@ -91,7 +84,7 @@ class Fleet(Part):
         self._config = config = node.config
         self._node = node
         self._agents = agents
-        self._tokens = tokens
+        self.tokens = tokens
         self.removals = removals
         try:
             address = parse_database(config.database.url, config.state_dir)
@@ -105,13 +98,9 @@ class Fleet(Part):
             deadlines=node.deadlines,
             time_of_day=node.time_of_day,
         )
-        self._announcer = announcer = Announcer(ledger, node.clock)
-
-        def published(text: str) -> None:
-            cluster.publish(NodeProperty.DATABASE, text)
-            announcer.database_changed()
-
-        ledger.on_published = published
+        self._announcer = Announcer(ledger, node.clock)
+        self._cluster = cluster
+        ledger.on_published = self._database_changed
         ledger.chores += [close_expired, advance_all]
         ledger.observers.append(forget_removed)
         agents.port.open_tunnels.observers.append(self._tunnel_changed)
@@ -121,14 +110,10 @@ class Fleet(Part):
         self._joining.destination = load_destination(config.fleet)
         self._joining.check_in = self._check_in
         self._joining.is_ready = lambda: cluster.joined
-        self._store = ReleaseStore(check_location(config.fleet.releases), node.reactor, node.clock)
-        self._downloads = Downloads(self._store, ledger, tokens, node.clock)
+        self.releases = ReleaseStore(check_location(config.fleet.releases), node.reactor, node.clock)
+        self._downloads = Downloads(self.releases, ledger, tokens, node.clock)
         self._downloads.bandwidth = config.fleet.release_bandwidth
         agents.port.fleet = _AgentRoutes(self._joining, self._downloads, node.deadlines)
-        self.callers = Callers(config.state_dir, verifiers.status, verifiers.fleet, node.time_of_day)
-        handlers = Inviting(ledger, tokens, self._terms_of, self._store), Management(ledger, removals, facts.order)
-        self.api = API(self.callers, [route for each in handlers for route in each.routes])
-        self.api.routes += Updating(ledger, self._store).routes
         self.use_verifiers(verifiers)
         self._watch(
             "pico_database_up",
@@ -146,6 +131,11 @@ class Fleet(Part):
             return [] if self.ledger.health is DatabaseHealth.UNUSED else [((), float(self.ledger.health not in bad))]
 
         self._node.metrics.gauges(name, f"{description} Only nodes with a fleet have this metric.", [], samples)
+
+    def _database_changed(self, text: str) -> None:
+        """Pass on a new count of changes, whether this node has made the change or has heard of it."""
+        self._cluster.publish(NodeProperty.DATABASE, text)
+        self._announcer.database_changed()
 
     def _check_in(
         self, transaction: Transaction, agent: AgentRecord, report: Report, is_new: bool
@@ -168,7 +158,8 @@ class Fleet(Part):
             others = [entry for entry in self._node.table.entries if entry.serves and not entry.udp_port]
             self.ledger.use_others({entry.peer.id: entry.properties.get(NodeProperty.DATABASE, "") for entry in others})
 
-    def _terms_of(self, tenant: str, endpoints: Sequence[str], url: str, private: bool) -> Terms:
+    def terms_of(self, tenant: str, endpoints: Sequence[str], url: str, private: bool) -> Terms:
+        """Return what the node's settings mean for an invitation, or refuse it; see :class:`.Inviting`."""
         config, destination = self._config, self._joining.destination
         if not (config.upstream.auth.required or any(each.auth.required for each in config.tenants)):
             detail = "any agent can connect to this node without an invitation; set domain or upstream.auth"
@@ -208,7 +199,7 @@ class Fleet(Part):
         destination, releases = load_destination(config.fleet), check_location(config.fleet.releases)
 
         def commit() -> None:
-            self._store.location, self._downloads.bandwidth = releases, config.fleet.release_bandwidth
+            self.releases.location, self._downloads.bandwidth = releases, config.fleet.release_bandwidth
             self._config, self._joining.destination = config, destination
 
         return commit
@@ -216,14 +207,13 @@ class Fleet(Part):
     def use_verifiers(self, verifiers: PortVerifiers) -> None:
         cluster, secrets = self._node.config.cluster, verifiers.config.cluster.secret_keys
         if cluster.secret_keys and secrets:
-            self._tokens.use_cluster_keys(cluster_keys(secrets, cluster.name))
-        self._tokens.listed = frozenset(verifiers.config.revoked_tokens)
-        self.callers.status, self.callers.fleet = verifiers.status, verifiers.fleet
+            self.tokens.use_cluster_keys(cluster_keys(secrets, cluster.name))
+        self.tokens.listed = frozenset(verifiers.config.revoked_tokens)
 
     async def close(self) -> None:
         self._joining.stop()
         self._downloads.stop()
-        self._store.close()
+        self.releases.close()
         self._announcer.stop()
         self.ledger.stop()
 

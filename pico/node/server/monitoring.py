@@ -16,10 +16,6 @@ from pico.config.server import ServerConfig
 from pico.errors import RemoteProtocolError
 from pico.net.waiters import background
 from pico.node.admin.agent_pages import AgentPages
-from pico.node.fleet.api.connections import Connections
-from pico.node.fleet.api.listing import AgentListing
-from pico.node.fleet.api.reports import ReportRoutes
-from pico.node.fleet.api.services import Services
 from pico.node.fleet.database.runner import MAX_DURATION
 from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
 from pico.node.fleet.history import usage
@@ -58,7 +54,7 @@ _MAX_NAME: Final = 100
 
 
 class Monitoring(Part):
-    """Writes presence, usage and connections to the fleet's database, delivers events, and serves all of them.
+    """Writes presence, usage and connections to the fleet's database, and delivers events.
 
     A node without a database only counts, and forgets the counts at the end of each day.
 
@@ -81,6 +77,8 @@ class Monitoring(Part):
         self._outboxes = (self._usage.outbox, self._connections.outbox)
         clients.private.observer = self._connections
         self._couriers: dict[str, Courier] = {}
+        #: A live view of the receivers of events.
+        self.couriers = self._couriers.values()
         self._use_destinations(make_destinations(config.notify))
         #: Keeps this part's writes from overlapping.
         self._writing = DeferredLock()
@@ -93,12 +91,7 @@ class Monitoring(Part):
         self._failed_renewals: set[tuple[str, str]] = set()
         agents.port.open_tunnels.observers.append(self._tunnel_changed)
         ledger.observers += [track_membership, record_membership]
-        services = Services(ledger, fleet.removals, self._prepare, node.clock)
-        listing = AgentListing(ledger, self._prepare)
-        reports = ReportRoutes(ledger, self._prepare, self._couriers.values(), node.time_of_day)
-        fleet.api.routes += [*listing.routes, *services.routes, *reports.routes]
-        fleet.api.routes += Connections(ledger, self._prepare).routes
-        self.pages = AgentPages(ledger, self._prepare)
+        self.pages = AgentPages(ledger, self.flush)
         node.metrics.gauges(
             "pico_notify_failing_receivers",
             "Receivers to which this node could not deliver an event. Only nodes with receivers have this metric.",
@@ -203,7 +196,7 @@ class Monitoring(Part):
                     count=given_up,
                 )
 
-    async def _prepare(self) -> None:
+    async def flush(self) -> None:
         """Write what this process knows, so that a route reads it from the database.
 
         :raises RemoteProtocolError: the node has no database that it shares with the other nodes.

@@ -7,7 +7,8 @@
 - :class:`~.fleet.Fleet`: invitations, the agents that have joined with one, and their database.
 - :class:`~.clients.Clients`: the routing of requests to endpoints, and the middleware that requests must pass.
 - :class:`~.monitoring.Monitoring`: which agents are online, their events, and the usage of endpoints.
-- :class:`~.logins.Logins`: visitor login, if an identity provider is configured.
+- :class:`~.fleet_api.FleetAPI`: the routes with which operators, backends and staff manage the fleet.
+- :class:`~.logins.Logins`: the logins of visitors and staff, if an identity provider is configured.
 - :class:`~.raw_clients.RawClients`: the ports for TCP, UDP and TLS passthrough clients.
 - :class:`~.ssh.SSH`: tunnels that are opened with a plain SSH client.
 - :class:`~.ClientListeners`: the ports for HTTP clients, and the decision when all client ports open.
@@ -52,6 +53,7 @@ from pico.node.server.clients import Clients
 from pico.node.server.cluster import Cluster, StaticCluster
 from pico.node.server.facts import SharedFacts
 from pico.node.server.fleet import Fleet
+from pico.node.server.fleet_api import FleetAPI
 from pico.node.server.listener import check_ports
 from pico.node.server.logins import Logins
 from pico.node.server.monitoring import Monitoring
@@ -182,9 +184,10 @@ def _assemble(
     facts = SharedFacts(node, cluster)
     certificates = Certificates(node, cluster, authorities)
     agents = Agents(node, verifiers, cluster, certificates.issued, removals)
-    fleet = Fleet(node, verifiers, cluster, facts, agents, removals, members)
+    fleet = Fleet(node, verifiers, cluster, agents, removals, members)
     clients = Clients(node, verifiers, cluster, agents)
     monitoring = Monitoring(node, fleet, certificates, agents, clients)
+    fleet_api = FleetAPI(node, verifiers, facts, fleet, monitoring)
     logins = Logins(node, clients)
     raw_clients = RawClients(node, cluster, agents, clients)
     client_listeners = ClientListeners(
@@ -200,7 +203,7 @@ def _assemble(
     drain_manager = DrainManager(node, [cluster, agents, clients, ssh or Part()], cluster.announce_drain)
     actions = drain_actions(node.view, drain_manager.drain, drain_manager.undrain)
     operators = Operators(
-        node, verifiers, cluster, certificates, agents, clients, raw_clients, facts, fleet, monitoring, actions
+        node, verifiers, cluster, certificates, agents, clients, raw_clients, facts, fleet_api, monitoring, actions
     )
     check_ports(config, node.inherited)
     parts = Parts(
@@ -209,6 +212,7 @@ def _assemble(
         facts,
         fleet,
         monitoring,
+        fleet_api,
         agents,
         certificates,
         logins,

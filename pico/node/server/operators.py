@@ -33,7 +33,7 @@ from pico.node.server.certificates import Certificates
 from pico.node.server.clients import Clients
 from pico.node.server.cluster import Cluster
 from pico.node.server.facts import SharedFacts
-from pico.node.server.fleet import Fleet
+from pico.node.server.fleet_api import FleetAPI
 from pico.node.server.listener import make_listener
 from pico.node.server.monitoring import Monitoring
 from pico.node.server.raw_clients import RawClients
@@ -64,7 +64,7 @@ class Operators(Part):
         clients: Clients,
         raw_clients: RawClients,
         facts: SharedFacts,
-        fleet: Fleet,
+        fleet: FleetAPI,
         monitoring: Monitoring,
         actions: Mapping[str, Handler],
     ) -> None:

@@ -16,6 +16,7 @@ from pico.node.server.clients import Clients
 from pico.node.server.cluster import Cluster
 from pico.node.server.facts import SharedFacts
 from pico.node.server.fleet import Fleet
+from pico.node.server.fleet_api import FleetAPI
 from pico.node.server.listener import PortListener
 from pico.node.server.logins import Logins
 from pico.node.server.monitoring import Monitoring
@@ -36,6 +37,7 @@ class Parts:
     facts: SharedFacts
     fleet: Fleet
     monitoring: Monitoring
+    fleet_api: FleetAPI
     agents: Agents
     certificates: Certificates
     logins: Logins

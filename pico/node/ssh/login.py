@@ -338,7 +338,7 @@ def _identify(verifier: IVerifier, token: str, tenant: str) -> Identity:
         identity = verifier.verify(lambda name: headers.get(name, b""))
     except TenantNotCovered as error:
         return cast(Identity, error.sender)
-    return identity if identity.tenants is None else attrs.evolve(identity, tenant=DEFAULT_TENANT)
+    return identity if identity.grants is None else attrs.evolve(identity, tenant=DEFAULT_TENANT)
 
 
 _REFUSALS = {

@@ -18,12 +18,13 @@ from pico.config.auth import Auth, KeySet
 from pico.config.text import bare, encode_secret, readings
 from pico.errors import ConfigError, RemoteProtocolError, TenantNotCovered
 from pico.net.web_client import MAX_REDIRECTS, WebClient
+from pico.node.grants import EndpointsOf
 from pico.node.interfaces import Identity, IVerifier, SeenToken
 from pico.node.tokens.key_set import MAX_KEY_SET, FixedKeys, KeySource, PublishedKeys, fetch_key_set, read_key_set
 from pico.node.tokens.keys import MIN_SECRET, Key, public_keys, secret_key
 from pico.node.tokens.revocations import Revocations
 from pico.node.tokens.seen import SeenTokens
-from pico.node.tokens.verify import Policy, Right, Token, UnknownKey, verify_token
+from pico.node.tokens.verify import SHARED_RIGHTS, Policy, Right, Token, UnknownKey, verify_token
 
 #: The maximum number of verified tokens that are cached.
 MAX_REMEMBERED = 4096
@@ -110,8 +111,8 @@ class TokenVerifier:
         if identity.token is not None:
             identity.token.last_used = time_of_day
         tenant = tenant_header(header)
-        if identity.tenants is not None:
-            return _in_tenant(identity, tenant)
+        if identity.grants is not None:
+            return in_tenant(identity, tenant, "pico.tenant of the token does not contain this tenant")
         if tenant and tenant != identity.tenant.encode():
             claim = f"pico.tenant of the token is {identity.tenant!r}" if identity.tenant else "it has no pico.tenant"
             detail = f"{claim}; correct connect.tenant_id (x-pico-tenant-id), or get another token"
@@ -124,14 +125,14 @@ class TokenVerifier:
         token = self._verify(credentials, time_of_day)
         if self._right not in token.rights:
             detail = f"pico.rights does not contain {self._right.value!r}; get a token with this right"
-            if token.tenants is not None and self._right is not Right.CONNECT:
-                detail = "a token for several tenants can only connect to endpoints; get a token for this purpose"
+            if token.tenants is not None and self._right not in SHARED_RIGHTS:
+                detail = f"a token for several tenants can never {self._right.value}; get a token for this purpose"
             raise RemoteProtocolError(401, "not permitted", detail, token)
         expires = inf if token.expires is None else now + token.expires - time_of_day
         ports = Right.PORTS in token.rights
         seen = self._seen.add(_summary_of(token))
         identity = Identity(
-            token.tenant, token.endpoints, expires, value, token.subject, token.id, ports, seen, tenants=token.tenants
+            token.tenant, token.endpoints, expires, value, token.subject, token.id, ports, seen, grants=token.grants
         )
         self._known.put(value, (identity, inf if token.expires is None else token.expires))
         return identity
@@ -154,13 +155,18 @@ class TokenVerifier:
         self._known.clear()
 
 
-def _in_tenant(identity: Identity, name: bytes) -> Identity:
-    """Return the identity that a token for several tenants has in the tenant that a request names."""
-    tenant = name.decode("utf-8", "surrogateescape")
-    if identity.tenants is not None and tenant in identity.tenants:
-        return attrs.evolve(identity, tenant=TenantId(tenant))
+def in_tenant(identity: Identity, name: bytes, problem: str) -> Identity:
+    """Return the identity that the holder of grants has in the tenant that a request names.
+
+    :param problem: what to say if no grant has that tenant.
+    :raises TenantNotCovered: the error's ``sender`` is ``identity``.
+    """
+    tenant, grants = name.decode("utf-8", "surrogateescape"), identity.grants or ()
+    if any(tenant in grant.tenants for grant in grants):
+        endpoints = grants[0].endpoints if len(grants) == 1 else EndpointsOf(grants, tenant)
+        return attrs.evolve(identity, tenant=TenantId(tenant), endpoints=endpoints)
     detail = (
-        "pico.tenant of the token does not contain this tenant; correct its name, or get another token"
+        f"{problem}; correct its name, or get another token"
         if name
         else "the token is for several tenants; name one, as in acme/db or db.acme, or in the header x-pico-tenant-id"
     )

@@ -19,6 +19,7 @@ from pico.base.log.text import expression_of
 from pico.base.names import DEFAULT_TENANT, TENANT_RULE, TenantId, is_tenant
 from pico.config.text import format_duration
 from pico.errors import RemoteProtocolError, TokenExpired, TokenRevoked
+from pico.node.grants import Grant, Tenants
 from pico.node.tokens.keys import ED25519_ALGORITHMS, Key
 from pico.node.tokens.revocations import Revocations, Subject
 from pico.wire.jwt import decode_segment
@@ -52,6 +53,9 @@ class Right(enum.Enum):
 #: The rights of a token that has no ``pico.rights`` claim, as in Piko.
 DEFAULT_RIGHTS = frozenset({Right.SERVE, Right.CONNECT})
 
+#: The rights that staff and tokens for several tenants can have. They never serve an endpoint or operate a node.
+SHARED_RIGHTS = frozenset(Right) - {Right.SERVE, Right.OPERATE}
+
 
 class UnknownKey(RemoteProtocolError):
     """A token was signed with a key that is not known, possibly a new one."""
@@ -75,23 +79,6 @@ class Endpoints:
 
 
 @attrs.frozen
-class Tenants:
-    """The tenants whose endpoints a token for several tenants can connect to.
-
-    :ivar names: their exact names; ``None`` for all tenants, including future ones.
-    """
-
-    names: frozenset[str] | None
-
-    def __contains__(self, tenant: object) -> bool:
-        is_name = isinstance(tenant, str) and tenant != DEFAULT_TENANT and is_tenant(tenant)
-        return is_name and (self.names is None or tenant in self.names)
-
-    def __str__(self) -> str:
-        return "all tenants" if self.names is None else ", ".join(sorted(self.names))
-
-
-@attrs.frozen
 class Token:
     """The claims of a valid token.
 
@@ -109,6 +96,12 @@ class Token:
     id: str
     issued: float | None = None
     tenants: Tenants | None = None
+
+    @property
+    def grants(self) -> Sequence[Grant] | None:
+        """What a token for several tenants permits; ``None`` for any other token."""
+        rights = frozenset(right.value for right in self.rights)
+        return None if self.tenants is None else (Grant(self.tenants, self.endpoints, rights),)
 
 
 @attrs.frozen
@@ -198,12 +191,14 @@ def _token_of(claims: _Claims, policy: Policy) -> Token:
     if names is None and not policy.allow_unscoped:
         names = []
     rights = DEFAULT_RIGHTS | {Right.STATUS} if policy.allow_unscoped else DEFAULT_RIGHTS
+    tenant, tenants = claims.pico.tenant, None
     if claims.pico.rights is not None:
         rights = frozenset(right for right in Right if right.value in claims.pico.rights)
-    tenant, tenants = claims.pico.tenant, None
+    elif not isinstance(tenant, str):
+        rights = DEFAULT_RIGHTS
     if not isinstance(tenant, str):
         tenants = Tenants(frozenset(tenant) if isinstance(tenant, list) else None if tenant.all else frozenset())
-        tenant, rights = DEFAULT_TENANT, rights & {Right.CONNECT}
+        tenant, rights = DEFAULT_TENANT, rights & SHARED_RIGHTS
     return Token(
         subject=claims.sub or "",
         tenant=TenantId(tenant) if policy.tenant is None else policy.tenant,

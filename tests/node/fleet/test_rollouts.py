@@ -75,7 +75,7 @@ class Plant:
         self.check_in()
 
 
-class RolloutTests(FleetTestCase):
+class RolloutTestCase(FleetTestCase):
     def start(self, count=0, nodes="a", outcome="applied", **sections):
         self.releases = Path(self.mktemp()).absolute()
         publish(self.releases, NEW)
@@ -128,6 +128,8 @@ class RolloutTests(FleetTestCase):
     def events(self):
         return [each["type"] for each in json_of(self.fleet.api("GET", "/fleet/events"))["events"]]
 
+
+class RolloutTests(RolloutTestCase):
     def test_groups_grow_as_agents_settle_and_a_finished_rollout_writes_nothing(self):
         self.start(8, "ab")
         self.update(group=4)

@@ -98,7 +98,7 @@ class TokenTests(SeveralTenantsTestCase):
         lines = [bearer(ALL, "serve connect status operate fleet"), "x-pico-tenant-id: acme"]
         tunnel = self.net.request(get("a", *lines, *UPGRADE, path="/piko/v1/upstream/web"), UPSTREAM, node="a")
         self.assertEqual(tunnel.status, 401)
-        self.assertIn(b"can only connect", tunnel.received)
+        self.assertIn(b"can never serve", tunnel.received)
         for method, path in (("GET", "/status/tokens"), ("GET", "/fleet/agents"), ("POST", "/tokens/revoke?subject=x")):
             self.assertEqual(self.net.api(method, path, None, *lines, token="").status, 401)
 

@@ -7,19 +7,21 @@ node's machine proves nothing, because an invitation is as good as a token.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 import attrs
 
 from pico.base.account import account_name
 from pico.base.names import DEFAULT_TENANT, TENANT_RULE, authorization_of, is_tenant
 from pico.config.addresses import is_local
-from pico.errors import RemoteProtocolError
+from pico.errors import RemoteProtocolError, TenantNotCovered
 from pico.net.pages.routes import REBOUND, is_rebound
 from pico.net.pages.site import PageRequest
+from pico.node.fleet.database.transaction import TenantScope
 from pico.node.fleet.membership.tokens import key_file, read_or_create
+from pico.node.grants import EVERY_TENANT, Grant, Tenants
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.tokens.audit import log_command, log_refusal
 from pico.node.tokens.keys import secret_key, sign_token
@@ -27,6 +29,9 @@ from pico.node.tokens.verify import Policy, verify_token
 
 #: The file in ``state_dir`` with which ``pico fleet`` signs its tokens on the node's machine.
 OPERATOR_KEY: Final = "fleet/operator.key"
+
+#: Each of these rights allows reading.
+READING: Final = frozenset({"status", "fleet", "expose", "update"})
 
 #: The seconds for which such tokens are valid.
 _VALID: Final = 60
@@ -53,42 +58,86 @@ class KeyNeeded(RemoteProtocolError):
 
 @attrs.frozen
 class APICaller:
-    """The bounds of a client's token.
+    """What a client of the API may see and do.
 
-    :ivar tenant: the only tenant that the client may see; empty for all tenants.
-    :ivar endpoints: the endpoints that the client may grant; ``None`` for all.
-    :ivar ports: whether the client may grant public ports.
-    :ivar rights: those of the rights for the fleet's routes that the client has.
+    :ivar grants: everything that the client's credential permits.
+    :ivar needs: a grant counts only if it has one of these rights.
+    :ivar tenant: the tenant of a token for one tenant, which is the default for its requests; otherwise empty.
     :ivar subject: names the client in events and in the logs of agents.
+    :ivar is_confined: whether the client sees only the endpoints that its grants cover. That holds for staff and for
+        tokens for several tenants, while other tokens see all endpoints of their tenant.
     """
 
+    grants: Sequence[Grant] = ()
+    needs: frozenset[str] = READING
     tenant: str = DEFAULT_TENANT
-    endpoints: Container[str] | None = None
-    ports: bool = True
-    rights: Container[str] = ()
     subject: str = ""
+    is_confined: bool = False
+
+    @classmethod
+    def of(cls, identity: Identity, rights: Iterable[str] = ()) -> APICaller:
+        """:param rights: those of an identity that has no grants."""
+        subject = identity.subject[:_MAX_SUBJECT]
+        if identity.grants is not None:
+            return cls(identity.grants, subject=subject, is_confined=True)
+        tenants = Tenants(frozenset([identity.tenant])) if identity.tenant else EVERY_TENANT
+        grant = Grant(tenants, identity.endpoints, frozenset({*rights, "status", *["ports"] * identity.ports}))
+        return cls((grant,), tenant=identity.tenant, subject=subject)
+
+    def needing(self, right: str) -> APICaller:
+        """Return the same client for a request that needs this right."""
+        return attrs.evolve(self, needs=frozenset([right]))
+
+    @property
+    def usable(self) -> Sequence[Grant]:
+        """The grants that count for this request."""
+        return [grant for grant in self.grants if grant.rights & self.needs]
+
+    @property
+    def tenants(self) -> Tenants:
+        return Tenants.union([grant.tenants for grant in self.usable])
+
+    @property
+    def has_all_tenants(self) -> bool:
+        """Whether the client may learn what concerns the whole node, such as the problems of its database."""
+        return self.tenants.names is None
 
     def tenant_for(self, named: str) -> str:
-        """Return the tenant that a request is about, which by default is the token's tenant."""
+        """Return the tenant of the one agent or invitation that a request is about, by default the token's tenant."""
         if not is_tenant(named):
             raise RemoteProtocolError(409, "invalid tenant", f"tenant: must be {TENANT_RULE}")
-        if self.tenant and named not in ("", self.tenant):
-            raise RemoteProtocolError(403, "not permitted", f"the token is only for the tenant {self.tenant!r}")
-        return named or self.tenant
+        if (named or self.tenant) in self.tenants:
+            return named or self.tenant
+        if self.tenant:
+            detail = f"the token is only for the tenant {self.tenant!r}"
+        elif named:
+            detail = f"you do not have the right {' or '.join(sorted(self.needs))} for the tenant {named!r}"
+        else:
+            detail = "name the tenant, as in acme/hq, or with --tenant"
+        raise RemoteProtocolError(403, "not permitted", detail)
 
-    def covers(self, endpoints: Iterable[str], ports: bool) -> bool:
-        """Return whether the token has these permissions. Only a wildcard in the token matches a wildcard here."""
-        return (self.ports or not ports) and all(self.endpoints is None or each in self.endpoints for each in endpoints)
+    def scope(self, named: str = "") -> TenantScope:
+        """Return whose records a list shows: those of the named tenant, or else of all tenants that the client has."""
+        return self.tenant_for(named) if named or self.tenant else self.tenants
 
-    def check(self, endpoints: Iterable[str], ports: bool) -> None:
-        """Refuse a request about an agent or invitation that has permissions which the token lacks."""
-        if not self.covers((), ports):
-            raise RemoteProtocolError(
-                403, "not permitted", "this concerns public ports; add the right ports to the token"
-            )
-        if not self.covers(endpoints, ports):
-            detail = "this concerns endpoints that pico.endpoints of the token does not contain"
-            raise RemoteProtocolError(403, "not permitted", detail)
+    def sees(self, tenant: str, endpoint: str) -> bool:
+        """Return whether to show something about an endpoint, within :meth:`scope`."""
+        return not self.is_confined or self.covers(tenant, [endpoint])
+
+    def covers(self, tenant: str, endpoints: Sequence[str], ports: bool = False) -> bool:
+        """Return whether a single grant has these endpoints of a tenant and, if required, the right ``ports``."""
+        return any(
+            grant.rights & self.needs and grant.covers(tenant, endpoints) and (not ports or "ports" in grant.rights)
+            for grant in self.grants
+        )
+
+    def check(self, tenant: str, endpoints: Sequence[str], ports: bool = False) -> None:
+        """Refuse a request about an agent or invitation that has permissions which the client lacks."""
+        if ports and not self.covers(tenant, (), ports):
+            raise RemoteProtocolError(403, "not permitted", "this concerns public ports, so it needs the right ports")
+        if not self.covers(tenant, endpoints, ports):
+            where = "your rules or token do" if self.is_confined else "pico.endpoints of the token does"
+            raise RemoteProtocolError(403, "not permitted", f"this concerns endpoints that {where} not contain")
 
 
 def operator_token(key: str, port: int, now: float) -> str:
@@ -96,6 +145,14 @@ def operator_token(key: str, port: int, now: float) -> str:
     that listens on this machine gains nothing by receiving it. Its subject is the account that runs this process.
     """
     return sign_token({"sub": account_name(), "aud": f"admin:{port}", "exp": int(now) + _VALID}, key)
+
+
+def _identity_of(verifier: IVerifier, header: Callable[[bytes], bytes]) -> Identity:
+    """Verify a token. A token for several tenants need not name one in a header, because the routes take a tenant."""
+    try:
+        return verifier.verify(header)
+    except TenantNotCovered as error:
+        return cast(Identity, error.sender)
 
 
 class Callers:
@@ -132,9 +189,9 @@ class Callers:
             raise KeyNeeded(error, offered) from None
         if changes:
             log_command(f"{request.method} {request.path[:100]}", request.peer, identity)
-        return APICaller(identity.tenant, identity.endpoints, identity.ports, rights, identity.subject[:_MAX_SUBJECT])
+        return APICaller.of(identity, rights)
 
-    def _verify(self, request: PageRequest, right: str) -> tuple[Identity, Container[str]]:
+    def _verify(self, request: PageRequest, right: str) -> tuple[Identity, Iterable[str]]:
         def header(name: bytes) -> bytes:
             return request.header(name.decode()).encode("latin-1", "replace")
 
@@ -145,12 +202,12 @@ class Callers:
         granted: dict[str, Identity] = {}
         for name, verifier in self.fleet.items():
             try:
-                granted[name] = verifier.verify(header)
+                granted[name] = _identity_of(verifier, header)
             except RemoteProtocolError as error:
                 if name == right:
                     needs = RemoteProtocolError(401, error.reason, _NEEDS.format(right=right))
                     raise (error if authorization else needs) from None
-        identity = next(iter(granted.values()), None) or self.status.verify(header)
+        identity = next(iter(granted.values()), None) or _identity_of(self.status, header)
         if right and not identity.authorization:
             raise RemoteProtocolError(401, "missing authorization", _NEEDS.format(right=right))
         return identity, granted

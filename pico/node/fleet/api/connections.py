@@ -105,6 +105,8 @@ class Connections:
 
     async def list_connections(self, caller: APICaller, wanted: ConnectionFilter) -> ConnectionPage:
         """List who has used the private endpoints."""
-        tenant = caller.tenant_for(wanted.tenant)
+        scope = caller.scope(wanted.tenant)
         await self._prepare()
-        return await self._ledger.read(tenant, lambda transaction: select_connections(transaction, wanted))
+        page = await self._ledger.read(scope, lambda transaction: select_connections(transaction, wanted))
+        page.connections = [each for each in page.connections if caller.sees(each.tenant, each.endpoint)]
+        return page

@@ -232,7 +232,7 @@ class Inviting:
         for pattern in wanted.endpoints:
             check_pattern(pattern)
         widest = _widest(wanted.endpoints, name, wanted.uses)
-        caller.check(widest, wanted.ports)
+        caller.check(tenant, widest, wanted.ports)
         if wanted.replace and not is_named:
             raise RemoteProtocolError(409, "nothing to replace", "replacing needs the agent's name, and a single use")
         self._terms_of(tenant, widest, wanted.url, wanted.private)
@@ -281,14 +281,17 @@ class Inviting:
 
     async def list_invitations(self, caller: APICaller, wanted: InvitationFilter) -> InvitationPage:
         """List the invitations, without their secrets."""
-        tenant = caller.tenant_for(wanted.tenant)
+        scope = caller.scope(wanted.tenant)
         self._ledger.check_shared()
 
         def select(transaction: Transaction) -> list[Invitation]:
             found = select_invitations(transaction, "id > ? ORDER BY id LIMIT ?", wanted.after, wanted.limit + 1)
             return [_describe(each, transaction.now) for each in found]
 
-        found = await self._ledger.read(tenant, select) if self._ledger.is_used else []
+        found = await self._ledger.read(scope, select) if self._ledger.is_used else []
+        for invitation in found:
+            names = invitation.endpoints
+            invitation.endpoints = [each for each in names if each == "*" or caller.sees(invitation.tenant, each)]
         return InvitationPage(found[: wanted.limit], found[-2].id if len(found) > wanted.limit else None)
 
     async def withdraw(self, caller: APICaller, named: InvitationID) -> Invitation:
@@ -300,7 +303,7 @@ class Inviting:
 
         def withdraw(transaction: Transaction) -> Invitation:
             record = next(iter(select_invitations(transaction, "id = ?", named.id)), None)
-            if record is None:
+            if record is None or record.tenant not in caller.tenants:
                 raise missing
             check_invitation(caller, record)
             if record.withdrawn is None:
@@ -318,7 +321,7 @@ def _add(
     tenant, name = transaction.tenant, wanted.name or ""
     replaced = get_agent(transaction, tenant, name) if wanted.replace else None
     if replaced is not None:
-        caller.check(replaced.endpoints, replaced.ports)
+        caller.check(tenant, replaced.endpoints, replaced.ports)
     elif name and wanted.uses == 1 and find_agent(transaction, tenant, name) is not None:
         detail = f"{full_name(tenant, name)} has joined already; choose another name, or use --replace"
         raise RemoteProtocolError(409, "name taken", detail)
@@ -347,12 +350,14 @@ def _add(
 def _first_services(
     caller: APICaller, record: InvitationRecord, wanted: Sequence[InvitedService]
 ) -> list[ManagedService]:
-    if "expose" not in caller.rights:
-        raise RemoteProtocolError(403, "not permitted", "an invitation with services also needs the right expose")
+    caller = caller.needing("expose")
+    if not caller.covers(record.tenant, _widest([each.endpoint for each in wanted], record.name, record.uses)):
+        detail = "an invitation with services also needs the right expose, for the endpoints of these services"
+        raise RemoteProtocolError(403, "not permitted", detail)
     # No pattern can contain this name, which is as long as any real name.
     name = record.name if record.name and record.uses == 1 else "\N{SECTION SIGN}" + "x" * 62
     permitted = Endpoints(each.replace(OWN_NAME, name) for each in record.endpoints)
-    services = [make_service(caller, each.endpoint, each, record.private, 0) for each in wanted[: MAX_SERVICES + 1]]
+    services = [make_service(caller, record, each.endpoint, each, 0) for each in wanted[: MAX_SERVICES + 1]]
     named = [msgspec.structs.replace(each, endpoint=each.endpoint.replace(OWN_NAME, name)) for each in services]
     check_size(named)
     for service, own in zip(services, named, strict=True):
@@ -381,7 +386,7 @@ def _overlaps(transaction: Transaction, record: InvitationRecord) -> Iterator[st
 
 def check_invitation(caller: APICaller, record: InvitationRecord) -> None:
     """Refuse a request about an invitation that has permissions which the caller lacks."""
-    caller.check(_widest(record.endpoints, record.name, record.uses), record.ports)
+    caller.check(record.tenant, _widest(record.endpoints, record.name, record.uses), record.ports)
 
 
 def _widest(endpoints: Sequence[str], name: str, uses: int) -> list[str]:

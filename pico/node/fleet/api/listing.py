@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import unicodedata
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
 from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
@@ -228,7 +229,7 @@ def _join(operator: str, conditions: Sequence[_Condition]) -> _Condition:
     return operator.join(each[0] for each in conditions), *(value for each in conditions for value in each[1:])
 
 
-def _conditions(tenant: str, wanted: AgentFilter) -> Iterator[_Condition]:
+def _conditions(tenant: str, wanted: AgentFilter, hides_endpoints: bool) -> Iterator[_Condition]:
     """Yield conditions that each concern one row, so that a page costs only the rows up to its end."""
     if wanted.state:
         yield "online = ?", int(wanted.state != "offline")
@@ -240,7 +241,8 @@ def _conditions(tenant: str, wanted: AgentFilter) -> Iterator[_Condition]:
         yield "version = ?", wanted.version
     yield from map(_has_label, wanted.label)
     if search := wanted.search.strip():
-        texts = """tenant || '/' || name || ' ' || host || ' ' || address || serves || replace(labels, '":"', '=')"""
+        texts = """tenant || '/' || name || ' ' || host || ' ' || address || replace(labels, '":"', '=')"""
+        texts += "" if hides_endpoints else " || serves"
         forms = {unicodedata.normalize(form, search) for form in ("NFC", "NFD")}
         patterns = ["%" + each.replace("!", "!!").replace("%", "!%").replace("_", "!_") + "%" for each in forms]
         yield "(" + " OR ".join([f"lower({texts}) LIKE lower(?) ESCAPE '!'"] * len(patterns)) + ")", *patterns
@@ -259,8 +261,9 @@ def _has_label(label: str) -> _Condition:
     return "replace(labels, ?, '') <> labels", text if has_value else text[:-1]
 
 
-def select_page(transaction: Transaction, wanted: AgentFilter) -> AgentPage:
-    condition, *values = _join(" AND ", [("1 = 1",), *_conditions(transaction.tenant, wanted)])
+def select_page(transaction: Transaction, wanted: AgentFilter, hides_endpoints: bool = False) -> AgentPage:
+    """:param hides_endpoints: whether a search has to ignore the names of endpoints."""
+    condition, *values = _join(" AND ", [("1 = 1",), *_conditions(transaction.tenant, wanted, hides_endpoints)])
     transaction.prefer_index_order()
     query = f"SELECT * FROM {_LISTED} WHERE {condition} ORDER BY online, tenant, name, id LIMIT ?"
     rows = transaction.execute(query, *values, wanted.limit + 1)
@@ -313,6 +316,26 @@ def summarize(transaction: Transaction) -> Summary:
     return Summary(offline[0][2] if offline else 0, names, tuple(full_name(*each) for each in copied))
 
 
+def visible_events(caller: APICaller, events: Sequence[Event]) -> list[Event]:
+    """Leave out the events about endpoints that a client does not see."""
+    return [
+        each for each in events if not each.data.endpoint or caller.sees(each.data.tenant or "", each.data.endpoint)
+    ]
+
+
+def _hide_endpoints(caller: APICaller, agent: ListedAgent) -> None:
+    """Remove what a client does not see from the description of an agent."""
+    if not caller.is_confined:
+        return
+    sees = partial(caller.sees, agent.tenant)
+    agent.endpoints = [each for each in agent.endpoints if each == "*" or sees(each)]
+    agent.serves, agent.failing = list(filter(sees, agent.serves)), list(filter(sees, agent.failing))
+    if isinstance(agent, AgentDetails):
+        agent.tunnels = [each for each in agent.tunnels if sees(each.endpoint)]
+        agent.services = [each for each in agent.services if sees(each.endpoint)]
+        agent.events = visible_events(caller, agent.events)
+
+
 class AgentListing:
     """Handles the API routes that list and show the fleet's agents."""
 
@@ -327,9 +350,13 @@ class AgentListing:
 
     async def list_agents(self, caller: APICaller, wanted: AgentFilter) -> AgentPage:
         """List the agents that have joined, and all others that are connected."""
-        tenant = caller.tenant_for(wanted.tenant)
+        scope = caller.scope(wanted.tenant)
         await self._prepare()
-        return await self._ledger.read(tenant, lambda transaction: select_page(transaction, wanted))
+        page = await self._ledger.read(scope, lambda transaction: select_page(transaction, wanted, caller.is_confined))
+        for agent in page.agents:
+            _hide_endpoints(caller, agent)
+        page.agents = [each for each in page.agents if each.failing or wanted.state != "failing"]
+        return page
 
     async def show_agent(self, caller: APICaller, named: NamedAgent) -> AgentDetails:
         """Show an agent that has joined, with its tunnels and recent events."""
@@ -339,4 +366,6 @@ class AgentListing:
             return get_details(transaction, get_agent(transaction, tenant, named.name).id)
 
         await self._prepare()
-        return await self._ledger.read(tenant, select)
+        agent = await self._ledger.read(tenant, select)
+        _hide_endpoints(caller, agent)
+        return agent

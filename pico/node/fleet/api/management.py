@@ -102,14 +102,14 @@ class Management:
             for pattern in change.endpoints:
                 check_pattern(pattern)
             fields["endpoints"] = [each.replace(OWN_NAME, named.name) for each in change.endpoints]
-        caller.check(fields.get("endpoints", ()), change.ports is True)
+        caller.check(tenant, fields.get("endpoints", ()), change.ports is True)
         self._check_fleet()
         if fields.keys() - {"labels"}:
             self._removals.check_room(tenant)
 
         def update(transaction: Transaction) -> tuple[AgentRecord, bool]:
             agent = get_agent(transaction, tenant, named.name)
-            caller.check(agent.endpoints, agent.ports)
+            caller.check(tenant, agent.endpoints, agent.ports)
             labels = {name: value for name, value in {**agent.labels, **change.labels}.items() if value is not None}
             if len(labels) > MAX_LABELS:
                 raise RemoteProtocolError(409, "too many labels", f"an agent can have at most {MAX_LABELS} labels")
@@ -133,7 +133,8 @@ class Management:
 
         Without the database, an agent cannot be checked against a token's bounds, so only an unbounded token works.
         """
-        tenant, is_unbounded = caller.tenant_for(named.tenant), caller.covers(["*"], ports=True)
+        tenant = caller.tenant_for(named.tenant)
+        is_unbounded = caller.covers(tenant, ["*"], ports=True)
         self._check_fleet(shared=False)
         key, period = self._removals.plan(tenant, named.name)
 
@@ -144,7 +145,7 @@ class Management:
                     check_invitation(caller, invitation)
                 return None, withdrawn
             agent = get_agent(transaction, tenant, named.name)
-            caller.check(agent.endpoints, agent.ports)
+            caller.check(tenant, agent.endpoints, agent.ports)
             return remove_agent(transaction, agent, period.recorded, self._ledger.notify), withdrawn
 
         timeout = REMOVAL_TIMEOUT if is_unbounded else TIMEOUT
@@ -182,13 +183,13 @@ class Management:
 
     async def show_database(self, caller: APICaller, _: Arguments) -> DatabaseStatus:
         """Show whether this node can use the database."""
-        return DatabaseStatus(self._ledger.health, "" if caller.tenant else self._ledger.problem)
+        return DatabaseStatus(self._ledger.health, self._ledger.problem if caller.has_all_tenants else "")
 
     async def accept_database(self, caller: APICaller, _: Arguments) -> Acceptance:
         """Let agents join and renew again after a backup was restored. This withdraws all open invitations, and
         disconnects the agents that the backup lacks.
         """
-        if caller.tenant or not caller.covers(["*"], ports=True):
+        if caller.is_confined or not caller.covers("", ["*"], ports=True):
             detail = "this needs a token without a tenant, for the endpoint * and with the rights fleet and ports"
             raise RemoteProtocolError(403, "not permitted", detail)
         if not (self._ledger.mark.changes or self._ledger.health is DatabaseHealth.RESTORED):

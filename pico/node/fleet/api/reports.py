@@ -10,6 +10,7 @@ from twisted.internet.defer import Deferred, gatherResults
 
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import APICaller
+from pico.node.fleet.api.listing import visible_events
 from pico.node.fleet.api.routes import Arguments, Limit, PlainText, Route, TenantName, matching
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.delivery import Courier
@@ -21,6 +22,9 @@ from pico.node.fleet.membership.records import time_of
 
 #: The pattern of a month, which may be empty.
 MONTH: Final = "([0-9]{4}-(0[1-9]|1[0-2]))?"
+
+#: The number of rows of usage that are read at once, which is one more than the largest page.
+_USAGE_BATCH: Final = 1001
 
 
 class EventFilter(Arguments, frozen=True):
@@ -93,7 +97,7 @@ class ReportRoutes:
 
     async def list_events(self, caller: APICaller, wanted: EventFilter) -> EventPage:
         """Read the events from a cursor."""
-        tenant = caller.tenant_for(wanted.tenant)
+        scope = caller.scope(wanted.tenant)
         condition = "agent = ? AND " * bool(wanted.agent_id) + "number > ? ORDER BY number"
         values = [*filter(None, [wanted.agent_id]), wanted.after]
 
@@ -107,28 +111,37 @@ class ReportRoutes:
             return EventPage(found, last_event(transaction), more=False)
 
         await self._prepare()
-        return await self._ledger.read(tenant, select)
+        page = await self._ledger.read(scope, select)
+        page.events = visible_events(caller, page.events)
+        return page
 
     async def list_usage(self, caller: APICaller, wanted: UsageFilter) -> UsagePage:
         """List a month's usage by day, tenant and endpoint."""
-        tenant = caller.tenant_for(wanted.tenant)
+        scope = caller.scope(wanted.tenant)
         condition = "endpoint = ? AND " * bool(wanted.endpoint) + "day <= ? AND (day, tenant, endpoint) > (?, ?, ?)"
 
         def select(transaction: Transaction) -> list[Usage]:
             month = wanted.month or day_of(transaction.now)[:7]
             after = max([*wanted.after.split("/", 2), "", ""][:3], [f"{month}-00", "", ""])
-            values = [*filter(None, [wanted.endpoint]), f"{month}-31", *after]
-            return select_usage(transaction, condition, *values, limit=wanted.limit + 1)
+            values, found = [*filter(None, [wanted.endpoint]), f"{month}-31"], list[Usage]()
+            # The cursor names a row, so a page has to end with a row that the client sees.
+            while len(found) <= wanted.limit:
+                rows = select_usage(transaction, condition, *values, *after, limit=_USAGE_BATCH)
+                found += [each for each in rows if caller.sees(each.tenant, each.endpoint)]
+                if len(rows) < _USAGE_BATCH:
+                    break
+                after = [rows[-1].day, rows[-1].tenant, rows[-1].endpoint]
+            return found[: wanted.limit + 1]
 
         await self._prepare()
-        found = await self._ledger.read(tenant, select)
+        found = await self._ledger.read(scope, select)
         if len(found) <= wanted.limit:
             return UsagePage(found, None)
         return UsagePage(found[:-1], f"{found[-2].day}/{found[-2].tenant}/{found[-2].endpoint}")
 
     async def test_receivers(self, caller: APICaller, _: Arguments) -> ReceiverTests:
         """Send a test event to each receiver of this node, without recording it."""
-        if caller.tenant:
+        if not caller.has_all_tenants:
             raise RemoteProtocolError(403, "not permitted", "this concerns all tenants; get a token without a tenant")
         couriers, event = list(self._couriers), Event(make_id(), 0, TEST, time_of(self._time_of_day()), EventData())
         sending = [Deferred.fromCoroutine(courier.test(event)) for courier in couriers]

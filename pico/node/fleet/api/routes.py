@@ -101,20 +101,43 @@ class Route:
         return {name: unquote(value) for name, value in found.groupdict().items()} if found else None
 
 
-class API:
-    """Responds to all requests under :data:`PREFIX`.
+class GrantDetails(msgspec.Struct):
+    """Some rights on some endpoints of some tenants. A request has to be covered by a single grant."""
 
-    :ivar routes: the table, to which other parts of the node may add.
-    """
+    tenants: Annotated[list[str] | None, msgspec.Meta(description="`null` for all tenants.")]
+    untenanted: Annotated[bool, msgspec.Meta(description="Whether it covers the agents that have no tenant.")]
+    endpoints: list[str]
+    rights: list[str]
+
+
+class CallerDetails(msgspec.Struct):
+    """Who the client is, and what it may do."""
+
+    subject: str
+    grants: list[GrantDetails]
+
+
+async def show_caller(caller: APICaller, _: Arguments) -> CallerDetails:
+    """Show who the client is, and what it may do."""
+    grants = []
+    for grant in caller.grants:
+        names = None if grant.tenants.names is None else sorted(grant.tenants.names)
+        grants.append(GrantDetails(names, grant.tenants.untenanted, list(grant.patterns), sorted(grant.rights)))
+    return CallerDetails(caller.subject, grants)
+
+
+class API:
+    """Responds to all requests under :data:`PREFIX`."""
 
     def __init__(self, callers: Callers, routes: Sequence[Route]) -> None:
-        self.routes = list(routes)
+        self.routes = [Route("GET", f"{PREFIX}/me", show_caller, CallerDetails), *routes]
         self._callers = callers
 
-    def __call__(self, request: PageRequest) -> Deferred[Response]:
-        return Deferred.fromCoroutine(self._respond(request))
+    def __call__(self, request: PageRequest, caller: APICaller | None = None) -> Deferred[Response]:
+        """:param caller: the client, if another port has authenticated it."""
+        return Deferred.fromCoroutine(self._respond(request, caller))
 
-    async def _respond(self, request: PageRequest) -> Response:
+    async def _respond(self, request: PageRequest, caller: APICaller | None) -> Response:
         method = "GET" if request.method == "HEAD" else request.method
         if (method, request.path) == ("GET", DESCRIPTION):
             return json_page(describe(self.routes))
@@ -125,13 +148,16 @@ class API:
             refusal = json_page(Problem("method not allowed", f"use {' or '.join(routes)}"), 405)
             return attrs.evolve(refusal, lines=(*refusal.lines, b"Allow: " + ", ".join(routes).encode()))
         route = routes[method]
-        caller = APICaller()
         try:
-            caller = self._callers.identify(request, changes=method != "GET", right=route.right)
+            caller = caller or self._callers.identify(request, changes=method != "GET", right=route.right)
+            caller = caller if method == "GET" else caller.needing(route.right)
+            if not caller.usable and route.handle is not show_caller:
+                detail = f"no rule in login.staff gives you the right {'status' if method == 'GET' else route.right}"
+                raise RemoteProtocolError(403, "not permitted", detail)
             return json_page(await route.handle(caller, *_parse(route, request)), route.status)
         except RemoteProtocolError as error:
             key_file = error.key_file if isinstance(error, KeyNeeded) else ""
-            is_private = caller.tenant and isinstance(error, DatabaseProblem)
+            is_private = isinstance(error, DatabaseProblem) and not (caller and caller.has_all_tenants)
             detail = "try again later, or ask the node's operator" if is_private else error.detail
             return json_page(Problem(error.reason, detail, key_file), error.code)
 

@@ -14,7 +14,8 @@ from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.routes import Arguments, matching
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.presence import open_tunnels
-from pico.node.fleet.membership.records import Time, select_agents, time_of
+from pico.node.fleet.membership.invitations import InvitationRecord
+from pico.node.fleet.membership.records import AgentRecord, Time, select_agents, time_of
 from pico.node.fleet.remote.instructions import read_instructions, read_report
 from pico.wire.check_in import ManagedService
 
@@ -115,16 +116,16 @@ def check_address(address: str) -> str:
     return address
 
 
-def make_service(caller: APICaller, endpoint: str, terms: ServiceTerms, is_private: bool, now: float) -> ManagedService:
-    """Check what a client has requested.
-
-    :param is_private: whether the agent's token makes all of its endpoints private.
-    """
+def make_service(
+    caller: APICaller, agent: AgentRecord | InvitationRecord, endpoint: str, terms: ServiceTerms, now: float
+) -> ManagedService:
+    """Check what a client has requested for an agent, or for the agents of an invitation."""
     scheme = check_address(terms.address).partition(":")[0]
-    caller.check((), ports=terms.public and scheme in ("tcp", "udp"))
+    if terms.public and scheme in ("tcp", "udp"):
+        caller.check(agent.tenant, [endpoint] * caller.is_confined, ports=True)
     if len(endpoint) > _MAX_ENDPOINT:
         raise RemoteProtocolError(409, "name too long", f"an endpoint has at most {_MAX_ENDPOINT} characters")
-    if terms.public and is_private:
+    if terms.public and agent.private:
         detail = "all endpoints of a private agent need a token; run 'pico fleet change --no-private' first"
         raise RemoteProtocolError(409, "agent is private", detail)
     if not scheme.startswith("http") and (terms.host_header or terms.max_conns or terms.response_timeout):

@@ -153,8 +153,8 @@ class Services:
 
         def select(transaction: Transaction) -> ServiceList:
             listed = list_services(transaction, get_agent(transaction, tenant, named.name).id)
-            if "expose" in caller.rights:
-                listed.services = [each for each in listed.services if caller.covers([each.endpoint], ports=False)]
+            if caller.is_confined or caller.needing("expose").usable:
+                listed.services = [each for each in listed.services if caller.covers(tenant, [each.endpoint])]
             return listed
 
         await self._prepare()
@@ -235,7 +235,7 @@ class Services:
 
         def ask(transaction: Transaction) -> AgentRecord:
             agent = get_agent(transaction, tenant, named.name)
-            caller.check([terms.endpoint] if terms.endpoint else agent.endpoints, ports=False)
+            caller.check(tenant, [terms.endpoint] if terms.endpoint else agent.endpoints)
             listed = list_services(transaction, agent.id)
             _check_managed(agent, listed)
             if not listed.online:
@@ -261,7 +261,7 @@ class Services:
             detail = f"{agent.full_name} has no service {terms.endpoint} that it can test; 'pico fleet show' lists them"
             raise RemoteProtocolError(404, "no such service", detail)
         # The warnings may concern other endpoints.
-        warnings = diagnosis.warnings if caller.covers(agent.endpoints, ports=False) else ()
+        warnings = diagnosis.warnings if caller.covers(tenant, agent.endpoints) else ()
         return replace(diagnosis, results=results, warnings=warnings, omitted=0)
 
     async def _wait(self, tenant: str, look: Callable[[Transaction], _T], seconds: float) -> _T:
@@ -275,12 +275,12 @@ class Services:
 
 def _apply(transaction: Transaction, caller: APICaller, agent: AgentRecord, change: ServiceChange) -> _Changed:
     endpoint = change.endpoint.replace(OWN_NAME, agent.name)
-    caller.check([endpoint], ports=False)
+    caller.check(agent.tenant, [endpoint])
     listed, services = list_services(transaction, agent.id), read_instructions(transaction, agent.id).services
     former = next((each for each in services if each.endpoint == endpoint), None)
     wanted: Sequence[ManagedService] = []
     if change.expose is not None:
-        wanted = [make_service(caller, endpoint, change.expose, agent.private, transaction.now)]
+        wanted = [make_service(caller, agent, endpoint, change.expose, transaction.now)]
         _check_managed(agent, listed)
         if endpoint not in Endpoints(agent.endpoints):
             detail = f"{agent.full_name} may serve only {', '.join(agent.endpoints)}; add {endpoint} with"

@@ -30,7 +30,6 @@ from pico.node.fleet.releases.rollouts import (
     set_state,
 )
 from pico.node.fleet.releases.store import ReleaseStore
-from pico.node.tokens.verify import Endpoints
 
 #: The number of agents that one transaction looks at when a rollout starts.
 _PAGE: Final = 500
@@ -135,29 +134,29 @@ class Updating:
 
     async def start_rollout(self, caller: APICaller, _: Arguments, wanted: RolloutRequest) -> Rollout:
         """Update agents to a version, a few at a time. They leave the rollouts that have chosen them before."""
-        tenant = caller.tenant_for(wanted.tenant)
+        tenant = _tenant_of(caller, wanted.tenant)
         self._check_fleet()
         await self._store.verify(wanted.version)
 
         def choose(transaction: Transaction, rollout: RolloutRecord, page: Sequence[AgentRecord]) -> None:
-            chosen = [
-                agent for agent in page if caller.covers(agent.endpoints, ports=False) and _matches(agent, wanted)
-            ]
+            chosen = [each for each in page if caller.covers(each.tenant, each.endpoints) and _matches(each, wanted)]
             enrol(transaction, rollout, chosen, lambda update, said: wanted.version)
 
         def add(transaction: Transaction) -> tuple[RolloutRecord, _Chooser, list[str]]:
             names = [each.rpartition("/") for each in wanted.agents]
             named = [get_agent(transaction, caller.tenant_for(each[0] or tenant), each[2]) for each in names]
             for agent in named:
-                caller.check(agent.endpoints, ports=False)
+                caller.check(agent.tenant, agent.endpoints)
             rollout = _add(transaction, caller, tenant, wanted.version, wanted.group, wanted.settle)
             return rollout, choose, [agent.id for agent in named]
 
-        for rollout in await self._start(*await self._ledger.change(tenant, add)):
+        for rollout in await self._start(caller, *await self._ledger.change(tenant, add)):
             return rollout
         raise RemoteProtocolError(404, "no such agent", "no agent matches; 'pico fleet list' shows the agents")
 
-    async def _start(self, rollout: RolloutRecord, choose: _Chooser, named: Sequence[str] = ()) -> list[Rollout]:
+    async def _start(
+        self, caller: APICaller, rollout: RolloutRecord, choose: _Chooser, named: Sequence[str] = ()
+    ) -> list[Rollout]:
         """Choose the agents in short transactions. If that is interrupted, the rollout asks none of them.
 
         :param named: the IDs of the only agents to consider.
@@ -168,22 +167,30 @@ class Updating:
             only = f"AND id IN ({', '.join('?' * len(named))})" if named else ""
             condition = f"id > ? AND removed IS NULL {only} ORDER BY id LIMIT {_PAGE}"
             page = select_agents(transaction, condition, after, *named)
-            choose(transaction, _get(transaction, APICaller(), rollout.id), page)
+            choose(transaction, _get(transaction, rollout.id), page)
             return page[-1].id if len(page) == _PAGE else ""
 
         after = ""
         while after := await self._ledger.change(rollout.tenant, partial(choose_page, after)):
             pass
         await self._ledger.change(rollout.tenant, partial(begin, rollout.id))
-        return await self._ledger.read(rollout.tenant, partial(_describe_some, [rollout.id]))
+        return await self._describe(caller, [rollout.id], rollout.tenant)
+
+    async def _describe(self, caller: APICaller, ids: Sequence[int], tenant: str = "") -> list[Rollout]:
+        """Describe those of some rollouts that still exist."""
+        return _censored(caller, await self._ledger.read(caller.scope(tenant), partial(_describe_some, ids)))
+
+    async def _describe_one(self, caller: APICaller, rollout_id: int) -> Rollout:
+        for rollout in await self._describe(caller, [rollout_id]):
+            return rollout
+        raise _no_such_rollout()
 
     async def list_rollouts(self, caller: APICaller, wanted: RolloutFilter) -> RolloutPage:
         """List the rollouts that still have agents, with their progress."""
-        tenant = caller.tenant_for(wanted.tenant)
+        scope = caller.scope(wanted.tenant)
         self._ledger.check_shared()
-
         select = partial(latest_rollouts, limit=wanted.limit + 1, before=wanted.after)
-        found = await self._ledger.read(tenant, select) if self._ledger.is_used else []
+        found = _censored(caller, await self._ledger.read(scope, select)) if self._ledger.is_used else []
         return RolloutPage(found[: wanted.limit], found[-2].id if len(found) > wanted.limit else None)
 
     async def pause_rollout(self, caller: APICaller, named: RolloutID) -> Rollout:
@@ -196,7 +203,7 @@ class Updating:
 
     async def _steer(self, caller: APICaller, rollout_id: int, state: RolloutState) -> Rollout:
         def steer(transaction: Transaction) -> None:
-            rollout = _get(transaction, caller, rollout_id)
+            rollout = _get_own(transaction, caller, rollout_id)
             if state == "running" and rollout.state in ("undone", "choosing"):
                 raise RemoteProtocolError(
                     409, "cannot resume", "this rollout was undone or is incomplete; start another"
@@ -206,13 +213,13 @@ class Updating:
 
         self._check_fleet()
         await self._ledger.change(caller.tenant, steer)
-        return await self._ledger.read(caller.tenant, partial(_describe_one, rollout_id))
+        return await self._describe_one(caller, rollout_id)
 
     async def undo_rollout(self, caller: APICaller, named: RolloutID) -> Rollout:
         """End a rollout, and start another that sends its agents back to their previous versions."""
 
         def undo(transaction: Transaction) -> tuple[RolloutRecord, _Chooser]:
-            old = _get(transaction, caller, named.id)
+            old = _get_own(transaction, caller, named.id)
             if old.back:
                 raise RemoteProtocolError(
                     409, "cannot go back", "this rollout goes back itself; name a version instead"
@@ -220,23 +227,25 @@ class Updating:
             return _undo(transaction, caller, old.tenant, old.version, [old], only=old.id)
 
         self._check_fleet()
-        found = await self._start(*await self._ledger.change(caller.tenant, undo))
-        return found[0] if found else await self._ledger.read(caller.tenant, partial(_describe_one, named.id))
+        found = await self._start(caller, *await self._ledger.change(caller.tenant, undo))
+        return found[0] if found else await self._describe_one(caller, named.id)
 
     async def undo_version(self, caller: APICaller, _: Arguments, wanted: WayBack) -> RolloutPage:
         """End the rollouts of a version, and send all agents that run it back to their previous versions. The response
         has the new rollout, or the ended ones if no agent has to go back.
         """
-        tenant, ended = caller.tenant_for(wanted.tenant), list[RolloutRecord]()
+        tenant, ended = _tenant_of(caller, wanted.tenant), list[RolloutRecord]()
 
         def undo(transaction: Transaction) -> tuple[RolloutRecord, _Chooser]:
             found = select_rollouts(transaction, "version = ? AND back = 0", wanted.version)
-            ended[:] = [_get(transaction, caller, each.id) for each in found]
+            ended[:] = [
+                _get_own(transaction, caller, each.id) for each in found if _concerns(transaction, caller, each)
+            ]
             return _undo(transaction, caller, tenant, wanted.version, ended)
 
         self._check_fleet()
-        found = await self._start(*await self._ledger.change(tenant, undo))
-        found = found or await self._ledger.read(tenant, partial(_describe_some, [each.id for each in ended]))
+        found = await self._start(caller, *await self._ledger.change(tenant, undo))
+        found = found or await self._describe(caller, [each.id for each in ended], tenant)
         if not found:
             detail = f"no agent has to go back from {wanted.version}; 'pico fleet list' shows the agents' versions"
             raise RemoteProtocolError(404, "no such agent", detail)
@@ -251,18 +260,47 @@ class Updating:
 def _add(
     transaction: Transaction, caller: APICaller, tenant: str, version: str, size: int, settle: int, back: int = 0
 ) -> RolloutRecord:
-    scope = str(to_column(list(caller.endpoints.names) if isinstance(caller.endpoints, Endpoints) else ["*"]))
+    scope = str(to_column([pattern for grant in caller.usable for pattern in grant.patterns]))
     number, now = transaction.count_change(), transaction.now
     rollout = RolloutRecord(number, tenant, version, back, scope, caller.subject, now, size, settle)
     insert(transaction, "rollouts", rollout)
     return rollout
 
 
-def _get(transaction: Transaction, caller: APICaller, rollout_id: int) -> RolloutRecord:
+def _tenant_of(caller: APICaller, named: str) -> str:
+    """Return the tenant of a new rollout; empty if it may have agents of all tenants that the client covers."""
+    return caller.tenant_for(named) if named else caller.tenant
+
+
+def _no_such_rollout() -> RemoteProtocolError:
+    return RemoteProtocolError(404, "no such rollout", "a later one may have replaced it; name its version")
+
+
+def _get(transaction: Transaction, rollout_id: int) -> RolloutRecord:
     for rollout in select_rollouts(transaction, "id = ?", rollout_id):
-        caller.check(transaction.decode(rollout.scope, list[str], f"the rollout {rollout_id}") or ["*"], ports=False)
         return rollout
-    raise RemoteProtocolError(404, "no such rollout", "a later one may have replaced it; name its version")
+    raise _no_such_rollout()
+
+
+def _concerns(transaction: Transaction, caller: APICaller, rollout: RolloutRecord) -> bool:
+    """Return whether a client sees a rollout that the transaction has found."""
+    with transaction.of_tenant(caller.scope()):
+        return bool(select_rollouts(transaction, "id = ?", rollout.id))
+
+
+def _get_own(transaction: Transaction, caller: APICaller, rollout_id: int) -> RolloutRecord:
+    """Return a rollout that a client may steer, or refuse the request."""
+    rollout, where = _get(transaction, rollout_id), f"the rollout {rollout_id}"
+    if not caller.is_confined:
+        caller.check(rollout.tenant, transaction.decode(rollout.scope, list[str], where) or ["*"])
+        return rollout
+    if not _concerns(transaction, caller, rollout):
+        raise _no_such_rollout()
+    agents = "agent_updates JOIN agents ON agents.id = agent_updates.agent WHERE rollout = ?"
+    for tenant, endpoints in transaction.execute(f"SELECT DISTINCT agents.tenant, endpoints FROM {agents}", rollout_id):
+        if not caller.covers(tenant, transaction.decode(endpoints, list[str], where) or ["*"]):
+            raise RemoteProtocolError(403, "not permitted", "the rollout also has agents that you may not update")
+    return rollout
 
 
 def _undo(
@@ -276,13 +314,15 @@ def _undo(
     """End some rollouts of a version, and add the rollout that goes back from it; see :func:`.back_from`."""
 
     def choose(transaction: Transaction, rollout: RolloutRecord, page: Sequence[AgentRecord]) -> None:
-        covered = [agent for agent in page if caller.covers(agent.endpoints, ports=False)]
+        covered = [agent for agent in page if caller.covers(agent.tenant, agent.endpoints)]
         enrol(transaction, rollout, covered, back_from(transaction, version, only))
 
     for each in ended:
         set_state(transaction, each.id, "undone")
     size = max((each.size for each in ended), default=DEFAULT_GROUP)
-    return _add(transaction, caller, tenant, version, size, 0, ALL_GO_BACK if only is None else 1), choose
+    # Agents that return later are chosen by the rollout's tenant and scope, which cannot express several grants.
+    takes_later = only is None and (not caller.is_confined or (bool(tenant) and caller.covers(tenant, ["*"])))
+    return _add(transaction, caller, tenant, version, size, 0, ALL_GO_BACK if takes_later else 1), choose
 
 
 def _matches(agent: AgentRecord, wanted: RolloutRequest) -> bool:
@@ -296,12 +336,15 @@ def latest_rollouts(transaction: Transaction, limit: int, before: int = 0) -> li
     return [_describe(transaction, each) for each in found]
 
 
-def _describe_one(rollout_id: int, transaction: Transaction) -> Rollout:
-    return _describe(transaction, _get(transaction, APICaller(), rollout_id))
+def _censored(caller: APICaller, rollouts: list[Rollout]) -> list[Rollout]:
+    """Remove the reason why a rollout has stopped, if it may name an agent that the client does not see."""
+    for rollout in rollouts:
+        if not (rollout.tenant or caller.has_all_tenants):
+            rollout.reason = ""
+    return rollouts
 
 
 def _describe_some(ids: Sequence[int], transaction: Transaction) -> list[Rollout]:
-    """Describe those of some rollouts that still exist."""
     return [_describe(transaction, each) for number in ids for each in select_rollouts(transaction, "id = ?", number)]
 
 

@@ -126,12 +126,21 @@ HISTORY_TABLES: Final = frozenset(
     }
 )
 
-#: The condition that selects one tenant's rows, for each table that a tenant's transaction may use.
+#: The condition that selects a tenant's rows, for each table that a tenant's transaction may use. The braces stand for
+#: a test such as "= ?".
 TENANT_FILTERS: Final = {
-    **{table: "tenant = ?" for table, columns in TABLES.items() if "tenant" in columns},
-    "visits": "EXISTS (SELECT 1 FROM presence WHERE presence.agent = visits.agent AND presence.tenant = ?)",
+    **{table: "tenant {}" for table, columns in TABLES.items() if "tenant" in columns},
+    "visits": "EXISTS (SELECT 1 FROM presence WHERE presence.agent = visits.agent AND presence.tenant {})",
     # These have nothing about any tenant.
     "history": "",
     "reporters": "",
     "restores": "",
+}
+
+#: The same for a set of tenants. A rollout without a tenant may have agents of any tenant, and an event without a
+#: tenant and an agent may be about any tenant.
+SET_FILTERS: Final = {
+    **TENANT_FILTERS,
+    "rollouts": "EXISTS (SELECT 1 FROM agent_updates WHERE rollout = rollouts.id AND agent_updates.tenant {})",
+    "events": "tenant {} AND (tenant <> '' OR agent <> '')",
 }

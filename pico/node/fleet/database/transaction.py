@@ -2,7 +2,7 @@
 
 - Every transaction that may write holds the database's lock from its start. Writes therefore happen one after the other
   on all nodes, and what a transaction has read stays true until it ends.
-- A tenant's transaction sees and changes only the rows of that tenant.
+- A tenant's transaction sees and changes only the rows of that tenant. One for a set of tenants only reads theirs.
 - Only a transaction in :attr:`Mode.CHANGE` may write a table that decides about access. Such a write counts as a
   change, which is how nodes notice that a restored backup lacks it.
 - ``INSERT`` names its columns, so that a later version can add a column.
@@ -22,7 +22,8 @@ from typing import Any, Final, NamedTuple, Protocol, TypeVar
 import msgspec
 
 from pico.errors import LocalProtocolError, PicoError
-from pico.node.fleet.database.schema import HISTORY_TABLES, TABLES, TENANT_FILTERS
+from pico.node.fleet.database.schema import HISTORY_TABLES, SET_FILTERS, TABLES, TENANT_FILTERS
+from pico.node.grants import EVERY_TENANT, Tenants
 
 _T = TypeVar("_T")
 
@@ -30,6 +31,9 @@ Row = tuple[Any, ...]
 
 #: The tenant of a transaction that sees the rows of all tenants.
 ALL_TENANTS: Final = ""
+
+#: Whose rows a transaction reaches: a tenant, :data:`ALL_TENANTS`, or a set of tenants.
+TenantScope = str | Tenants
 
 #: The name of a table, the keyword before it, and whether an alias follows.
 _TABLE: Final = re.compile(
@@ -79,7 +83,7 @@ class Transaction:
     :ivar version: the number of migrations that the database has had.
     :ivar changes: the number of joins, changes, removals and withdrawals so far.
     :ivar replaces: the ID of a lost database that this one has replaced; may be empty.
-    :ivar tenant: the only tenant whose rows the statements reach, or :data:`ALL_TENANTS`.
+    :ivar tenant: the only tenant whose rows the statements reach; empty if there is no single such tenant.
     :ivar problems: describe the rows that could not be read or written, although the transaction went on.
     """
 
@@ -89,6 +93,7 @@ class Transaction:
         self._is_counted = False
         self.now = now
         self.tenant = ALL_TENANTS
+        self._filter = _Filter()
         self.problems: list[str] = []
         rows = driver.execute("SELECT id, version, changes, replaces FROM fleet")
         if [tuple(map(type, row)) for row in rows] != [(str, int, int, str)]:
@@ -103,13 +108,13 @@ class Transaction:
         ``DELETE``, the only row has the number of rows that were written.
         """
         statement = self._prepare(sql)
-        return self._driver.execute(statement.sql, statement.values(values, self.tenant))
+        return self._driver.execute(statement.sql, statement.values(values, self._filter.values))
 
     def execute_many(self, sql: str, rows: Sequence[Sequence[object]]) -> None:
         """Run a statement once for each row of values."""
         if rows:
             statement = self._prepare(sql)
-            self._driver.execute_many(statement.sql, (statement.values(row, self.tenant) for row in rows))
+            self._driver.execute_many(statement.sql, (statement.values(row, self._filter.values) for row in rows))
 
     def insert(self, table: str, columns: str, rows: Sequence[Sequence[object]], on_conflict: str = "") -> None:
         """Add rows. A tenant's transaction can add rows only with this method.
@@ -118,14 +123,15 @@ class Transaction:
         :param on_conflict: the SQL after ``ON CONFLICT``.
         """
         names = [name.strip() for name in columns.split(",")]
-        if self.tenant and ("tenant" not in names or any(row[names.index("tenant")] != self.tenant for row in rows)):
+        is_foreign = "tenant" not in names or any(row[names.index("tenant")] != self.tenant for row in rows)
+        if self._filter.test and (is_foreign or self._filter.is_set):
             raise LocalProtocolError(f"a tenant's transaction can add only that tenant's rows to {table}")
         sql = f"INSERT INTO {table} ({columns}) VALUES ({', '.join('?' * len(names))})"
         with self.of_tenant(ALL_TENANTS):
             self.execute_many(f"{sql} ON CONFLICT {on_conflict}" if on_conflict else sql, rows)
 
     def _prepare(self, sql: str) -> _Statement:
-        statement = _parse(sql, bool(self.tenant))
+        statement = _parse(sql, self._filter.test, self._filter.is_set)
         if statement.mode is not Mode.READ and self._mode not in (statement.mode, Mode.CHANGE):
             raise LocalProtocolError(f"this statement needs a transaction in {statement.mode}: {sql}")
         if statement.mode is Mode.CHANGE and not self._is_counted:
@@ -154,13 +160,14 @@ class Transaction:
             self._is_counted = was_counted
 
     @contextmanager
-    def of_tenant(self, tenant: str) -> Iterator[None]:
-        """Confine the statements of a block to one tenant's rows."""
-        former, self.tenant = self.tenant, tenant
+    def of_tenant(self, scope: TenantScope) -> Iterator[None]:
+        """Confine the statements of a block to the rows of one tenant, or of a set of tenants."""
+        former = self.tenant, self._filter
+        self.tenant, self._filter = scope if isinstance(scope, str) else "", _Filter.of(scope)
         try:
             yield
         finally:
-            self.tenant = former
+            self.tenant, self._filter = former
 
     @contextmanager
     def savepoint(self) -> Iterator[None]:
@@ -209,28 +216,51 @@ class Transaction:
         self._driver.prefer_index_order()
 
 
+class _Filter(NamedTuple):
+    """Selects the rows of some tenants.
+
+    :ivar test: the SQL that follows the column ``tenant``, and takes ``values``; empty for all rows.
+    """
+
+    test: str = ""
+    values: Sequence[str] = ()
+    is_set: bool = False
+
+    @classmethod
+    def of(cls, scope: TenantScope) -> _Filter:
+        if scope in (ALL_TENANTS, EVERY_TENANT):
+            return cls()
+        if isinstance(scope, str):
+            return cls("= ?", (scope,))
+        if scope.names is None:
+            return cls("<> ?", ("",), is_set=True)
+        # No tenant is called "/", and SQL has no empty list.
+        names = [*sorted(scope.names - {""}), "" if scope.untenanted else "/"]
+        return cls(f"IN ({', '.join('?' * len(names))})", names, is_set=True)
+
+
 class _Statement(NamedTuple):
     """A statement that follows the rules.
 
     :ivar mode: the least that its transaction must be allowed to do.
-    :ivar tenant_at: the positions among the caller's values at which the statement takes the tenant, the last first.
+    :ivar tenant_at: the positions among the caller's values at which the statement takes the tenants, the last first.
     """
 
     sql: str
     mode: Mode
     tenant_at: Sequence[int]
 
-    def values(self, given: Sequence[object], tenant: str) -> Sequence[object]:
+    def values(self, given: Sequence[object], tenants: Sequence[str]) -> Sequence[object]:
         values = list(given)
         for position in self.tenant_at:
-            values.insert(position, tenant)
+            values[position:position] = tenants
         return values
 
 
 @lru_cache(maxsize=500)
-def _parse(sql: str, is_confined: bool) -> _Statement:
-    """Check a statement, and add the filters for a tenant if it is confined to one."""
-    mode, replacements = Mode.READ, []
+def _parse(sql: str, test: str, is_set: bool) -> _Statement:
+    """Check a statement, and add the filters for tenants; see :class:`_Filter` for the parameters."""
+    mode, replacements, is_confined = Mode.READ, [], bool(test)
     found = list(_TABLE.finditer(re.sub(r"'[^']*'", lambda literal: " " * len(literal[0]), sql)))
     if not (found and re.match(r"SELECT\b|UPDATE\b|DELETE FROM\b|INSERT INTO \w+ \((?!SELECT)", sql)):
         raise LocalProtocolError(f"write SELECT, UPDATE, DELETE FROM, or INSERT INTO with the columns' names: {sql}")
@@ -238,9 +268,11 @@ def _parse(sql: str, is_confined: bool) -> _Statement:
         keyword, table, alias = match.groups()
         if keyword in _WRITES:
             mode = Mode.RECORD if table in HISTORY_TABLES else Mode.CHANGE
-        condition = TENANT_FILTERS.get(table)
-        if keyword is None or (is_confined and (condition is None or keyword == "INTO")):
+        template = (SET_FILTERS if is_set else TENANT_FILTERS).get(table)
+        is_refused = template is None or keyword == "INTO" or (is_set and keyword in _WRITES)
+        if keyword is None or (is_confined and is_refused):
             raise LocalProtocolError(f"this use of the table {table} cannot be confined to a tenant: {sql}")
+        condition = (template or "").format(test)
         if is_confined and condition and keyword in _WRITES:
             replacements.append(_confine_write(sql, condition))
         elif is_confined and condition:

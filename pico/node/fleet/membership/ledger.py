@@ -30,7 +30,14 @@ from pico.net.deadlines import Deadlines
 from pico.net.waiters import background
 from pico.node.fleet.database.connection import make_connection
 from pico.node.fleet.database.runner import TIMEOUT, Database
-from pico.node.fleet.database.transaction import ALL_TENANTS, DatabaseUnavailable, Mode, NoRecords, Transaction
+from pico.node.fleet.database.transaction import (
+    ALL_TENANTS,
+    DatabaseUnavailable,
+    Mode,
+    NoRecords,
+    TenantScope,
+    Transaction,
+)
 from pico.node.fleet.membership.failures import Failures
 from pico.node.fleet.membership.invitations import withdraw_invitations
 from pico.node.fleet.membership.mark import ACCEPT, NOTHING, Mark, MarkFile
@@ -195,9 +202,9 @@ class Ledger:
 
     # Transactions
 
-    async def read(self, tenant: str, work: Callable[[Transaction], _T], *, timeout: float = TIMEOUT) -> _T:
-        """Read a snapshot of the records of a tenant, or of ``ALL_TENANTS``. The database may be a restored backup, so
-        the result must not decide about access.
+    async def read(self, tenant: TenantScope, work: Callable[[Transaction], _T], *, timeout: float = TIMEOUT) -> _T:
+        """Read a snapshot of the records of a tenant, of several, or of ``ALL_TENANTS``. The database may be a restored
+        backup, so the result must not decide about access.
         """
         return await self._run(_name_of(work), partial(_confined, tenant, work), Mode.READ, timeout)
 
@@ -420,7 +427,7 @@ def _name_of(work: Callable[..., object]) -> str:
     return f"{function.__module__}.{function.__qualname__}"
 
 
-def _confined(tenant: str, work: Callable[[Transaction], _T], transaction: Transaction) -> _T:
+def _confined(tenant: TenantScope, work: Callable[[Transaction], _T], transaction: Transaction) -> _T:
     with transaction.of_tenant(tenant):
         return work(transaction)
 

@@ -79,7 +79,8 @@ def check_size(services: Sequence[ManagedService]) -> None:
 
 
 def instruct(transaction: Transaction, agent: AgentRecord, **changes: Any) -> Instructions:
-    """Give an agent a new revision of its instructions. The node that holds its tunnel then tells it to check in.
+    """Give an agent a new revision of its instructions. After the commit, :class:`.announcer.Announcer` on the node
+    that holds its tunnel tells it to check in; :mod:`pico.node.fleet.remote` lists all steps.
 
     :param changes: new values for fields of :class:`Instructions`. Each change of ``services`` is recorded as an event,
         in the name of ``by``. The new revision is above ``revision``.

@@ -1,0 +1,45 @@
+"""The part of a node that assembles the fleet's API. The admin port serves it, and so does the login host for staff."""
+
+from __future__ import annotations
+
+from pico.node.fleet.api.callers import Callers
+from pico.node.fleet.api.connections import Connections
+from pico.node.fleet.api.inviting import Inviting
+from pico.node.fleet.api.listing import AgentListing
+from pico.node.fleet.api.management import Management
+from pico.node.fleet.api.reports import ReportRoutes
+from pico.node.fleet.api.routes import API
+from pico.node.fleet.api.services import Services
+from pico.node.fleet.api.updating import Updating
+from pico.node.server.base import Node, Part
+from pico.node.server.facts import SharedFacts
+from pico.node.server.fleet import Fleet
+from pico.node.server.monitoring import Monitoring
+from pico.node.server.tokens import PortVerifiers
+
+
+class FleetAPI(Part):
+    """Registers all routes under ``/fleet``.
+
+    :ivar api: responds to their requests.
+    :ivar callers: authenticates these requests on the admin port.
+    """
+
+    def __init__(
+        self, node: Node, verifiers: PortVerifiers, facts: SharedFacts, fleet: Fleet, monitoring: Monitoring
+    ) -> None:
+        ledger, flush = fleet.ledger, monitoring.flush
+        self.callers = Callers(node.config.state_dir, verifiers.status, verifiers.fleet, node.time_of_day)
+        routes = [
+            *Inviting(ledger, fleet.tokens, fleet.terms_of, fleet.releases).routes,
+            *Management(ledger, fleet.removals, facts.order).routes,
+            *Updating(ledger, fleet.releases).routes,
+            *AgentListing(ledger, flush).routes,
+            *Services(ledger, fleet.removals, flush, node.clock).routes,
+            *ReportRoutes(ledger, flush, monitoring.couriers, node.time_of_day).routes,
+            *Connections(ledger, flush).routes,
+        ]
+        self.api = API(self.callers, routes)
+
+    def use_verifiers(self, verifiers: PortVerifiers) -> None:
+        self.callers.status, self.callers.fleet = verifiers.status, verifiers.fleet
