@@ -48,7 +48,7 @@ class FleetSettings(msgspec.Struct, frozen=True, kw_only=True):
     releases: Annotated[
         Text,
         "Directory or HTTPS address with a folder for each version of the standalone program. Nodes forward these "
-        "files to the agents that install or update themselves.",
+        "files to the agents that install or update themselves. By default, the folder releases in state_dir.",
     ] = ""
     release_bandwidth: Annotated[
         int, Kind.BANDWIDTH, "Maximum bandwidth of all downloads of releases from one node (0 = unlimited)."

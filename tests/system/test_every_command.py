@@ -333,6 +333,7 @@ CASES: Mapping[str, Sequence[Use]] = {
         wrong("9.0.0", "choose agents"),
         wrong("9.0.0 --percent=100 --tenant=", "Invalid value for '--tenant'"),
     ),
+    "fleet publish": (Use(f"nowhere {_ADMIN}", 1, "", "^pico: cannot read nowhere/"), wrong("", "Missing argument")),
     "fleet updates": (Use(_ADMIN, out="^no rollouts; "), wrong("-o xml", "Invalid value for '-o'")),
     "fleet events": (Use(_ADMIN, out="^no events\n$"), wrong("--after=x", "Invalid value for '--after'")),
     "fleet connections": (Use(_ADMIN, out="^no connections; "), wrong("--since=soon", "Invalid value for '--since'")),

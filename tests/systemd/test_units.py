@@ -6,8 +6,10 @@ import os
 import shutil
 from pathlib import Path
 
+from pico import __version__
 from tests.manual.output import matches
 from tests.manual.page import Command, File, parse_page
+from tests.node.fleet.releases import publish
 from tests.system.case import SystemTestCase
 from tests.system.processes import ROOT, eventually
 from tests.systemd.machine import Machine
@@ -108,6 +110,16 @@ class UnitTests(SystemTestCase):
         self.configure("cluster: {secret_keys_file: /etc/pico/other}\n")
         checked = self.machine.try_run("pico config check /etc/pico/pico.yaml")
         self.assertIn("pico.service cannot read /etc/pico/other", checked.stderr)
+
+    def test_release_is_published_for_the_account_of_the_service_without_a_restart(self) -> None:
+        publish(self.machine.root.inside("/root/built"), __version__)
+        self.configure(_WITH_STATE)
+        self.machine.run("systemctl start pico.service")
+        said = self.machine.run(f"umask 077; pico fleet publish built/{__version__}")
+        self.assertIn(f"now published in /var/lib/pico/releases/{__version__}", said)
+        self.assertIn("/install.sh", self.machine.run("pico fleet invite hq --endpoint '*' --target db"))
+        owners = self.machine.run("find /var/lib/pico/ -printf '%U\\n' | sort -u").split()
+        self.assertEqual((len(owners), "0" in owners), (1, False))
 
     def test_reload_and_restart_drop_no_request(self) -> None:
         self.machine.run(f"{_PREPARE}\nsystemctl start pico-proxy.socket pico-upstream.socket pico.service")

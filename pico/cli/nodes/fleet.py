@@ -11,6 +11,7 @@ from pico.cli.nodes.admin import AdminURL, route
 from pico.cli.nodes.fleet_client import PAGE, FleetCommand, call, print_json, split_name, table
 from pico.cli.nodes.fleet_connections import connections
 from pico.cli.nodes.fleet_list import list_agents, show
+from pico.cli.nodes.fleet_publish import publish
 from pico.cli.nodes.fleet_reports import events, notify, usage
 from pico.cli.nodes.fleet_services import as_url, check, expose, unexpose
 from pico.cli.nodes.fleet_updates import update, updates
@@ -40,6 +41,7 @@ def fleet() -> None:
 
 for _command in (list_agents, show, expose, unexpose, check, update, updates, events, connections, notify, usage):
     fleet.add_command(_command)
+fleet.add_command(publish)
 
 
 def _read_labels(ctx: click.Context, param: click.Parameter, pairs: Sequence[str]) -> dict[str, str]:
@@ -137,7 +139,7 @@ _agent_argument = argument("agent", explanation="The agent, as NAME or TENANT/NA
     metavar="VERSION",
     default="",
     common=False,
-    help="Version that the line installs, from fleet.releases. [default: the node's version]",
+    help="Published version that the line installs. [default: the node's version]",
 )
 @option(
     "--url",

@@ -111,6 +111,7 @@ class Fleet(Part):
         self._joining.check_in = self._check_in
         self._joining.is_ready = lambda: cluster.joined
         self.releases = ReleaseStore(check_location(config.fleet.releases), node.reactor, node.clock)
+        self.releases.state_dir = config.state_dir
         self._downloads = Downloads(self.releases, ledger, tokens, node.clock)
         self._downloads.bandwidth = config.fleet.release_bandwidth
         agents.port.fleet = _AgentRoutes(self._joining, self._downloads, node.deadlines)
@@ -158,14 +159,16 @@ class Fleet(Part):
             others = [entry for entry in self._node.table.entries if entry.serves and not entry.udp_port]
             self.ledger.use_others({entry.peer.id: entry.properties.get(NodeProperty.DATABASE, "") for entry in others})
 
+    def is_cluster(self) -> bool:
+        return bool(self._config.cluster.join) or len(self._node.view.statuses()) > 1
+
     def terms_of(self, tenant: str, endpoints: Sequence[str], url: str, private: bool) -> Terms:
         """Return what the node's settings mean for an invitation, or refuse it; see :class:`.Inviting`."""
         config, destination = self._config, self._joining.destination
         if not (config.upstream.auth.required or any(each.auth.required for each in config.tenants)):
             detail = "any agent can connect to this node without an invitation; set domain or upstream.auth"
             raise RemoteProtocolError(409, "no tokens required", detail)
-        is_cluster = config.cluster.join or len(self._node.view.statuses()) > 1
-        if is_cluster and not self._node.config.cluster.secret_keys:
+        if self.is_cluster() and not self._node.config.cluster.secret_keys:
             detail = "the nodes of a cluster need a common key for the agents' tokens; set cluster.secret_keys"
             raise RemoteProtocolError(409, "no cluster secret", detail)
         try:
@@ -199,7 +202,7 @@ class Fleet(Part):
         destination, releases = load_destination(config.fleet), check_location(config.fleet.releases)
 
         def commit() -> None:
-            self.releases.location, self._downloads.bandwidth = releases, config.fleet.release_bandwidth
+            self.releases.setting, self._downloads.bandwidth = releases, config.fleet.release_bandwidth
             self._config, self._joining.destination = config, destination
 
         return commit

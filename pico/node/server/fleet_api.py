@@ -7,6 +7,7 @@ from pico.node.fleet.api.connections import Connections
 from pico.node.fleet.api.inviting import Inviting
 from pico.node.fleet.api.listing import AgentListing
 from pico.node.fleet.api.management import Management
+from pico.node.fleet.api.releases import Releases
 from pico.node.fleet.api.reports import ReportRoutes
 from pico.node.fleet.api.routes import API
 from pico.node.fleet.api.services import Services
@@ -34,6 +35,7 @@ class FleetAPI(Part):
             *Inviting(ledger, fleet.tokens, fleet.terms_of, fleet.releases).routes,
             *Management(ledger, fleet.removals, facts.order).routes,
             *Updating(ledger, fleet.releases).routes,
+            *Releases(fleet.releases, fleet.is_cluster).routes,
             *AgentListing(ledger, flush).routes,
             *Services(ledger, fleet.removals, flush, node.clock).routes,
             *ReportRoutes(ledger, flush, monitoring.couriers, node.time_of_day).routes,

@@ -1,4 +1,4 @@
-"""Reads the files of releases from the directory or the HTTPS address in ``fleet.releases``.
+"""Reads the files of releases from the directory or the HTTPS address in ``fleet.releases``, or from ``state_dir``.
 
 Files are read in chunks, and each chunk from a web server is a range request of its own. So a slow reader holds one
 chunk in memory, nothing is cached that could become outdated, and a failed request can be repeated on its own.
@@ -29,8 +29,13 @@ from pico.wire.releases import MANIFEST, MAX_MANIFEST_BYTES, SIGNATURE, BadRelea
 
 CHUNK_BYTES: Final = 512 * 1024
 
+#: The directory of releases if ``fleet.releases`` is not set, relative to ``state_dir``.
+DEFAULT_DIRECTORY: Final = "releases"
+
 #: Seconds between the attempts of one request to a web server.
 _DELAYS: Final = (0.5, 1.0, 2.0, 4.0)
+
+_PUBLISH: Final = "add the release with 'pico fleet publish'"
 
 _CONTENT_RANGE: Final = re.compile(r"bytes ([0-9]{1,15})-([0-9]{1,15})/.+")
 
@@ -71,11 +76,13 @@ class ReleaseStore:
     file, 409 for a damaged release, and 503 if the files cannot be read. No message names the location, because tenants
     and agents see them.
 
-    :ivar location: the result of :func:`check_location`.
+    :ivar setting: the result of :func:`check_location`.
+    :ivar state_dir: holds the releases if ``setting`` is empty.
     """
 
-    def __init__(self, location: str, reactor: IReactorTCP, clock: IReactorTime, trust: Trust | None = None) -> None:
-        self.location = location
+    def __init__(self, setting: str, reactor: IReactorTCP, clock: IReactorTime, trust: Trust | None = None) -> None:
+        self.setting = setting
+        self.state_dir = ""
         self._clock = clock
         self._client = WebClient(
             reactor,
@@ -86,6 +93,21 @@ class ReleaseStore:
             max_redirects=MAX_REDIRECTS,
             decompress=False,
         )
+
+    @property
+    def is_remote(self) -> bool:
+        return self.setting.startswith("https://")
+
+    @property
+    def directory(self) -> str:
+        """The directory into which releases are published, which may not exist yet; empty if there is none."""
+        default = self.state_dir and os.path.abspath(os.path.join(self.state_dir, DEFAULT_DIRECTORY))
+        return "" if self.is_remote else self.setting or default
+
+    @property
+    def location(self) -> str:
+        """The directory or the address; empty if the operator has neither set one nor published a release."""
+        return self.setting or (self.directory if os.path.isdir(self.directory) else "")
 
     def close(self) -> None:
         self._client.close()
@@ -120,7 +142,7 @@ class ReleaseStore:
             except RemoteProtocolError as error:
                 if error.code != 404:
                     raise
-                advice = f"sign it with 'ssh-keygen -Y sign -n pico-release -f KEY {MANIFEST}'"
+                advice = f"sign it with 'ssh-keygen -Y sign -n pico-release -f KEY {MANIFEST}', and publish it again"
                 raise BadRelease(f"{error.detail}; {advice}") from None
             for name, file in release.manifest.files.items():
                 digest, position = hashlib.sha256(), 0
@@ -129,17 +151,18 @@ class ReleaseStore:
                     digest.update(data)
                     position += len(data)
                 if digest.hexdigest() != file.sha256:
-                    raise BadRelease(f"{name} does not have the checksum in {MANIFEST}; copy it again")
+                    raise BadRelease(f"{name} does not have the checksum in {MANIFEST}; publish it again")
         return release
 
     async def _read(self, version: str, name: str, start: int, size: int, timeouts: _Timeouts) -> bytes:
-        if not self.location:
-            raise RemoteProtocolError(404, "no such release", "this node has no releases; set fleet.releases")
-        path, is_address = f"{self.location}/{version}/{name}", self.location.startswith("https://")
+        if not (location := self.location):
+            raise RemoteProtocolError(404, "no such release", f"this node has no releases; {_PUBLISH}")
+        path, is_remote = f"{location}/{version}/{name}", self.is_remote
         try:
-            return await (self._fetch(path, start, size, timeouts) if is_address else self._load(path, start, size))
+            return await (self._fetch(path, start, size, timeouts) if is_remote else self._load(path, start, size))
         except FileNotFoundError:
-            raise RemoteProtocolError(404, "no such release", f"fleet.releases has no {version}/{name}") from None
+            detail = f"fleet.releases has no {version}/{name}" + f"; {_PUBLISH}" * (name == MANIFEST)
+            raise RemoteProtocolError(404, "no such release", detail) from None
         except _Forbidden:
             detail = f"{version}/{name} is missing in fleet.releases, or its server denies access (status 403)"
             raise RemoteProtocolError(404, "no such release", detail) from None
