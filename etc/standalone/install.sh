@@ -2,8 +2,9 @@
 # Installs or upgrades the standalone program of Pico on Linux:
 #
 #   sh install.sh https://downloads.example.com/pico
+#   sh install.sh dist
 #
-# The address is that of a directory with the archives and SHA256SUMS of a release. Root installs into /usr/local, and
+# The address or the local folder has the archives and SHA256SUMS of a release. Root installs into /usr/local, and
 # other users into ~/.local. A second argument names another directory.
 #
 # The line from "pico fleet invite" runs this script in a directory with the files "headers" and perhaps "ca.pem", and
@@ -16,7 +17,9 @@ set -eu
 fail() { echo "install.sh: $*" >&2; exit 1; }
 
 download() {
-    if command -v curl >/dev/null; then
+    if [ "${address#https://}" = "$address" ]; then
+        cat -- "$address/$1" >"$scratch/$1" || fail "cannot read $address/$1; name the folder that 'make standalone' has written"
+    elif command -v curl >/dev/null; then
         curl --fail --silent --show-error --location --proto =https --output "$scratch/$1" "$address/$1"
     elif wget --version 2>/dev/null | grep -q '^GNU Wget'; then
         # wget cannot refuse redirects to plain HTTP, so its log is searched for them.
@@ -53,7 +56,7 @@ remove_unused_versions() {
     done
 }
 
-# Downloads and unpacks the program from the address $1, into a scratch directory in $2.
+# Downloads and unpacks the program from the address or folder $1, into a scratch directory in $2.
 fetch_program() {
     address=${1%/} parent=$2
     case $(uname -sm) in
@@ -136,7 +139,11 @@ main() {
     case ${1:-} in
         --join) shift && join_fleet "$@" ;;
         https://?*) install_program "$@" ;;
-        *) fail "give the HTTPS address of the release's directory, as in: sh install.sh https://example.com/pico" ;;
+        *)
+            [ -d "${1:-}" ] ||
+                fail "give the HTTPS address or the folder of a release, as in: sh install.sh https://example.com/pico"
+            install_program "$@"
+            ;;
     esac
 }
 

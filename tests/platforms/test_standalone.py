@@ -59,6 +59,7 @@ class InstallationTests(PlatformTestCase):
             )
             self.assertIn("cannot download", self.install(f"{self.downloads.url}/missing", succeeds=False))
             self.assertIn("the second argument is empty", self.install(f"{self.downloads.url} ''", succeeds=False))
+            self.assertIn("cannot read /opt/SHA256SUMS", self.install("/opt", succeeds=False))
             self.assertIn("as /usr/local/bin/pico", self.install(self.downloads.url))
             self.assertTrue(json.loads(self.pico("version", "-o", "json"))["compiled"])
             self.assertIn("cannot load your Python code", self.pico("run", "main:app", status=1))
