@@ -17,7 +17,7 @@ from unittest import SkipTest
 from dev.release import checks, install
 from dev.release.build import Builder
 from dev.release.checksums import write_checksums
-from dev.release.steps import Interpreter, ReleaseError, announce, find_interpreters
+from dev.release.steps import Interpreter, ReleaseError, announce, find_interpreters, run
 from pico import __version__
 from tests.system.processes import ROOT
 
@@ -66,7 +66,9 @@ def release(interpreters: Sequence[Interpreter], clean_root: Path, helm: str, pu
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m dev.release", description=__doc__)
-    parser.add_argument("--clean-root", type=Path, required=True, help="a tar archive of Debian 12 with Python")
+    parser.add_argument(
+        "--clean-root", type=Path, required=True, help="the Makefile's archive of Debian 12 with Python"
+    )
     parser.add_argument("--helm", default="helm", help="the helm command")
     parser.add_argument("--pull", action="store_true", help="pull the real base image, as a published image requires")
     parser.add_argument("--tag", help="the Git tag that is being published, which must match the version")
@@ -76,9 +78,10 @@ def main() -> None:
     try:
         checks.require_clean_tree(ROOT)
         checks.require_version(ROOT, __version__, options.tag)
+        checks.require_programs(options.pythons, options.helm, has_clean_root=options.clean_root.exists())
         interpreters = find_interpreters(options.pythons)
         checks.require_debian_python(interpreters)
-        checks.require_engines()
+        run("make", options.clean_root, cwd=ROOT)
         shutil.rmtree(DIST, ignore_errors=True)
         DIST.mkdir()
         with tempfile.TemporaryDirectory(prefix="pico-release-") as scratch:

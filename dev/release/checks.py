@@ -2,18 +2,30 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 from collections.abc import Sequence
 from pathlib import Path
 from unittest import SkipTest
 
 import yaml
 
-from dev.release.steps import Interpreter, ReleaseError, run
-from tests.containers.engine import Engine
-from tests.kubernetes.local import LocalCluster
+from dev.release.steps import Interpreter, ReleaseError, find_interpreters, run
+from tests.executables import tool
+from tests.kubernetes.local import PACKAGES, PROGRAMS, cni_plugins
 
 #: The Python version of the clean root, for which the Debian package is built.
 DEBIAN_PYTHON = "3.11"
+
+#: The programs from Debian that a release needs besides those for Kubernetes, with their packages if the names differ.
+_PACKAGES = {
+    **dict.fromkeys(("gcc", "git", "make", "slirp4netns", "tini"), ""),
+    "docker": "docker.io",
+    "dockerd": "docker.io",
+    "dpkg-deb": "dpkg",
+    "ip": "iproute2",
+    "pgrep": "procps",
+}
 
 
 def require_clean_tree(root: Path) -> None:
@@ -39,10 +51,23 @@ def require_debian_python(interpreters: Sequence[Interpreter]) -> None:
         raise ReleaseError(f"the Debian package needs the wheel for Python {DEBIAN_PYTHON}; add it to PYTHONS")
 
 
-def require_engines() -> None:
-    """Check for root and the programs of Docker and Kubernetes, which the last steps need."""
+def require_programs(pythons: Sequence[str], helm: str, *, has_clean_root: bool) -> None:
+    """Name everything that the steps need and this machine lacks, all at once."""
+    packages = set() if (cni_plugins() / "bridge").exists() else {"containernetworking-plugins"}
+    for name, package in {**PACKAGES, **_PACKAGES, **({} if has_clean_root else {"mmdebstrap": ""})}.items():
+        try:
+            tool(name)
+        except SkipTest:
+            packages.add(package or name)
+    problems = [f"run: apt-get install {' '.join(sorted(packages))}"] if packages else []
+    names = dict.fromkeys(("micromamba", helm, "helm", "kubectl", *PROGRAMS.split()))
+    if missing := [name for name in names if not shutil.which(name)]:
+        problems.append(f"add these programs to PATH, all of which conda-forge has: {', '.join(missing)}")
     try:
-        Engine(online=True).close()
-        LocalCluster(Path()).close()
-    except SkipTest as error:
-        raise ReleaseError(str(error)) from None
+        find_interpreters(pythons)
+    except ReleaseError as error:
+        problems.append(str(error))
+    if os.geteuid() != 0:
+        problems.append("run the release as root, which clean roots and containers need")
+    if problems:
+        raise ReleaseError("\n- ".join(["this machine is not ready:", *problems]))

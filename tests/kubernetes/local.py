@@ -36,8 +36,8 @@ _RUNTIME = "unix:///run/containerd/containerd.sock"
 #: The image of each pod's first process.
 _PAUSE = "localhost/pause:1"
 
-_PROGRAMS = "kubeadm kubelet kube-apiserver kube-controller-manager kube-scheduler kube-proxy etcd coredns"
-_PACKAGES = {"containerd": "", "ctr": "containerd", "runc": "", "iptables": "", "conntrack": "", "busybox": ""}
+PROGRAMS = "kubeadm kubelet kube-apiserver kube-controller-manager kube-scheduler kube-proxy etcd coredns"
+PACKAGES = {"containerd": "", "ctr": "containerd", "runc": "", "iptables": "", "conntrack": "", "busybox": ""}
 
 _NETWORK = f"""
 ip link add cni0 type bridge
@@ -96,6 +96,10 @@ _COMPONENTS = {
 }
 
 
+def cni_plugins() -> Path:
+    return Path(os.environ.get("CNI_PATH", "/usr/lib/cni"))
+
+
 class LocalCluster(Cluster):
     """A cluster that the tests start, and that has Pico's image.
 
@@ -108,11 +112,11 @@ class LocalCluster(Cluster):
         """
         super().__init__(_CONTEXT, image)
         self._archive = archive.absolute()
-        for name in _PROGRAMS.split():
+        for name in PROGRAMS.split():
             program(name)
-        for name, package in _PACKAGES.items():
+        for name, package in PACKAGES.items():
             tool(name, package)
-        self._plugins = Path(os.environ.get("CNI_PATH", "/usr/lib/cni"))
+        self._plugins = cni_plugins()
         if not (self._plugins / "bridge").exists():
             raise SkipTest(
                 f"{self._plugins} has no plugins: apt-get install containernetworking-plugins, or set CNI_PATH"

@@ -1,11 +1,12 @@
 from __future__ import annotations
 
 import hashlib
+import os
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from dev.release.checks import require_clean_tree, require_debian_python, require_version
+from dev.release.checks import require_clean_tree, require_debian_python, require_programs, require_version
 from dev.release.checksums import write_checksums
 from dev.release.steps import Interpreter, ReleaseError, run
 from pico import __version__
@@ -46,6 +47,12 @@ class ConditionTests(SynchronousTestCase):
 
     def test_python_of_the_debian_package_is_required(self) -> None:
         self.assert_refused("add it to PYTHONS", require_debian_python, [Interpreter("3.14", "python3.14")])
+
+    def test_all_missing_programs_are_named_at_once(self) -> None:
+        self.patch(os, "environ", {"PATH": str(self.root), "CNI_PATH": str(self.root)})
+        error = self.assertRaises(ReleaseError, require_programs, ["python2.1"], "/my/helm", has_clean_root=True)
+        for name in ("containernetworking-plugins", "micromamba", "/my/helm", "kubeadm", "coredns", "python2.1"):
+            self.assertIn(name, str(error))
 
     def test_checksums_cover_every_other_file(self) -> None:
         content = self.chart.read_bytes()
