@@ -33,7 +33,7 @@ def publish(folder: str, key: str, url: AdminURL, output: str) -> None:
     """Check a release, and put it where the node on this machine serves it to agents.
 
     A published version cannot change. Run the command again to add a signature, or to repair damaged files. It is
-    safer to sign on another machine than with --sign, because whoever has the key can run code on the agents.
+    safer to sign on another machine than with --sign, because anyone with the key can run code on the agents.
 
     \b
     Example:
