@@ -125,7 +125,7 @@ def keys(name: str, algorithm: str, output: str) -> None:
     "tenants",
     metavar="NAME",
     multiple=True,
-    help="Tenant that owns the endpoints; the flag can be repeated. A token for several tenants can only connect.",
+    help="Tenant that owns the endpoints; the flag can be repeated. A token for several tenants never serves.",
 )
 @option("--all-tenants", is_flag=True, help="Let the token connect to all tenants, including those that join later.")
 @option("--audience", metavar="TEXT", default="", help="Audience claim, for nodes that require one.")

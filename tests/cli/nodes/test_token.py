@@ -95,7 +95,7 @@ class TokenTests(SynchronousTestCase):
             self.assertEqual(json.loads(text)["claims"]["pico"]["tenant"], claim)
             self.assertTrue(verdict.endswith(f"rights: connect; endpoints: db; tenant: {shown}"), verdict)
         for flags, problem in (
-            (["--all-tenants", "--right=serve"], "can only connect"),
+            (["--all-tenants", "--right=serve"], "can never serve"),
             (["--all-tenants", "--tenant=a"], "use either --tenant or --all-tenants"),
             (["--tenant=a", "--tenant="], "each --tenant needs a name"),
             ([f"--tenant=customer-{number}" for number in range(500)], "name fewer tenants"),
