@@ -22,7 +22,7 @@ from tests.cli.invoking import commands
 _WIDTH = 100
 _COLUMN = 44
 
-#: A flag of this many commands is described once for all of them.
+#: A flag of this many commands is described once for all of them, unless several others give it another meaning.
 _MANY = 5
 
 #: As many flags of an earlier command are only named.
@@ -50,7 +50,9 @@ _HEAD = """\
 - `--health` is short for `--health.path`, `--tls-ca` for `--tls.root-cas`, and `--tls-skip-verify` for
   `--tls.insecure-skip-verify`. These flags are [settings of a service](configuration.md#an-agents-listeners).
 - `ENDPOINT` is the name of an [endpoint](explanation/concepts.md#endpoint). `ADDR` is the address of a service, or an
-  address to listen on: a port or `host:port`.
+  address to listen on: a port of this machine, or `host:port`. `AGENT` is the name of a fleet's agent. Write
+  `TENANT/NAME` for a tenant's agent, and for a tenant's endpoint in `pico forward`.
+- `agent`, `server` or `forward` after a subcommand of `pico service` selects one of several installed services.
 - Results go to standard output, and messages go to standard error. Most commands accept `-o` (`--output`) to choose
   between `text` and `json`. Commands that print data offer `yaml`, `json` and `table`.
 - Output is coloured only in a terminal. `NO_COLOR=1` disables colours.
@@ -70,7 +72,15 @@ _HEAD = """\
 """
 
 #: Explanations of arguments that the head of the page has.
-_KNOWN = ("Name of the endpoint.", "The endpoint.", "Address of the service: a port or host:port.")
+_KNOWN = (
+    "Name of the endpoint.",
+    "The endpoint.",
+    "Name of the endpoint, or TENANT/ENDPOINT.",
+    "Address of the service: a port or host:port.",
+    "Where to listen: a port of this machine, or host:port to let others connect.",
+    "The agent, as NAME or TENANT/NAME.",
+    "The service from pico service install to use, if there are several services.",
+)
 
 #: What a number must be, which errors say.
 _RANGE = re.compile(r"; (\d+<=)?x[<>]=\d+(?=])")
@@ -87,8 +97,8 @@ def page() -> str:
         if path and (not isinstance(command, click.Group) or command.invoke_without_command)
     ]
     rows = Counter(_row(option, ctx) for ctx in contexts for option in _options(ctx.command))
-    meanings = Counter(flag for flag, _ in rows)
-    shared = [row for row, count in rows.items() if count >= _MANY and meanings[row[0]] == 1]
+    uses = Counter(flag for flag, _ in rows.elements())
+    shared = [row for row, count in rows.items() if count >= _MANY and count >= uses[row[0]] - 1]
     parts = [_HEAD, _block(_definitions([row for row in shared if not row[0].startswith(_TLS)])), _TLS_TEXT]
     described: dict[tuple[str, str], str] = {}
     for name, below in groupby(contexts, key=lambda ctx: ctx.command_path.split()[1]):
@@ -200,7 +210,8 @@ def _tree_of(command: click.Command, param: click.Parameter) -> Tree | None:
     """Return the tree in :data:`_SETTINGS` to which a flag belongs, if there is one."""
     if not isinstance(command, SettingsCommand) or not isinstance(param, TreeOption) or not param.section:
         return None
-    return next((tree for tree in command.trees if param.leaf in keys_of(tree).leaves), None)
+    trees = (AgentConfig,) if command.name == "join" else command.trees
+    return next((tree for tree in trees if param.leaf in keys_of(tree).leaves), None)
 
 
 def _options(command: click.Command) -> Sequence[click.Option]:

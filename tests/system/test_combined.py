@@ -32,16 +32,16 @@ COMBINED = {
     "access-rules": ["*-internal"],
     "applications": ["trusted_proxies"],
     "automatic-certificates": ["# operators"],
-    "customers-networks": ["fleet:", "domain:"],
     "expose-a-database": ["my-redis"],
     "logins": ["issuer:"],
     "mcp": ["oauth:"],
     "nginx": ["trusted_proxies"],
+    "reach-all-customers": ["required: false"],
     "run-a-cluster": ["ssh:"],
     "set-up-a-public-server": ["domain:"],
     "tenants": ["app.customer.com", "tenant_defaults"],
     "tokens": ["operators.pub"],
-    "watch-a-fleet": ["offline_after", "secret_file"],
+    "watch-a-fleet": ["secret_file"],
     "without-a-domain": ["ca_file"],
 }
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from websockets.sync.client import connect
 
 from tests.executables import tool
-from tests.manual.page import DOCS, FOLLOWED, Command, parse_page
+from tests.manual.page import DOCS, FOLLOWED, Command, CtrlC, parse_page
 from tests.system.case import SystemTestCase
 from tests.system.http_client import Client, Response, request_bytes
 from tests.system.manual_shell import Reader
@@ -54,6 +54,18 @@ def _node_with_tokens(reader: Reader) -> None:
 def _node_with_secret(reader: Reader) -> None:
     """Start a node with the cluster secret that the page has generated."""
     reader.start("node", "pico server --cluster.secret-keys-file /etc/pico/secret", "ready: proxy")
+
+
+def _offline_agent(reader: Reader) -> None:
+    """Start a node that reads pico.yaml, and let an agent join, serve one request and stop."""
+    reader.follow(Command("offline-agent", "pico token keys && echo {} > pico.yaml"))
+    flags = "--upstream.auth.ecdsa-public-key-file token.pub --fleet.url http://localhost:8001 --fleet.offline-after 5s"
+    reader.start("node", f"pico server --config.path pico.yaml {flags}", "ready: proxy")
+    reader.follow(Command("offline-agent", "pico fleet invite plant-2 --endpoint erp | pico join"))
+    reader.start("agent", "pico agent http erp 4000", "erp: connected to")
+    reader.follow(Command("offline-agent", "curl http://erp.localhost:8000/hello.txt"))
+    reader.follow(Command("offline-agent", "pico fleet list", ("...", "plant-2  online for ..."), retry=True))
+    reader.follow(CtrlC("offline-agent", "agent"))
 
 
 def _service(reader: Reader) -> None:
@@ -143,6 +155,7 @@ GIVENS: Mapping[str, Callable[[Reader], None]] = {
     "node": _node,
     "node-with-tokens": _node_with_tokens,
     "node-with-secret": _node_with_secret,
+    "offline-agent": _offline_agent,
     "service": _service,
     "inspector": _inspector,
     "page": _page,
