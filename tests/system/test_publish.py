@@ -94,8 +94,10 @@ class PublishTests(SystemTestCase):
         self.assertIn("Permission denied", self.fleet("publish", self.dist, status=1))
         self.assertEqual(list(of_root.iterdir()), [])
         self.published.unlink()
-        self.fleet("publish", self.dist)
-        self.assertEqual({path.owner() for path in (self.published, *self.published.iterdir())}, {"nobody"})
+        shutil.chown(self.dist, "nobody")
+        self.fleet("publish", self.dist, "--sign", self.key)
+        written = (self.dist / SIGNATURE, self.published, *self.published.iterdir())
+        self.assertEqual({path.owner() for path in written}, {"nobody"})
 
 
 class WebServerTests(LineTestCase):

@@ -17,7 +17,7 @@ from pico.cli.nodes.fleet_client import FleetCommand, call
 from pico.config.addresses import is_local
 from pico.errors import PicoError
 from pico.node.fleet.api.releases import ReleaseStatus
-from pico.node.fleet.releases.publishing import CheckedRelease, replace_file
+from pico.node.fleet.releases.publishing import CheckedRelease
 from pico.runtime.terminal import printable
 from pico.wire.releases import MANIFEST, NAMESPACE, SIGNATURE, BadRelease, signers
 
@@ -27,7 +27,7 @@ _TIMEOUT = 90.0
 
 @click.command("publish", cls=FleetCommand)
 @argument("folder", callback=refuse_empty, explanation="The files of a release, such as dist after 'make standalone'.")
-@option("--sign", "key", metavar="KEY", callback=refuse_empty, help="First sign with this private SSH key's file.")
+@option("--sign", "key", metavar="KEY", callback=refuse_empty, help="File of a private SSH key to sign with first.")
 @output_flag(["text", "json"], "Output format.")
 def publish(folder: str, key: str, url: AdminURL, output: str) -> None:
     """Check a release, and put it where the node on this machine serves it to agents.
@@ -44,7 +44,7 @@ def publish(folder: str, key: str, url: AdminURL, output: str) -> None:
     path = route("fleet", "releases", release.version, "check")
     before = call(url, "POST", path, ReleaseStatus, timeout=_TIMEOUT)
     if before.checksum not in ("", checksum):
-        raise release.changed()
+        raise release.conflict()
     if not before.is_remote and not (before.directory and is_local(url.host)):
         raise PicoError(
             "run this command on the node's machine, with a loopback address in --server.url"
@@ -77,14 +77,14 @@ def _sign(release: CheckedRelease, folder: Path, key: str) -> CheckedRelease:
             if subprocess.run(command, check=False).returncode:
                 raise PicoError(f"ssh-keygen could not sign with {key}, so nothing was published")
             signers(release.manifest, added := Path(scratch, SIGNATURE).read_bytes())
-        signature = release.signature_with(added)
-        replace_file(folder / SIGNATURE, signature)
+        release = attrs.evolve(release, signature=release.signature_with(added))
+        release.save_signature(folder)
     except OSError as error:
         advice = "install OpenSSH's client" if error.filename == "ssh-keygen" else f"{folder} must be writable"
         raise PicoError(f"cannot sign: {error.filename or folder}: {error.strerror}; {advice}") from None
     except BadRelease as error:
         raise PicoError(f"cannot sign with {key}: {error}") from None
-    return attrs.evolve(release, signature=signature)
+    return release
 
 
 def _describe(version: str, folder: str, status: ReleaseStatus, changed: bool) -> Iterator[str]:

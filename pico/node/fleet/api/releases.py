@@ -45,9 +45,7 @@ class Releases:
     async def check_release(self, caller: APICaller, wanted: ReleaseVersion) -> ReleaseStatus:
         """Say whether this node has a release, and who has signed it. The token must cover all tenants."""
         if not caller.has_all_tenants:
-            raise RemoteProtocolError(
-                403, "not permitted", "releases are shared, so this needs rights for all tenants"
-            )
+            raise RemoteProtocolError(403, "not permitted", "releases are shared, so this needs rights for all tenants")
         store = self._store
         status = ReleaseStatus(store.directory, store.is_remote, self._is_cluster(), __version__)
         try:

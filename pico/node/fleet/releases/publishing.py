@@ -42,13 +42,17 @@ class CheckedRelease:
             for name, content in files.items():
                 if manifest.files[name] != ReleaseFile(len(content), hashlib.sha256(content).hexdigest()):
                     raise BadRelease(f"{name} does not have the checksum in {MANIFEST}; build or copy it again")
-            if (signature := _read(folder / SIGNATURE)) is not None:
-                signers(data, signature)
+            signature = _read(folder / SIGNATURE)
         except OSError as error:
             advice = "name a folder with all the files that 'make standalone' has written"
             raise PicoError(f"cannot read {error.filename or folder}: {error.strerror}; {advice}") from None
         except BadRelease as error:
             raise PicoError(f"cannot publish {folder}: {error}") from None
+        try:
+            if signature is not None:
+                signers(data, signature)
+        except BadRelease as error:
+            raise PicoError(f"cannot publish {folder}: {error}; remove that signature, and sign again") from None
         return cls(manifest.version, data, signature or b"", files)
 
     def keys_of(self, signature: bytes) -> set[ReleaseKey]:
@@ -65,7 +69,12 @@ class CheckedRelease:
             raise PicoError(f"{self.version} would have too many signatures; remove its {SIGNATURE}, and sign it again")
         return combined
 
-    def changed(self) -> PicoError:
+    def save_signature(self, folder: Path) -> None:
+        with _as_owner_of(folder):
+            _replace(Path(SIGNATURE), self.signature)
+
+    def conflict(self) -> PicoError:
+        """Return the error for a version that is published with another manifest."""
         return PicoError(
             f"{self.version} is already published with other files, and cannot change, because install lines contain "
             "its checksums; build the release with a new version number"
@@ -84,12 +93,12 @@ class CheckedRelease:
                     sync_directory(parent)
                 with locked(folder):
                     if _read(folder / MANIFEST) not in (None, self.manifest):
-                        raise self.changed()
+                        raise self.conflict()
                     signature = self.signature_with(_read(folder / SIGNATURE) or b"")
                     wanted = {**self.files, SIGNATURE: signature or None, MANIFEST: self.manifest}
                     lacking = [name for name, content in wanted.items() if _read(folder / name) != content]
                     for name in lacking:
-                        replace_file(folder / name, wanted[name])
+                        _replace(folder / name, wanted[name])
                     return bool(lacking)
         except OSError as error:
             advice = {
@@ -105,7 +114,7 @@ def _read(path: Path) -> bytes | None:
     return None
 
 
-def replace_file(path: Path, content: bytes | None) -> None:
+def _replace(path: Path, content: bytes | None) -> None:
     """Replace a file atomically, or remove it if the content is ``None``."""
     (partial := path.with_name(".partial")).unlink(missing_ok=True)
     if content is None:
