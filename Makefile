@@ -22,7 +22,7 @@ SYSTEM_JOBS := $(filter-out $(SYSTEM_ALONE),$(patsubst tests/system/%.py,system-
 # check nearly the same faster, and only developers need the benchmark.
 LATE_JOBS := $(addprefix system-test_,agent_ready agent_upgrade benchmark former_release scaling sdk security_rolling)
 COMPAT_JOBS := test-lowest test-pythons test-programs interop test-install test-package test-systemd \
-  test-containers test-kubernetes test-standalone test-updates test-arm test-windows $(LATE_JOBS) $(addprefix system-test_,fleet_api replace rolling sharing)
+  test-containers test-kubernetes test-standalone test-updates test-readme test-arm test-windows $(LATE_JOBS) $(addprefix system-test_,fleet_api replace rolling sharing)
 COMPILED_JOBS := compiled-units $(addprefix compiled-test_,bodies endings failures nginx sharing streaming upgrade)
 # Parallel jobs need separate ports, so each runs in a network namespace. That requires Linux and root; without them,
 # jobs run one at a time.
@@ -46,6 +46,9 @@ PEBBLE_JOBS := $(patsubst tests/system/%.py,system-%,$(shell grep -l tests.syste
 # Tests how strictly a server follows HTTP/2.
 H2SPEC := $(BIN)/h2spec
 H2SPEC_VERSION := v2.2.1+incompatible
+# Checks the hosted workflows.
+ACTIONLINT := $(BIN)/actionlint
+ACTIONLINT_VERSION := v1.7.12
 SOURCES := setup.py $(shell find pico -name '*.py')
 # Without bytecode, every program that tests start would compile all of its modules again, which takes a second.
 unexport PYTHONDONTWRITEBYTECODE
@@ -94,6 +97,7 @@ help:
 	@printf "make %-17s%s\n" test-kubernetes "run the Helm charts in a cluster of their own (needs root; see tests/kubernetes/__init__.py) or in KUBE_CONTEXT"
 	@printf "make %-17s%s\n" test-standalone "install the program for Linux in roots without Python (needs root, mmdebstrap, micromamba)"
 	@printf "make %-17s%s\n" test-updates "update agents of version 0.3.0 and of this version (needs micromamba)"
+	@printf "make %-17s%s\n" test-readme "run the README's commands on fresh machines with systemd (needs root, mmdebstrap, micromamba, Go)"
 	@printf "make %-17s%s\n" test-arm "run the program for ARM64 under QEMU (needs the same, and qemu-user-static)"
 	@printf "make %-17s%s\n" test-windows "run the program for Windows and the agent's unit tests under Wine (needs root, mmdebstrap, micromamba)"
 	@printf "\nBuild a release:\n"
@@ -129,7 +133,7 @@ $(VENV)/.all-installed: setup.cfg pyproject.toml | $(BIN)/pip
 	@touch $@ $(STAMPS)
 
 tools:
-	@$(MAKE) --silent --jobs=3 $(VENV)/.all-installed $(PEBBLE) $(H2SPEC)
+	@$(MAKE) --silent --jobs=4 $(VENV)/.all-installed $(PEBBLE) $(H2SPEC) $(ACTIONLINT)
 
 # Without Go, the tests that need it are skipped.
 pebble $(PEBBLE_JOBS): $(PEBBLE)
@@ -143,6 +147,10 @@ $(H2SPEC): | $(BIN)/pip
 	@if command -v go >/dev/null; then echo "installing h2spec $(H2SPEC_VERSION) ..."; \
 	  GOBIN=$(abspath $(BIN)) go install github.com/summerwind/h2spec/cmd/h2spec@$(H2SPEC_VERSION); \
 	  else echo "h2spec is not installed, because there is no go command"; fi
+
+$(ACTIONLINT): | $(BIN)/pip
+	@if command -v go >/dev/null; then echo "installing actionlint $(ACTIONLINT_VERSION) ..."; \
+	  GOBIN=$(abspath $(BIN)) go install github.com/rhysd/actionlint/cmd/actionlint@$(ACTIONLINT_VERSION) || :; fi
 
 # Pico with compiled modules, installed as a user would install it. It uses the other packages of $(VENV).
 $(COMPILED_STAMP): export PACKAGES := import sysconfig; print(sysconfig.get_path("purelib"))
@@ -241,11 +249,13 @@ helm-rendered: $(STAMP)
 simulation: $(STAMP)
 	@$(BIN)/python $(if $(MINUTES),-m tests.search $(MINUTES) $(ONLY),$(TRIAL) --reporter=timing $(SIMULATIONS))
 
-lint: $(VENV)/.lint-installed
+lint: $(VENV)/.lint-installed $(ACTIONLINT)
 	@$(BIN)/ruff check pico twisted dev tests setup.py && $(BIN)/ruff format --check pico twisted dev tests setup.py
 	@$(BIN)/check-jsonschema --quiet --builtin-schema vendor.compose-spec etc/demo/compose.yaml docs/demo/compose.yaml
 	@if test -x $(BIN)/hadolint; then $(BIN)/hadolint Dockerfile; \
 	  else echo "hadolint is not available for this platform; skipping the Dockerfile"; test -z "$(NO_SKIPS)"; fi
+	@if test -x $(ACTIONLINT); then $(ACTIONLINT) -shellcheck= -pyflakes= .github/workflows/*.yml; \
+	  else echo "installing actionlint needs Go 1.25; skipping the workflows"; test -z "$(NO_SKIPS)"; fi
 
 format: $(VENV)/.lint-installed
 	@$(BIN)/ruff check --fix -q pico twisted dev tests; $(BIN)/ruff format -q pico twisted dev tests
@@ -330,7 +340,7 @@ record: $(SYSTEM_STAMP) $(PEBBLE)
 	@$(NAMESPACE) $(BIN)/python -m tests.released
 
 # PULL=1 builds the image on its real base image, which publishing requires. TAG is checked against the version.
-release: $(SYSTEM_STAMP) $(CLEAN_ROOT)
+release: $(SYSTEM_STAMP)
 	@$(BIN)/python -m dev.release --clean-root=$(CLEAN_ROOT) --helm=$(HELM) $(if $(PULL),--pull) $(if $(TAG),--tag=$(TAG)) $(PYTHONS)
 
 wheels:
@@ -358,17 +368,19 @@ $(SYSTEMD_ROOT):
 
 # Earlier versions, from which test-systemd upgrades. A node of the first must restart; the second is replaced in place.
 FORMER := .clean-root/2df2180b/package
-REPLACEABLE := .clean-root/ca1bfd05/package
+REPLACEABLE := .clean-root/ebf4ce0d/package
 $(FORMER) $(REPLACEABLE): .clean-root/%/package:
-	@rm -rf $(dir $@) && mkdir -p $(dir $@)source && git archive $* | tar -x -C $(dir $@)source
+	@rm -rf $(dir $@)source && mkdir -p $(dir $@)source && git archive $* | tar -x -C $(dir $@)source
 	@$(FOR_TESTS) $(dir $@)source/etc/debian/build $@ $(PYTHON)
 
 test-systemd: $(SYSTEM_STAMP) $(SYSTEMD_ROOT) .clean-root/package $(FORMER) $(REPLACEABLE)
 	@SYSTEMD_ROOT=$(abspath $(SYSTEMD_ROOT)) $(TEST_PACKAGE) FORMER_PACKAGE=$$(ls $(abspath $(FORMER))/*.deb) \
 	  REPLACEABLE_PACKAGE=$$(ls $(abspath $(REPLACEABLE))/*.deb) $(BIN)/python -m twisted.trial --reporter=verbose tests.systemd
 
-.PHONY: standalone test-standalone test-updates test-arm test-windows
-standalone: $(SYSTEM_STAMP)
+.PHONY: standalone test-standalone test-updates test-readme test-arm test-windows
+# Users run this on their servers, so it does not install the packages for tests.
+standalone: $(RUN_STAMP)
+	@test -x $(BIN)/uv || $(BIN)/pip install -q --disable-pip-version-check uv
 	@$(BIN)/python -m dev.release.standalone dist $(PLATFORMS)
 
 STANDALONE := .clean-root/standalone
@@ -397,7 +409,7 @@ $(STANDALONE)/SHA256SUMS: setup.cfg dev/release/standalone.py $(wildcard etc/sta
 # The last release whose line installed into one shared folder.
 SHARED_LINE := .clean-root/ebf4ce0d/standalone
 $(SHARED_LINE): | $(SYSTEM_STAMP)
-	@rm -rf $(dir $@) && mkdir -p $(dir $@)source && git archive ebf4ce0d | tar -x -C $(dir $@)source
+	@rm -rf $(dir $@)source $(dir $@)built && mkdir -p $(dir $@)source && git archive ebf4ce0d | tar -x -C $(dir $@)source
 	@cd $(dir $@)source && $(abspath $(BIN))/python -m dev.release.standalone --plain ../built linux-amd64 && mv ../built $(abspath $@)
 
 test-standalone: .clean-root/no-python.tar .clean-root/old-glibc $(SHARED_LINE)
@@ -407,6 +419,14 @@ test-windows: .clean-root/wine.tar .clean-root/windows-packages .clean-root/powe
 test-standalone test-updates test-arm test-windows: test-%: $(SYSTEM_STAMP) $(STANDALONE)/SHA256SUMS
 	@PLATFORM_TESTS=1 $(NAMESPACE) $(BIN)/python $(TRIAL) --reporter=timing tests.platforms.test_$*$(if $(ONLY),.$(ONLY)) \
 	  $(if $(ONLY),,$(if $(filter standalone,$*),tests.platforms.test_installations))
+
+# The README's first steps need package indexes. The others run in a network that has no link to the outside.
+.clean-root/readme-server.tar: README.md Makefile setup.cfg tests/platforms/readme.py .clean-root/no-python.tar \
+  $(wildcard dev/release/*.py etc/standalone/* etc/docker/*.txt) $(SOURCES) | $(SYSTEM_STAMP)
+	@$(BIN)/python -m tests.platforms.readme .clean-root/no-python.tar $@
+
+test-readme: $(SYSTEM_STAMP) $(PEBBLE) .clean-root/readme-server.tar
+	@PLATFORM_TESTS=1 $(NAMESPACE) $(BIN)/python -m tests.trial --no-skips --reporter=timing tests.platforms.test_readme
 
 # Locks the packages in the image, and those that build its wheel, with hashes.
 LOCK := .venv-lock

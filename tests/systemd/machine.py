@@ -30,6 +30,7 @@ class Machine:
     """A machine that runs systemd, with a network of its own. Use it as a context manager.
 
     :ivar root: its files, as they are before it boots.
+    :ivar pid: its first process, once it has booted.
     """
 
     def __init__(self, base: Path, directory: Path, *, own_network: bool = True) -> None:
@@ -41,7 +42,7 @@ class Machine:
         self._namespaces = [name for name in _NAMESPACES if own_network or name != "net"]
         self._group = Path()
         self._hierarchy = ""
-        self._pid = 0
+        self.pid = 0
 
     def __enter__(self) -> Self:
         # systemd manages the control group that it starts in.
@@ -82,7 +83,7 @@ class Machine:
         return Root.checked(self.command(script))
 
     def command(self, script: str) -> list[str]:
-        enter = ["nsenter", f"--target={self._pid}", *(f"--{name}" for name in self._namespaces), "--root", "--wd"]
+        enter = ["nsenter", f"--target={self.pid}", *(f"--{name}" for name in self._namespaces), "--root", "--wd"]
         return [
             *enter,
             "env",
@@ -94,10 +95,15 @@ class Machine:
             script,
         ]
 
+    @property
+    def in_network(self) -> list[str]:
+        """The words that run a program of this machine's host in the machine's network."""
+        return ["nsenter", f"--target={self.pid}", "--net"]
+
     def _find_init(self) -> bool:
         children = Path(f"/proc/{self._program.pid}/task/{self._program.pid}/children").read_text().split()
-        self._pid = int(children[0]) if children else 0
-        return bool(children) and Path(f"/proc/{self._pid}/comm").read_text() == "systemd\n"
+        self.pid = int(children[0]) if children else 0
+        return bool(children) and Path(f"/proc/{self.pid}/comm").read_text() == "systemd\n"
 
 
 def _removed(path: Path) -> bool:
