@@ -36,7 +36,7 @@ LEVELS: dict[str, list[set[str]]] = {
         {"cluster"},
         {"upstream", "acme", "login", "fleet"},
         {"proxy", "admin"},
-        {"ssh"},
+        {"ssh", "staff"},
         {"server"},
     ],
     "pico.node.fleet": [{"database"}, {"membership"}, {"history"}, {"remote"}, {"releases"}, {"api"}],

@@ -177,7 +177,9 @@ class _FileReader:
             return
         if leaf.setting.filled and _has_empty_value(node):
             what = "a rule" if leaf.setting.items is not None else "a value"
-            self._fault(line, path, f"must not be empty; add {what}, or remove the setting")
+            optional = not leaf.setting.required
+            self._fault(line, path, f"must not be empty; add {what}{', or remove the setting' * optional}")
+            self.faulty.add(leaf.path)
             return
         if isinstance(node, Scalar) and node.empty:
             if leaf.setting.items is EndpointRules:
@@ -209,6 +211,11 @@ class _FileReader:
         elif kind is Kind.SECTIONS:
             needed = [each.dotted for each in keys_of(items).leaves if each.setting.required] if items else []
             self._fault(line, path, f"must be a list of sections{f', each with the key {needed[0]}' if needed else ''}")
+        elif kind is Kind.TENANTS and isinstance(node, Listing):
+            # Each item is one exact name, which may be "all" or contain a comma.
+            one = msgspec.structs.replace(leaf, setting=msgspec.structs.replace(leaf.setting, kind=Kind.TENANT))
+            names = tuple(self._parse(one, path, each) for each in node.items)
+            self.values[leaf.path] = SourcedValue(names, self._source, line)
         elif kind.several and isinstance(node, Listing):
             words = [self._parse(leaf, (*path[:-1], f"{path[-1]}[{n}]"), each) for n, each in enumerate(node.items)]
             whole = tuple(word for part in words if isinstance(part, tuple) for word in part)

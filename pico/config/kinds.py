@@ -40,6 +40,9 @@ from pico.config.text import (
 #: All clients, in access rules.
 EVERYONE = "everyone"
 
+#: All tenants, in the rules for staff. Within a list, it is the name of a tenant.
+ALL = "all"
+
 #: Anything larger is a typing error.
 MAX_COUNT = 2**31 - 1
 
@@ -197,6 +200,12 @@ def _parse_tenant(text: str) -> str:
         raise ValueError(f"{quoted(text)} is not a valid tenant; must be {TENANT_RULE}")
     if text != text.strip():
         raise ValueError(f"{quoted(text)} is not a valid tenant; remove the spaces around it")
+    return text
+
+
+def _parse_all(text: str) -> str:
+    if text != ALL:
+        raise ValueError(f"{quoted(text)} must be {ALL}, or a list of tenants such as [acme, globex]")
     return text
 
 
@@ -574,6 +583,7 @@ class Kind(enum.Enum):
     PUBLIC_URL = "URL such as https://*.example.com", _optional(_as_written(parse_public_url))
     SEEDS = "hosts, with or without ports", _parse_seeds
     TENANT = "name without a slash", _parse_tenant
+    TENANTS = "all, or a list of tenants", _parse_all
     PORT = "port, or range such as 20000-20099", parse_port
     LOCAL = "port, or host:port", _as_written(parse_local)
     INSPECTOR = "port, host:port or none", _parse_inspector

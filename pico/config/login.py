@@ -6,11 +6,46 @@ from typing import Annotated
 import msgspec
 
 from pico.config.fields import Traits
-from pico.config.kinds import Duration, Kind, Text, Words
+from pico.config.kinds import ALL, Duration, Kind, Text, Words
+from pico.config.text import quoted
+
+#: The rights that a rule can give.
+STAFF_RIGHTS = ("connect", "status", "fleet", "expose", "update", "ports")
+
+_NEEDED = Traits(required=True, filled=True)
+
+
+class StaffRule(msgspec.Struct, frozen=True, kw_only=True):
+    """What some of the company's own people may do. Every rule that matches a person applies, each on its own."""
+
+    allow: Annotated[
+        tuple[str, ...], Kind.ACCOUNTS, "The people, such as ada@example.com or group:support.", _NEEDED
+    ] = ()
+    tenants: Annotated[
+        str | tuple[str, ...],
+        Kind.TENANTS,
+        "Their tenants. Without this setting, the rule is for the endpoints and agents that have no tenant.",
+        Traits(filled=True),
+    ] = ()
+    endpoints: Annotated[Words, "Their endpoints, in which * matches any text.", _NEEDED] = ()
+    rights: Annotated[Words, f"Their rights: any of {', '.join(STAFF_RIGHTS)}.", _NEEDED] = ()
+
+    @property
+    def problem(self) -> str:
+        """The reason why the rule is invalid; empty if it is valid."""
+        if isinstance(self.tenants, str) and self.tenants != ALL:
+            return f"tenants: must be {ALL}, or a list"
+        for right in self.rights:
+            if right not in STAFF_RIGHTS:
+                return f"rights: staff cannot have {quoted(right)}; must be any of {', '.join(STAFF_RIGHTS)}"
+        for endpoint in self.endpoints:
+            if "/" in endpoint:
+                return f"endpoints: {quoted(endpoint)} has a slash; name the tenant in tenants"
+        return ""
 
 
 class Login(msgspec.Struct, frozen=True, kw_only=True):
-    """Settings for the identity provider at which visitors log in, for endpoints whose access rules require a login."""
+    """Settings for the identity provider at which staff sign in, and visitors log in if access rules require it."""
 
     issuer: Annotated[
         Text,
@@ -43,3 +78,9 @@ class Login(msgspec.Struct, frozen=True, kw_only=True):
         "How long a login lasts at an endpoint. Long responses and WebSockets are closed when the login expires.",
         Traits(least=60),
     ] = 86_400.0
+    staff: Annotated[
+        tuple[StaffRule, ...], Kind.SECTIONS, "The rules for the company's own people.", Traits(items=StaffRule)
+    ] = ()
+    staff_time: Annotated[
+        Duration, "How long a member of staff stays signed in. Connections end at that time.", Traits(least=60)
+    ] = 43_200.0

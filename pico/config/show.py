@@ -16,6 +16,7 @@ from pico.config.fields import Leaf, Path, Tree, format_default, format_number, 
 from pico.config.keys import AGENT, FILE_LEAVES, FORWARD, SERVER, keys_of
 from pico.config.kinds import Kind
 from pico.config.load import Loaded
+from pico.config.login import StaffRule
 from pico.config.notify import Receiver
 from pico.config.proxy import ClientPort, ProtectedEndpoint
 from pico.config.sections import TLS, AccessLog, ClientTLS, Log
@@ -246,6 +247,9 @@ def _parts() -> Iterator[str]:
     yield from _keys(Tenant)
     yield "### `access`\n"
     yield _NODE_ACCESS
+    yield "### `login.staff`\n"
+    yield "Each entry is a [rule for staff](staff.md#rules), and can be set only in the configuration file.\n"
+    yield from _keys(StaffRule)
     yield "### `notify`\n"
     yield "Each entry is a [receiver of the fleet's events](fleet-events.md#receivers).\n"
     yield from _keys(Receiver)

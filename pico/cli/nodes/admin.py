@@ -8,6 +8,7 @@ import os
 import ssl
 from collections.abc import Mapping
 from email.utils import parsedate_to_datetime
+from functools import partial
 from urllib.parse import quote, urlencode, urlsplit
 
 import attrs
@@ -15,7 +16,7 @@ import click
 
 from pico.agent.connect.settings import read_profiles, read_secret
 from pico.base.account import account_name
-from pico.base.names import ACCOUNT_HEADER
+from pico.base.names import ACCOUNT_HEADER, TOKEN_HEADERS
 from pico.cli.command import Command, Decorated, option, output_flag, print_result
 from pico.cli.options import SettingsCommand, TreeOption, options_of, settings_in, warn
 from pico.config.addresses import complete_url
@@ -27,6 +28,8 @@ from pico.errors import PicoError
 from pico.net.blocking_tls import advice_for, describe_tls_error, make_context, settings_of
 from pico.net.tls_advice import UNKNOWN_ISSUER, with_advice
 from pico.runtime.terminal import printable
+from pico.wire.jwt import is_for_several_tenants
+from pico.wire.staff import ROOT
 
 #: The usual admin port.
 ADMIN_PORT = 8002
@@ -112,6 +115,9 @@ class AdminCommand(SettingsCommand, Command):
     The flags can also precede the command, if the command belongs to a group that accepts them.
     """
 
+    #: Whether the command also works at the login host, to which the profile of a member of staff leads.
+    is_for_staff = False
+
     def __init__(self, *args: object, **kwargs: object) -> None:
         super().__init__(*args, **kwargs)  # type: ignore[arg-type]  # passed on to click
         own = {flag for param in self.params for flag in param.opts}
@@ -121,27 +127,26 @@ class AdminCommand(SettingsCommand, Command):
             self.params.append(param)
 
     def invoke(self, ctx: click.Context) -> object:
-        ctx.params["url"] = find_admin_port({**(ctx.obj or {}), **settings_in(ctx.params)})
+        ctx.params["url"] = find_admin_port({**(ctx.obj or {}), **settings_in(ctx.params)}, for_staff=self.is_for_staff)
         return super().invoke(ctx)
 
 
-def find_admin_port(flags: Mapping[str, str]) -> AdminURL:
+def find_admin_port(flags: Mapping[str, str], *, for_staff: bool = False) -> AdminURL:
     """Return the admin port's URL, token and TLS context, as given by flags, environment variables and the profile.
 
+    :param for_staff: whether to use a profile that leads to the login host, which serves only the fleet's API.
     :raises ConfigError: a setting cannot be used.
     """
     variables = keys_of(OperatorConfig).by_variable
     environment = {name: text for name, text in os.environ.items() if name in variables}
     settings = dict(flags)
     profile = settings.pop(PROFILE.dotted, os.environ.get(PROFILE.variable, ""))
-    loaded = load(
-        OperatorConfig,
-        environment=environment,
-        flags=settings,
-        profiles=read_profiles(profile, os.environ),
-        read_secret=read_secret,
-        checks={"server.url": parse_admin_url},
+    read = partial(
+        load, OperatorConfig, environment=environment, flags=settings, checks={"server.url": parse_admin_url}
     )
+    loaded = read(profiles=read_profiles(profile, os.environ), read_secret=read_secret)
+    if loaded.config.server.url.endswith(ROOT) and not for_staff:
+        loaded = read(read_secret=read_secret)
     server = loaded.config.server
     url = parse_admin_url(server.url)
     warn(loaded.warnings)
@@ -190,15 +195,20 @@ def fetch(url: AdminURL, path: str, timeout: float, method: str = "GET", content
     :param content: is sent as JSON, unless it is ``None``.
     :raises PicoError: the request failed.
     """
+    # Browsers resolve these names themselves, but glibc does not.
+    is_below_localhost = url.host.endswith(".localhost") and not url.secure
     connection = (
         http.client.HTTPSConnection(url.host, url.port, timeout=timeout, context=url.tls)
         if url.secure
-        else http.client.HTTPConnection(url.host, url.port, timeout=timeout)
+        else http.client.HTTPConnection("localhost" if is_below_localhost else url.host, url.port, timeout=timeout)
     )
     try:
         headers = {"Accept": "application/json", "Connection": "close"}
         if url.token:
-            headers["Authorization"] = f"Bearer {url.token}"
+            name = TOKEN_HEADERS[0].decode() if is_for_several_tenants(url.token) else "Authorization"
+            headers[name] = f"Bearer {url.token}"
+        if is_below_localhost:
+            headers["Host"] = urlsplit(str(url)).netloc
         if method != "GET":
             headers[ACCOUNT_HEADER] = quote(account_name())
         if content is not None:
@@ -211,7 +221,8 @@ def fetch(url: AdminURL, path: str, timeout: float, method: str = "GET", content
                 raise http.client.IncompleteRead(body, response.length)
     except (OSError, http.client.HTTPException) as error:
         problem = _tls_problem(error, url.tls) if isinstance(error, ssl.SSLError) else ""
-        raise PicoError(f"cannot reach {url}: {problem or f'{_reason(error, timeout)}; {_CHECK_URL}'}") from None
+        advice = "check the address, and that a node is running" if url.path == ROOT else _CHECK_URL
+        raise PicoError(f"cannot reach {url}: {problem or f'{_reason(error, timeout)}; {advice}'}") from None
     finally:
         connection.close()
     if len(body) > MAX_ANSWER:

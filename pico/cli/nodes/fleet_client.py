@@ -32,6 +32,8 @@ PAGE = 1000
 class FleetCommand(AdminCommand):
     """A command for the fleet's API, which can also find the admin port in the configuration file of a node."""
 
+    is_for_staff = True
+
     def __init__(self, *args: object, **kwargs: object) -> None:
         super().__init__(*args, **kwargs)
         explanation = "Configuration file of a node on this machine, whose admin port is used. [default: none]"

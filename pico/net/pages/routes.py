@@ -214,8 +214,8 @@ class _Router:
     def __call__(self, request: PageRequest) -> Answer:
         found = self._find(attrs.evolve(request, arguments=_first_arguments(request.target)))
         if isinstance(found, Deferred):
-            return found.addCallback(partial(_finish, request))
-        return found if isinstance(found, EventStream) else _finish(request, found)
+            return found.addCallback(partial(finish_page, request))
+        return found if isinstance(found, EventStream) else finish_page(request, found)
 
     def _find(self, request: PageRequest) -> Answer:
         path = request.path
@@ -273,7 +273,7 @@ def _first_arguments(target: bytes) -> dict[str, str]:
     return dict(reversed(parse_qsl("&".join(fields), keep_blank_values=True)))
 
 
-def _finish(request: PageRequest, page: Response) -> Response:
+def finish_page(request: PageRequest, page: Response) -> Response:
     """Add the header lines that every response needs, and compress the body if that is worthwhile."""
     lines = [*page.lines, b"Date: " + formatdate(usegmt=True).encode("ascii")]
     if page.status == HTTPStatus.UNAUTHORIZED:

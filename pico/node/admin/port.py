@@ -120,6 +120,8 @@ class AdminAccess:
             identity = (self._operate if needs is Needs.OPERATE else self._status).verify(
                 lambda name: request.header(name.decode()).encode("latin-1", "replace")
             )
+            if identity.grants is not None:
+                raise RemoteProtocolError(401, "not permitted", "a token for several tenants works only below /fleet")
             # Another node would not know that this one has verified a tenant's token.
             of_tenant = needs is Needs.TENANT and not request.arguments.get(ARGUMENT)
             if identity.tenant != DEFAULT_TENANT and not of_tenant:

@@ -317,7 +317,8 @@ class Flow:
         login_state, logins = login.note, self._logins(cookie)
         pending = tuple(each for each in logins.pending if each != login)
         changed = self._cookie(BrowserLogins(pending, logins.known), random)
-        if self._known(login_state, person) in logins.known:
+        # Without an endpoint, it is a login of staff, and only the node learns who they are.
+        if not login_state.endpoint or self._known(login_state, person) in logins.known:
             return attrs.evolve(self._admit(login_state, person, now, random), cookies=[changed])
         asked = Ticket(msgspec.structs.replace(login_state, groups=()), person, round(now + LOGIN_TIME))
         return IdentityRequest(

@@ -118,10 +118,15 @@ class LoginPages:
         scheme, port = urlsplit(self._flow.callback).scheme, (head.host or b"").rpartition(b":")[2]
         host = f"{scope.host}:{port.decode()}" if port.isdigit() else scope.host
         url = f"{scheme}://{host}{without_parameter(head.path, LOGIN_PARAMETER).decode('ascii')}"
-        again = complete or _cookie(exchange, SESSION_COOKIE) == LOGGED_OUT
-        login_state = LoginState(
-            scope.tenant, scope.endpoint, url, "", 0, tuple(dict.fromkeys((*known, *groups))), again
-        )
+        return self.ask(exchange, scope, url, tuple(dict.fromkeys((*known, *groups))), again=complete)
+
+    def ask(self, exchange: Exchange, scope: Scope, url: str, groups: Sequence[str], *, again: bool) -> Response:
+        """Lead a browser to the provider, and then to ``url`` with a session for ``scope``.
+
+        :param again: whether the provider should let the person choose an account.
+        """
+        again = again or _cookie(exchange, SESSION_COOKIE) == LOGGED_OUT
+        login_state = LoginState(scope.tenant, scope.endpoint, url, "", 0, tuple(groups), again)
         step = self._flow.ask(login_state, _cookie(exchange, VISIT_COOKIE), self._time_of_day(), self._random_bytes)
         if len(url) > MAX_URL:
             page = link_page(scope.host, "Log in to continue", URL_NOT_KEPT, [Link("Log in", step.location)])

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import inf
-from typing import Final, Protocol
+from typing import Final, Protocol, cast
 
 from twisted.logger import Logger
 
@@ -36,7 +36,14 @@ from pico.node.proxy.domains import HostRoute, key_of
 from pico.node.proxy.middleware import Middleware
 from pico.node.proxy.oauth import ProtectedResource
 from pico.node.proxy.responses import has_token_of_tenant
-from pico.node.proxy.tokens import OptionalTokens, check_other_site, check_permitted, identify, is_for_tenant
+from pico.node.proxy.tokens import (
+    OptionalTokens,
+    check_other_site,
+    check_permitted,
+    identify,
+    is_for_tenant,
+    not_permitted,
+)
 from pico.node.tokens.audit import log_refusal
 from pico.node.tokens.authorized_connections import AuthorizedConnections, is_withdrawal
 from pico.wire.link_streams import Kind
@@ -200,14 +207,16 @@ class Authorizer:
 
     def explain_absence(self, attempt: Attempt) -> Refusal | None:
         """Return what to tell a client instead of "no agent serves this endpoint": that its token has expired, is
-        revoked, or needs a tenant's name. The result does not depend on whether the endpoint exists.
+        revoked, or is for several tenants but not for this. The result does not depend on whether the endpoint exists.
         """
         optional, route = self.policy.optional, attempt.route
         if optional is None or attempt.token is not None:
             return None
         found = optional.verify(route.tenant, attempt.header)
-        if isinstance(found, TokenExpired | TokenRevoked | TenantNotCovered):
-            return self._logged(attempt, refusal_for(found))
+        if isinstance(found, Identity) and found.grants is not None and not found.may_use(route.endpoints[0]):
+            return self._logged(attempt, refusal_for(not_permitted(found)))
+        if isinstance(found, TokenExpired | TokenRevoked | TenantNotCovered) or _has_grants(found):
+            return self._logged(attempt, refusal_for(cast(RemoteProtocolError, found)))
         if isinstance(found, RemoteProtocolError) and has_token_of_tenant(attempt.header):
             self._logged(attempt, refusal_for(found))  # The response sends such clients to the log.
         named = route.tenant or TenantId(tenant_header(attempt.header).decode("utf-8", "replace"))
@@ -456,6 +465,11 @@ class Authorizer:
             # A preflight request never has a token, and the node answers it.
             attempt.is_logged = attempt.is_logged or preflight_response(attempt.head) is not None
         return self._logged(attempt, refusal)
+
+
+def _has_grants(found: Identity | RemoteProtocolError | None) -> bool:
+    """Return whether the refusal of a token concerns staff, or a token for several tenants."""
+    return isinstance(found, RemoteProtocolError) and getattr(found.sender, "grants", None) is not None
 
 
 def _describe(refusal: Refusal) -> str:

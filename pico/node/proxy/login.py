@@ -46,7 +46,7 @@ _LASTING: Final = (
 class LoginMiddleware(Middleware):
     """Serves the login pages, and adds a logged-in visitor's identity to the requests that are forwarded to agents."""
 
-    __slots__ = ("_host", "_pages", "_sessions", "_with_rules")
+    __slots__ = ("_host", "_pages", "_sessions", "_staff_groups", "_with_rules")
 
     def __init__(
         self,
@@ -54,10 +54,13 @@ class LoginMiddleware(Middleware):
         pages: LoginPages,
         sessions: LoginSessions,
         with_rules: Container[EndpointKey],
+        staff_groups: Container[str] = (),
     ) -> None:
         """:param host: the host at which all visitors log in.
         :param with_rules: the endpoints whose agents have access rules.
+        :param staff_groups: the groups in ``login.staff``. For a tenant's agents and services, they have no members.
         """
+        self._staff_groups = staff_groups
         self._host = host
         self._pages = pages
         self._sessions = sessions
@@ -100,9 +103,11 @@ class LoginMiddleware(Middleware):
         self._sessions.used.add(exchange, session)
         exchange.caller = exchange.caller or visitor_named(session.person.label)
         lines = [line for line in lines if line[:7].lower() != b"remote-"]
-        if with_rules:
-            return [*lines, USER_HEADER + b": " + write_person(session.person)]
-        return [*lines, *session.person.header_lines]
+        person = session.person
+        if self._staff_groups and exchange.endpoint.tenant:
+            groups = {name: belongs and name not in self._staff_groups for name, belongs in person.groups.items()}
+            person = msgspec.structs.replace(person, groups=groups)
+        return [*lines, USER_HEADER + b": " + write_person(person)] if with_rules else [*lines, *person.header_lines]
 
     def response(self, exchange: Exchange, head: ResponseHead, lines: list[bytes]) -> list[bytes] | Response:
         if head.status == 401 and exchange.endpoint in self._with_rules and header_value(head.headers, LOGIN_HEADER):

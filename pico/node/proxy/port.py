@@ -606,7 +606,7 @@ class ProxyPort(Gateway):
             response = step.own_path(exchange)
             if response is Stage.PENDING:
                 self._undecided[exchange] = NO_ROUTE, iter(())
-                exchange.set_deadline(self.response_timeout)
+                exchange.set_deadline(exchange.response_timeout)
             if response is not None:
                 return response
         return self._reserved(exchange)

@@ -137,4 +137,10 @@ def check_permitted(identity: Identity, endpoint: str) -> None:
     :raises RemoteProtocolError: the token does not permit the endpoint.
     """
     if not identity.may_use(endpoint):
-        raise RemoteProtocolError(401, "endpoint not permitted", NOT_PERMITTED, identity)
+        raise not_permitted(identity)
+
+
+def not_permitted(identity: Identity) -> RemoteProtocolError:
+    """Return the refusal of an endpoint that a client's token does not permit."""
+    detail = NOT_PERMITTED if identity.grants is None else "your token or rules do not cover this tenant's endpoint"
+    return RemoteProtocolError(401, "endpoint not permitted", detail, identity)

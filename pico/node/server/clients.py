@@ -109,7 +109,7 @@ class Clients(Part):
         node.facts.observers.append(self._facts_changed)
         self._access = Access(self.port.errors, self._make_gate, lambda host: self.port.domains.find(host), logouts.end)
         self._gates: Gates | None = None
-        self._login: Middleware | None = None
+        self._login: Sequence[Middleware] = ()
         #: Returns whether a host has a certificate, for :func:`pico.node.proxy.domains.access_lines`. It is set by the
         #: part that opens the port.
         self.has_certificate: Callable[[str], bool] = lambda host: True
@@ -169,7 +169,7 @@ class Clients(Part):
         lines = access_lines(
             key, self.port.domains, self._domain, needs_token=needs_token, has_certificate=self.has_certificate
         )
-        return lines if self._login is None else [*lines, b"x-pico-proxy-login: yes"]
+        return [*lines, b"x-pico-proxy-login: yes"] if self._login else lines
 
     def _install_policy(self) -> None:
         """Give the authorizer and the proxy port the current settings, with only the middleware that they need."""
@@ -184,8 +184,7 @@ class Clients(Part):
         access = self._access
         if access.used:
             middleware.append(access)
-        if self._login is not None:
-            middleware.append(self._login)
+        middleware += self._login
         if hsts:
             middleware.append(HSTS(hsts))
         if self._limits.is_needed:
@@ -224,8 +223,8 @@ class Clients(Part):
             check_other_site(identity, other)
         return name
 
-    def use_login(self, login: Middleware | None, accounts: Accounts | None) -> None:
-        """Install the middleware that logs visitors in, or remove it if ``login`` is ``None``.
+    def use_login(self, login: Sequence[Middleware], accounts: Accounts | None) -> None:
+        """Install the middleware that logs visitors and staff in; none if the node has no identity provider.
 
         :param accounts: the authenticator for access rules that require a login.
         """

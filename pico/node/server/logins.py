@@ -1,4 +1,4 @@
-"""Logs in the visitors of a node's endpoints, if the configuration names a provider."""
+"""Logs in the visitors of a node's endpoints and the company's staff, if the configuration names a provider."""
 
 from __future__ import annotations
 
@@ -14,19 +14,25 @@ from pico.config.addresses import is_local
 from pico.config.exposure import login_address
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError
+from pico.net.http.exchange import Exchange
 from pico.net.web_client import MAX_REDIRECTS, WebClient
 from pico.node.facts import FactKey, FactKind
 from pico.node.proxy.domains import name_of_host
 from pico.node.server.base import Node, Part
 from pico.node.server.clients import Clients
+from pico.node.server.fleet_api import FleetAPI
+from pico.node.server.tokens import PortVerifiers
 
 if TYPE_CHECKING:
     # Other nodes do not need PyJWT.
-    from pico.access.sealed import Scope
+    from pico.access.sealed import Scope, Sealer
     from pico.node.login.flow import Flow
+    from pico.node.login.pages import LoginPages
     from pico.node.login.provider import IdentityProvider
     from pico.node.login.sessions import LoginSessions
     from pico.node.server.access import VisitorSecrets
+    from pico.node.staff.site import StaffSite
+    from pico.node.staff.tokens import StaffTokens
 
 _log: Final = Logger(namespace="login")
 
@@ -53,11 +59,48 @@ def check_trust(issuer: str, trusted: Sequence[str]) -> None:
         )
 
 
+class StaffSettings:
+    """Creates the rules and keys for staff from each configuration."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._secrets: VisitorSecrets | None = None
+
+    def make_tokens(self, config: ServerConfig) -> StaffTokens | None:
+        """:raises ConfigError: the rules cannot be used."""
+        if not config.login.staff:
+            return None
+        from pico.node.login.flow import MAX_GROUPS, few_groups
+        from pico.node.server.access import VisitorSecrets
+        from pico.node.staff.tokens import StaffTokens
+
+        node = self._node
+        self._secrets = self._secrets or VisitorSecrets(node.config.state_dir)
+        tokens = StaffTokens(
+            config.login,
+            self._secrets.find(config),
+            config.revoked_tokens,
+            facts=node.facts,
+            revocations=node.revocations,
+            seen=node.seen_tokens,
+            now=node.clock.seconds,
+            time_of_day=node.time_of_day,
+        )
+        if tuple(few_groups(tokens.groups)) != tokens.groups:
+            raise ConfigError(
+                f"login.staff: the names of the groups have over {MAX_GROUPS} characters; use fewer groups"
+            )
+        return tokens
+
+
 class Logins(Part):
     """The part of a node that adds the login middleware to the proxy port."""
 
-    def __init__(self, node: Node, clients: Clients) -> None:
+    def __init__(self, node: Node, verifiers: PortVerifiers, clients: Clients, fleet: FleetAPI) -> None:
         self._clients = clients
+        self._api = fleet.api
+        self._staff = verifiers.staff
+        self._site: StaffSite | None = None
         self._node = node
         self._secrets: VisitorSecrets | None = None
         self._sessions: LoginSessions | None = None
@@ -66,8 +109,8 @@ class Logins(Part):
         node.facts.observers.append(self._facts_changed)
         self.prepare(node.config)()
 
-    def _make(self, config: ServerConfig) -> tuple[Flow, IdentityProvider, str]:
-        """Create the login flow and the identity provider, and return them with the login host.
+    def _make(self, config: ServerConfig) -> tuple[Flow, IdentityProvider, Sealer]:
+        """Create the login flow and the identity provider, and return them with the sealer of the flow.
 
         :raises ConfigError: a setting cannot be used.
         """
@@ -88,16 +131,16 @@ class Logins(Part):
         check_trust(login.issuer, login.trusted_email_domains)
         if config.cluster.join and not config.cluster.secret_keys:
             raise ConfigError("login: needs cluster.secret_keys, so that each node can continue the logins of others")
-        address = login_address(config)
         self._secrets = self._secrets or VisitorSecrets(node.config.state_dir)
-        flow = Flow(Sealer(*self._secrets.find(config)), str(address), login.session_time)
+        sealer = Sealer(*self._secrets.find(config))
+        flow = Flow(sealer, str(login_address(config)), login.session_time)
         client = WebClient(
             node.reactor, connect_timeout=_CONNECT_TIMEOUT, max_body=_MAX_ANSWER, max_redirects=MAX_REDIRECTS
         )
         if login.issuer.rstrip("/") == GITHUB:
-            return flow, GitHub(login, flow.callback, client, node.clock), address.host
+            return flow, GitHub(login, flow.callback, client, node.clock), sealer
         provider = OpenIDProvider(login, flow.callback, client, clock=node.clock, time_of_day=node.time_of_day)
-        return flow, provider, address.host
+        return flow, provider, sealer
 
     def _scopes_of(self, host: bytes) -> Sequence[Scope]:
         """Return the tenant, endpoint and host of each endpoint to which a Host header alone can route. Login sessions
@@ -106,27 +149,59 @@ class Logins(Part):
         from pico.access.sealed import Scope
 
         name = name_of_host(host)
+        if self._site is not None and name == self._site.sign_in.host:
+            return [self._site.sign_in.scope]
         keys = self._clients.port.endpoints_of(name) if is_host(name) else ()
         return [Scope(key.tenant, key.endpoint, name) for key in keys]
 
     # Ended sessions
 
     def _facts_changed(self, keys: Sequence[FactKey]) -> None:
-        if self._sessions is not None and any(key.kind is FactKind.ENDED_SESSION for key in keys):
+        ended = [key for key in keys if key.kind is FactKind.ENDED_SESSION]
+        if self._sessions is not None and ended:
             self._sessions.used.check()
+        ids = {key.name for key in ended if not key.tenant}
+        if self._staff is not None and ids and self._staff.has_seen(ids):
+            self._node.revocations.on_change()
+
+    # Staff
+
+    def _serve_staff(self, url: str, sealer: Sealer, pages: LoginPages, sessions: LoginSessions) -> None:
+        """Create, reconfigure or remove the site for staff. Its requests in progress outlast a reload."""
+        if self._staff is None:
+            self._site = None
+            return
+        from pico.node.staff.sign_in import SignIn
+        from pico.node.staff.site import StaffSite
+
+        time_of_day, answer = self._node.time_of_day, self._clients.port.decided
+        sign_in = SignIn(url, self._staff, sealer, pages, sessions, time_of_day=time_of_day, random_bytes=os.urandom)
+        if self._site is None:
+            self._site = StaffSite(sign_in, self._api, client_of=self._client_of, answer=answer)
+            _log.info("staff sign in at {url}/_pico/fleet", url=url)
+        self._site.sign_in = sign_in
+
+    def _client_of(self, exchange: Exchange) -> str:
+        return self._clients.port.errors.trusted.client_of(exchange.peer_host, exchange.head.headers)
 
     # Part
 
+    def use_verifiers(self, verifiers: PortVerifiers) -> None:
+        self._staff = verifiers.staff
+        if self._site is not None and verifiers.staff is not None:
+            self._site.sign_in.tokens = verifiers.staff
+
     def prepare(self, config: ServerConfig) -> Callable[[], None]:
         if not config.login.issuer:
-            return lambda: self._clients.use_login(None, None)
+            return lambda: self._clients.use_login((), None)
         from pico.access.authenticators.login import Accounts
         from pico.node.login.pages import LoginPages
         from pico.node.login.sessions import LoginSessions
         from pico.node.proxy.login import LoginMiddleware
 
         node, port = self._node, self._clients.port
-        flow, accounts, host = self._make(config)
+        flow, accounts, sealer = self._make(config)
+        address = login_address(config)
 
         def commit() -> None:
             if self._sessions is None:
@@ -142,14 +217,16 @@ class Logins(Part):
                 flow,
                 accounts,
                 self._sessions,
-                client_of=lambda exchange: port.errors.trusted.client_of(exchange.peer_host, exchange.head.headers),
+                client_of=self._client_of,
                 scopes_of=self._scopes_of,
                 answer=port.decided,
                 time_of_day=node.time_of_day,
                 random_bytes=os.urandom,
             )
-            login = LoginMiddleware(host, pages, self._sessions, self._clients.authorizer.with_rules)
-            self._clients.use_login(login, Accounts(login.person_of, login.begin))
+            groups = self._staff.groups if self._staff is not None else ()
+            login = LoginMiddleware(address.host, pages, self._sessions, self._clients.authorizer.with_rules, groups)
+            self._serve_staff(str(address), sealer, pages, self._sessions)
+            self._clients.use_login([login, *filter(None, [self._site])], Accounts(login.person_of, login.begin))
             if self._shown != (accounts.name, flow.callback):
                 self._shown = accounts.name, flow.callback
                 _log.info(

@@ -55,7 +55,7 @@ from pico.node.server.facts import SharedFacts
 from pico.node.server.fleet import Fleet
 from pico.node.server.fleet_api import FleetAPI
 from pico.node.server.listener import check_ports
-from pico.node.server.logins import Logins
+from pico.node.server.logins import Logins, StaffSettings
 from pico.node.server.monitoring import Monitoring
 from pico.node.server.operators import Operators
 from pico.node.server.parts import Parts
@@ -176,6 +176,7 @@ def _assemble(
         override=verifier,
         with_keys=ssh.with_keys if ssh is not None else None,
         with_members=partial(WithMembers, members),
+        make_staff=StaffSettings(node).make_tokens,
         revocations=node.revocations,
         seen=node.seen_tokens,
     )
@@ -188,7 +189,7 @@ def _assemble(
     clients = Clients(node, verifiers, cluster, agents)
     monitoring = Monitoring(node, fleet, certificates, agents, clients)
     fleet_api = FleetAPI(node, verifiers, facts, fleet, monitoring)
-    logins = Logins(node, clients)
+    logins = Logins(node, verifiers, clients, fleet_api)
     raw_clients = RawClients(node, cluster, agents, clients)
     client_listeners = ClientListeners(
         node,

@@ -79,6 +79,7 @@ def _token_settings(config: ServerConfig) -> object:
         config.admin.auth,
         config.tenants,
         config.access,
+        config.login,
         config.revoked_tokens,
         config.cluster.secret_keys,
     )

@@ -39,6 +39,7 @@ from pico.node.tokens.revocations import Revocations
 from pico.node.tokens.seen import SeenTokens
 
 if TYPE_CHECKING:
+    from pico.node.staff.tokens import StaffTokens
     from pico.node.tokens.key_set import KeySource  # other nodes do not need PyJWT
 
 #: The rights that routes of the fleet's API need.
@@ -217,6 +218,7 @@ class PortVerifiers:
     :ivar access: the verifier of clients' tokens, also if the proxy port does not require them from everyone.
     :ivar tunnels: the verifier of the upstream port, which accepts joined agents in addition to ``agents``.
     :ivar fleet: the verifier for requests to the admin port that change the fleet.
+    :ivar staff: ``None`` without ``login.staff``. ``clients`` and ``access`` accept these tokens, and no other port.
     """
 
     config: ServerConfig
@@ -229,6 +231,7 @@ class PortVerifiers:
     access: IVerifier
     tunnels: IVerifier
     fleet: Mapping[str, IVerifier]
+    staff: StaffTokens | None
 
     @property
     def optional(self) -> IVerifier | None:
@@ -246,6 +249,7 @@ def make_port_verifiers(
     override: IVerifier | None = None,
     with_keys: Callable[[IVerifier], IVerifier] | None = None,
     with_members: Callable[[IVerifier], IVerifier] = lambda verifier: verifier,
+    make_staff: Callable[[ServerConfig], StaffTokens | None] = lambda config: None,
     revocations: Revocations | None = None,
     seen: SeenTokens | None = None,
 ) -> PortVerifiers:
@@ -316,12 +320,14 @@ def make_port_verifiers(
             raise ConfigError("access: a rule asks for a token, but this node has no key for them; set upstream.auth")
     if not override and not config.proxy.auth.required:
         clients = AllowAll()
+    if staff := make_staff(config):
+        clients, access = (each if isinstance(each, AllowAll) else staff.beside(each) for each in (clients, access))
     resources = _make_resources(
         config, lambda section, auth, right, tenant: make(section, auth, right, tenant=tenant)[0]
     )
     agents = agents if with_keys is None else with_keys(agents)
     return PortVerifiers(
-        config, agents, clients, status, operate, resources, sources, access, with_members(agents), fleet
+        config, agents, clients, status, operate, resources, sources, access, with_members(agents), fleet, staff
     )
 
 
@@ -362,6 +368,20 @@ def check_tokens(config: ServerConfig) -> None:
     """
     check_tenants(config)
     check_revoked_tokens(config)
+    check_staff(config)
+
+
+def check_staff(config: ServerConfig) -> None:
+    """Refuse rules for staff that cannot work, or that would protect nothing."""
+    for number, rule in enumerate(config.login.staff):
+        if rule.problem:
+            raise ConfigError(f"login.staff[{number}]: {rule.problem}")
+        if not config.login.issuer:
+            raise ConfigError("login.staff: needs login.issuer, where your people have their accounts")
+        if not (config.domain or any(auth.can_verify for auth in (config.upstream.auth, config.proxy.auth))):
+            raise ConfigError(
+                "login.staff: has no effect on a node that verifies no tokens; set domain or upstream.auth"
+            )
 
 
 def check_tenants(config: ServerConfig) -> None:

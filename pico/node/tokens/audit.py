@@ -105,8 +105,10 @@ def log_refusal(
     )
 
 
-def log_command(command: str, client: str, identity: Identity, node: str = "", account: str = "") -> None:
-    """Log a request to the admin port that may change the node's state.
+def log_command(
+    command: str, client: str, identity: Identity, node: str = "", account: str = "", port: str = "admin"
+) -> None:
+    """Log a request of an operator or of staff that may change the state of the node or of the fleet.
 
     :param command: the method and path of the request.
     :param node: the ID of the node that the request is for; empty for this node.
@@ -115,7 +117,7 @@ def log_command(command: str, client: str, identity: Identity, node: str = "", a
     _log.info(
         "{command}{log_node} requested by {client}{log_account}{log_sender}",
         event="command",
-        port="admin",
+        port=port,
         command=command,
         client=client,
         node=node or None,

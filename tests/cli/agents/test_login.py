@@ -7,7 +7,7 @@ from pathlib import Path
 import yaml
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.cli.agents.login import save
+from pico.cli.agents.profile_file import save
 from tests.cli.invoking import invoke
 
 NEW = {"url": "example.com", "token": "new"}

@@ -28,6 +28,7 @@ from tests.node.server.test_logins import LOGIN, Browser
 from tests.node.server.test_private import DNS, LISTENERS, PASSTHROUGH, SSH, SWITCHING, PrivateTestCase, get
 from tests.node.server.test_udp import UPGRADE
 from tests.node.ssh import support as ssh
+from tests.node.staff.support import Desk, login_with, rule
 from tests.node.tokens.support import NOW, SECRET, jwk_of, sign
 from tests.wire.test_client_hello import openssl_hello
 
@@ -351,6 +352,29 @@ class DecisionTests(PrivateTestCase):
             ENTRY_POINTS[entry](self, "a", self.lines("valid", subject, 20))
         self.assertEqual(self.reasons(partial(self.reload, revoked_tokens=("reload",))), ["invalid token"] * 3)
         self.assertEqual(self.reasons(partial(self.net.advance, 20)), ["expired token"] * 3)
+
+    def test_staff_are_like_tokens_for_several_tenants_until_their_access_ends(self):
+        subjects = ("revoke", "narrow", "unlisted", "logout", "kept")
+        rules = [rule(f"{each}@example.com", ("globex",) if each == "unlisted" else "all") for each in subjects]
+        for protection in ("private", "required"):
+            self.start(protection)
+            self.reload(login=login_with(*rules))
+            desks = {each: Desk(self.net, self.provider, f"{each}@example.com").sign_in() for each in subjects}
+            unnamed = {name: [f"Authorization: Bearer {desk.token}"] for name, desk in desks.items()}
+            lines = {name: [*each, "x-pico-tenant-id: acme"] for name, each in unnamed.items()}
+            columns = {"all": lines["kept"], "unlisted": lines["unlisted"], "unnamed": unnamed["kept"]}
+            self.assert_cells(self.outcomes(columns), parse(TABLES[protection], *columns))
+            kept = self.connect({"kept": lines["kept"]})
+            for subject, withdraw in (
+                ("revoke", lambda: self.net.api("POST", "/tokens/revoke?subject=revoke@example.com")),
+                ("logout", desks["logout"].log_out),
+                ("narrow", lambda: self.reload(login=login_with(rule("narrow@example.com", "all", "x"), rules[-1]))),
+            ):
+                clients = self.connect({"revoke": lines[subject]})
+                withdraw()
+                self.net.advance(2)
+                self.assert_cells(self.fates(clients), parse(TABLES[protection], "revoke"))
+            self.assertLessEqual(set(self.fates(kept).values()), {"stays", "."})
 
     def test_reload_that_withdraws_a_password_or_a_login_ends_all_its_connections(self):
         another_password = (EndpointRules(endpoint_id="*", rules=(AccessRule(password="heron"),)),)

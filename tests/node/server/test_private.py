@@ -125,7 +125,7 @@ class PrivateTestCase(FleetTestCase):
         connect = Connect(
             url=(f"http://{node}:{UPSTREAM}",),
             identity=str(self.net.directory / f"{name}.json"),
-            invitation=self.net.invite(name, tenant="acme", **terms),
+            invitation=self.net.invite(name, **{"tenant": "acme", **terms}),
             keepalive_interval=0,
         )
         runtime = Runtime(host, host, rng=random.Random(name))

@@ -99,7 +99,7 @@ class TokenTests(SeveralTenantsTestCase):
         tunnel = self.net.request(get("a", *lines, *UPGRADE, path="/piko/v1/upstream/web"), UPSTREAM, node="a")
         self.assertEqual(tunnel.status, 401)
         self.assertIn(b"can never serve", tunnel.received)
-        for method, path in (("GET", "/status/tokens"), ("GET", "/fleet/agents"), ("POST", "/tokens/revoke?subject=x")):
+        for method, path in (("GET", "/status/tokens"), ("GET", "/metrics"), ("POST", "/tokens/revoke?subject=x")):
             self.assertEqual(self.net.api(method, path, None, *lines, token="").status, 401)
 
     def test_key_of_a_tenant_cannot_sign_one(self):

@@ -1,0 +1,112 @@
+"""Keeps the token of a member of staff in a profile.
+
+The sections ``forward`` and ``server`` name one file with the token. A gateway that is running therefore gets the token
+of the next sign-in, and other programs can read it. The section ``connect``, which agents use, never changes.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from contextlib import suppress
+from urllib.parse import quote
+
+import attrs
+import click
+
+from pico.agent.connect.settings import read_secret
+from pico.cli.agents.browser_login import find_login_host, sign_in, sign_out
+from pico.cli.agents.profile_file import ProfileFile, write_file
+from pico.cli.nodes.admin import AdminURL, parse_admin_url
+from pico.config.addresses import PROXY_PORT, is_own_name, parse_node_url
+from pico.config.agent import OperatorConfig
+from pico.config.load import DEFAULT, Profiles, load
+from pico.errors import PicoError
+from pico.net.blocking_tls import make_context
+from pico.runtime.terminal import printable
+
+#: Seconds for which plain ``pico login`` waits to learn whether the node has staff.
+_PROBE_TIMEOUT = 3.0
+
+
+class StaffProfile:
+    """Signs the user of one profile in and out. All methods raise :class:`PicoError`."""
+
+    def __init__(self, path: str, name: str) -> None:
+        self._file = ProfileFile(path, name)
+
+    def sign_in(self, url: str, root_cas: str | None, *, ask: bool) -> bool:
+        """Get a token with the user's browser, and save it.
+
+        :param ask: whether to do so only if the node has staff and the user wants to. The result says if that was so.
+        """
+        sections = self._file.sections
+        known = [each["tls"] for each in sections.values() if each.get("url") == url and each.get("tls")]
+        tls = {"tls": {"root_cas": os.path.abspath(root_cas)} if root_cas else known[0]} if root_cas or known else {}
+        node = parse_node_url(url, PROXY_PORT)
+        try:
+            address = self._load({"url": attrs.evolve(node, path="").text, **tls})
+            login = find_login_host(address, _PROBE_TIMEOUT) if ask else find_login_host(address)
+        except PicoError:
+            if ask:
+                return False
+            raise
+        if ask and not click.confirm("Sign in as staff with your browser, instead of pasting a token?", True, err=True):
+            return False
+        if "server" in self._file.with_tokens() and not self._token_file("server"):
+            raise PicoError(f"the profile {self._file.name!r} has an operator's token; choose another with --profile")
+        issued = sign_in(login)
+        # Another command may have changed the file meanwhile.
+        self._file = file = ProfileFile(self._file.path, self._file.name)
+        former, name = self._token_file("server"), login.host + f"-{file.name}" * (file.name != DEFAULT)
+        path = os.path.join(os.path.dirname(file.path), f"staff-{quote(name, safe='')}.token")
+        # The token goes only to the host that has issued it, because any node can name another cluster's login host.
+        is_same = login.host == node.host or (is_own_name(login.host) and is_own_name(node.host))
+        url = url if is_same else str(attrs.evolve(login, path=""))
+        values = {"token_file": path, **tls}
+        text = file.with_sections({"forward": {"url": url, **values}, "server": {"url": str(login), **values}})
+        write_file(path, issued.token + "\n")
+        write_file(file.path, text)
+        if former and former != path:
+            _delete(former)
+        is_soon = issued.expires - time.time() < 86_400
+        until = time.strftime("%H:%M" if is_soon else "%Y-%m-%d %H:%M", time.localtime(issued.expires))
+        click.echo(f"signed in as {printable(issued.subject)} until {until}")
+        click.echo(f"console: {login}/fleet\ntoken for other programs: {path}", err=True)
+        return True
+
+    def sign_out(self) -> bool:
+        """End the token of staff and remove it from the profile. Return ``False`` if the profile has none."""
+        file, path = self._file, self._token_file("server")
+        if not path:
+            return False
+        try:
+            if os.path.exists(path):
+                sign_out(self._load(file.sections["server"]))
+        except PicoError as error:
+            raise PicoError(f"you are still signed in: {error}. To sign out only here, first delete {path}") from None
+        names = [name for name in ("forward", "server") if self._token_file(name)]
+        file.remove_tokens(names)
+        _delete(path)
+        others = "; run pico logout again to remove the other token too" * (file.with_tokens() != names)
+        click.echo(f"signed out on all nodes{others}")
+        return True
+
+    def _token_file(self, section: str) -> str:
+        """Return the file with the token of staff that a section names; empty if it names none."""
+        path = str(self._file.sections[section].get("token_file", ""))
+        return path if re.fullmatch(r"staff-.*\.token", os.path.basename(path)) else ""
+
+    def _load(self, server: dict[str, object]) -> AdminURL:
+        """Interpret the settings of a section ``server``, such as the paths of its certificates."""
+        file = self._file
+        profiles = Profiles(file.path, file.with_sections({"server": server}), file.name)
+        settings = load(OperatorConfig, profiles=profiles, read_secret=read_secret).config.server
+        tls = make_context(settings.tls, "connect.tls")
+        return attrs.evolve(parse_admin_url(settings.url), token=settings.token, tls=tls)
+
+
+def _delete(path: str) -> None:
+    with suppress(OSError):
+        os.remove(path)
