@@ -17,7 +17,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from pico.access.gate_responses import is_from_browser
+from pico.access.gate_responses import cookies_in, is_from_browser
 from pico.base.names import authorization_of
 from pico.errors import RemoteProtocolError
 from pico.net.http.exchange import Exchange, Stage
@@ -29,6 +29,7 @@ from pico.node.admin.console.mount import ConsoleMount
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.routes import API
 from pico.node.interfaces import Identity
+from pico.node.login.flow import SESSION_COOKIE
 from pico.node.proxy.domains import name_of_host
 from pico.node.proxy.middleware import Middleware
 from pico.node.staff.sign_in import CONFIRM, CONSOLE, SignIn
@@ -133,7 +134,8 @@ class StaffSite(Middleware):
     # Authentication
 
     def _identify(self, exchange: Exchange) -> Identity:
-        if authorization := authorization_of(exchange.head.fields.value):
+        authorization = authorization_of(exchange.head.fields.value)
+        if authorization or not cookies_in(exchange.head, SESSION_COOKIE):
             return self.sign_in.tokens.verify(authorization).identity
         self._check_origin(exchange)
         return self.sign_in.viewer(exchange)

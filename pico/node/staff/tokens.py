@@ -152,7 +152,7 @@ class StaffTokens:
     def _read(self, authorization: bytes) -> StaffClaims:
         text, _, signature = authorization.removeprefix(b"Bearer ").rpartition(b".")
         if not authorization.startswith(_PREFIX) or len(authorization) > MAX_TOKEN:
-            detail = "this address is only for staff; sign in with 'pico login NODE --browser', or use the admin port"
+            detail = "sign in as staff, with 'pico login NODE --browser'; other tokens work only on the admin port"
             raise RemoteProtocolError(401, "invalid token" if authorization else "missing authorization", detail)
         if not any(hmac.compare_digest(_signature(key, text).encode(), signature) for key in self._keys):
             raise RemoteProtocolError(401, "invalid token", f"no key of this cluster has signed it; {_AGAIN}")
