@@ -26,10 +26,12 @@ from tests.system.test_ssh_connect import NamedEcho, ssh
 #: What a page of another endpoint tries. Each script results in what the page has learned.
 ATTEMPTS = {
     "read": "fetch(`${url}/_pico/fleet/agents`, {credentials: 'include'}).then(r => r.text())",
-    "header": "fetch(`${url}/_pico/fleet/me`, {credentials: 'include', headers: {'x-pico-console': 1}}).then(r => r.text())",
+    "header": "fetch(`${url}/_pico/fleet/me`, {credentials: 'include', headers: {'x-pico-console': 1}})"
+    ".then(r => r.text())",
     "invite": "fetch(`${url}/_pico/fleet/invitations`, {method: 'POST', mode: 'no-cors', credentials: 'include', "
     "body: JSON.stringify({tenant: 'forged', endpoints: ['*']})}).then(r => r.text())",
-    "sign-out": "fetch(`${url}/_pico/fleet`, {method: 'POST', mode: 'no-cors', credentials: 'include'}).then(r => r.text())",
+    "sign-out": "fetch(`${url}/_pico/fleet`, {method: 'POST', mode: 'no-cors', credentials: 'include'})"
+    ".then(r => r.text())",
     "code": "fetch(link.replace('sign-in', 'confirm'), {credentials: 'include'}).then(r => r.text())",
     "frame": "new Promise(done => document.body.append(Object.assign(document.createElement('iframe'), "
     "{src: `${url}/_pico/fleet`, onload: event => done(event.target.contentDocument?.body.innerText ?? '')})))",

@@ -80,7 +80,7 @@ class SignInTests(StaffTestCase):
         self.assertEqual(parameters(links_of(page)["Cancel"]).keys(), {"state", "error"})
 
     def test_link_can_lead_only_to_a_port_of_this_computer(self):
-        for port in ("evil.example.com", "1@evil.example.com", "50000/x", "80", "５００００"):
+        for port in ("evil.example.com", "1@evil.example.com", "50000/x", "80", "5" + "\N{FULLWIDTH DIGIT ZERO}" * 4):
             link = LINK.replace("port=50000", "port=" + "".join(f"%{byte:02x}" for byte in port.encode()))
             for url in (link, link.replace("sign-in", "confirm")):
                 self.assert_refused(self.desk().open(url), 400, "incomplete link")
