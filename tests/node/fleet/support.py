@@ -112,7 +112,7 @@ class Fleet(Network):
     ) -> Client:
         data = b"" if body is None else body if isinstance(body, bytes) else json.dumps(body).encode()
         headers = [*lines, *([f"Authorization: Bearer {token}"] if token else []), "Connection: close"]
-        return self._answered(self.request(request_bytes(method, path, *headers, body=data), ADMIN, node=node))
+        return self.answered(self.request(request_bytes(method, path, *headers, body=data), ADMIN, node=node))
 
     def invite(self, name: str | None = "hq", *, node: str = "a", **terms: object) -> str:
         response = self.api("POST", "/fleet/invitations", {"name": name, "endpoints": ["*"], **terms}, node=node)
@@ -127,7 +127,7 @@ class Fleet(Network):
 
     def post(self, path: str, body: bytes = b"", *, node: str = "a") -> Client:
         request = request_bytes("POST", path, "Connection: close", body=body)
-        return self._answered(self.request(request, UPSTREAM, node=node))
+        return self.answered(self.request(request, UPSTREAM, node=node))
 
     def challenge(self, node: str = "a") -> str:
         return json_of(self.post(CHALLENGE_PATH, node=node)).get("challenge", "")
@@ -180,7 +180,7 @@ class Fleet(Network):
         self.advance(seconds)
         return agent
 
-    def _answered(self, client: Client) -> Client:
+    def answered(self, client: Client) -> Client:
         for _ in range(200):
             if not client.received:
                 self.advance(0.05)

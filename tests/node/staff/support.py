@@ -52,7 +52,7 @@ class Desk:
         data = b"" if body is None else body if isinstance(body, bytes) else json.dumps(body).encode()
         request = request_bytes(method, url.partition(host)[2], "X-Forwarded-Proto: https", *lines, *sent, body=data)
         client = self.net.request(request.replace(b"Host: h", f"Host: {host}".encode(), 1), node=next(self._nodes))
-        self.net._answered(client)
+        self.net.answered(client)
         jar.update(re.findall(r"Set-Cookie: ([^=]+)=([^;]*)", client.head.decode()))
         return client
 
