@@ -50,6 +50,12 @@ class FleetSettings(msgspec.Struct, frozen=True, kw_only=True):
         "Directory or HTTPS address with a folder for each version of the standalone program. Nodes forward these "
         "files to the agents that install or update themselves. By default, the folder releases in state_dir.",
     ] = ""
+    update_keys: Annotated[
+        tuple[str, ...],
+        Kind.UPDATE_KEYS,
+        "Public keys that sign your releases. The console proposes them for each line that installs an agent, and "
+        "pico fleet invite adds them with --default-update-keys.",
+    ] = ()
     release_bandwidth: Annotated[
         int, Kind.BANDWIDTH, "Maximum bandwidth of all downloads of releases from one node (0 = unlimited)."
     ] = 12_500_000

@@ -283,15 +283,21 @@ class Demo:
         commands = make_commands(self.nodes, self.ports, self.directory, sample=self.sample)
         nodes = f"{len(self.nodes)} nodes" if len(self.nodes) > 1 else "a node"
         self._say(f"Starting {nodes} behind a load balancer{', a sample service and agents' * self.sample} ...")
+        fleet.write_credentials(self.directory)
         if self.sample:
             fleet.write_invitations(self.directory, f"http://localhost:{self.ports['upstream']}", self.ports["service"])
         self._running = {name: self.start(command) for name, command in commands.items()}
         self._wait_until(self._is_complete)
-        member = self._start_fleet() if self.sample else 0
+        gateway = fleet.free_gateway_port()
+        member = self._start_fleet(gateway) if self.sample else 0
         self._ready = True
         agent = self._running.get("the agent")
         inspector = find_inspector(agent.process.pid) if agent is not None else ""
         self._say(introduction(self.ports, sample=self.sample, inspector=inspector, member=member))
+        if self.sample:
+            # A session on this machine is valid at only one node, so the link does not lead to the load balancer.
+            link = fleet.console_link(self.directory, self.nodes[-1].addresses["admin"])
+            self._say(f"Open the fleet's console. Its button Open uses the gateway on port {gateway}:\n\n  {link}\n")
         with Live(console=self.console, auto_refresh=False, transient=True) as live:
             self.console.show_cursor()  # or it would stay hidden if this process were killed
             while True:
@@ -324,12 +330,14 @@ class Demo:
                 return False
         return True
 
-    def _start_fleet(self) -> int:
-        """Start the fleet's agents, wait until they are online, and return the process ID of the last."""
+    def _start_fleet(self, gateway: int) -> int:
+        """Start the gateway and the fleet's agents, wait for the agents, and return the process ID of the last."""
+        arguments = fleet.gateway_arguments(self.directory, self.ports["proxy"], gateway)
+        self._running["the gateway"] = self.start([*_PICO, *arguments])
         for name in fleet.MEMBERS:
             child = self.start([*_PICO, *fleet.agent_arguments(self.directory, name, self.ports["service"])])
             self._running[f"the agent {name}"] = child
-        online = "/fleet/agents?state=online&label=customer"
+        online = "/fleet/agents?state=online&label=plan"
         self._wait_until(lambda: len((self._ask(online) or {}).get("agents", ())) == len(fleet.MEMBERS))
         return child.process.pid
 
@@ -399,7 +407,6 @@ def introduction(ports: Mapping[str, int], *, sample: bool, inspector: str = "",
             f"  tcp       tcp://127.0.0.1:{ports['tcp']}   clients of {TCP_ENDPOINT} connect here",
             f"  upstream  http://127.0.0.1:{ports['upstream']}  agents connect here",
             f"  admin     http://127.0.0.1:{ports['admin']}  dashboard and status",
-            *([f"  fleet     http://127.0.0.1:{ports['admin']}/dashboard/agents"] if member else []),
             *([f"  inspector {inspector}  recent requests"] if inspector else []),
             "",
             hint,

@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-import os
 from importlib.resources import files
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.config.server import ServerConfig
 from pico.node.admin.overview import Certificate, DownService, EndpointRow, NodeRow, Overview, TunnelSpeed
 from pico.node.admin.page import Frame, Selection, document, parts
 from pico.node.admin.traffic import EndpointTraffic, FailedRequest
-from tests.node.fleet.history import HistoryTestCase
-from tests.node.server.support import Network, Service
 from tests.testing.browser import Visitor, visit
 
 WIDTHS = (320, 390, 600, 799, 800, 1024, 1199, 1200, 1280, 1366, 1440, 1920)
@@ -21,7 +17,9 @@ WIDTHS = (320, 390, 600, 799, 800, 1024, 1199, 1200, 1280, 1366, 1440, 1920)
 FAULTS = """() => {
   const boxes = [], faults = []
   const add = (name, element, rects) => {
-    if (element.closest('.vh, svg text') || !element.checkVisibility()) return
+    if (element.closest('.vh, svg text, textarea') || !element.checkVisibility()) return
+    const cell = element.closest('td')
+    if (cell && getComputedStyle(cell).overflow === 'hidden') return
     const around = (element.closest('section') ?? document.body).getBoundingClientRect()
     for (const box of rects) {
       if (box.left < around.left - 1 || box.right > around.right + 1) faults.push(`${name} leaves its section`)
@@ -102,34 +100,3 @@ class LayoutTests(SynchronousTestCase):
 
     def test_nothing_overlaps_with_long_names(self) -> None:
         self.check("long", busy_cluster("productioneuwest" * 4, "customer/" + "previewofbranch" * 8))
-
-
-class AgentPagesTests(HistoryTestCase):
-    def open(self, path: str, name: str) -> Visitor:
-        visitor = show(self, self.fleet.ask(path).body.decode())
-        visitor.screenshot(f"dashboard-{name}")
-        self.assertEqual(visitor.page.evaluate(FAULTS), [])
-        return visitor
-
-    def test_notice_leads_to_the_offline_agents_whose_dates_fit_on_a_phone(self) -> None:
-        fleet = self.start()
-        for name in ("plant", "shop"):
-            fleet.device(name).switch_off()
-        fleet.member("new")
-        fleet.advance(45)
-        notice = self.open("/dashboard", "offline").page.locator(".todo a")
-        listed = self.open(notice.get_attribute("href"), "agents").page
-        self.assertEqual(listed.locator("td .bad").count(), 2)  # not the agent that has never connected
-        agent = self.open(listed.get_by_role("link", name="plant").get_attribute("href"), "agent").page
-        lines = agent.locator(".timeline td:first-child").first.evaluate(
-            "cell => { const range = new Range(); range.selectNodeContents(cell);"
-            " return new Set([...range.getClientRects()].map(box => box.top)).size }"
-        )
-        self.assertEqual(lines, 2)
-
-    def test_agent_that_has_not_joined_is_marked_beside_its_name(self) -> None:
-        net = Network()
-        net.start_node(ServerConfig(state_dir=os.path.abspath(self.mktemp())))
-        net.agent(Service())
-        row = show(self, net.admin("/dashboard/agents").body.decode()).page.locator("tbody td")
-        self.assertEqual([text.endswith("(not joined)") for text in row.all_text_contents()], [True] + [False] * 6)

@@ -9,8 +9,10 @@ import signal
 import termios
 
 from tests.system.case import SystemTestCase, run
+from tests.system.console import open_service
 from tests.system.http_client import Client, fetch
-from tests.system.processes import PICO, ROOT, clean_environment, eventually
+from tests.system.processes import PICO, ROOT, Program, clean_environment, eventually
+from tests.testing.browser import visit
 
 #: The last output before the demo is ready.
 READY = r"\n  curl .*\n\n"
@@ -25,6 +27,20 @@ def refuses(port: int) -> bool:
 
 
 class DemoTests(SystemTestCase):
+    def open_a_customers_page(self, demo: Program) -> None:
+        demo.wait_for_log(r"#token=\S+\n")
+        (link,) = re.findall(r"http://\S+#token=\S+", demo.log)
+        visitor = visit(self, link, servers=["http://warehouse.acme.localhost:7000"])
+        page = visitor.page
+        page.get_by_role("link", name="acme/warehouse").click()
+        page.get_by_text("waiting for the customer").wait_for()
+        self.assertEqual(open_service(page, "warehouse").title(), "Pico sample service")
+        page.get_by_role("link", name="Invite another").click()
+        page.get_by_label("Agent's name").fill("store")
+        page.get_by_role("button", name="Create the line").click()
+        self.assertIn("pico join pico1_", page.inner_text("pre"))
+        visitor.problems[:] = [each for each in visitor.problems if "status of 40" not in each]  # of the gateway
+
     def test_pasted_commands_work(self) -> None:
         demo = self.testbed.start("demo", [*PICO, "demo"])
         demo.wait_for_log(READY)
@@ -35,13 +51,13 @@ class DemoTests(SystemTestCase):
         self.assertEqual(fetch(int(port), path, host=f"127.0.0.1:{port}", endpoint=None).status, 200)
         stream = self.testbed.start("stream", ["bash", "-c", f"exec {events}"])
         stream.wait_for_log(r"data: .*\n\ndata: ")
-        eventually(lambda: fetch(8000, endpoint="warehouse").status == 200, "the managed service")
-        self.assertIn("HTTP 200", run([*PICO, "fleet", "check", "warehouse"]).stdout)
+        self.open_a_customers_page(demo)
+        self.assertIn("HTTP 200", run([*PICO, "fleet", "check", "acme/warehouse"]).stdout)
         freeze, thaw = re.findall(r"^  (kill .*)$", demo.log, re.MULTILINE)
         run(["bash", "-c", freeze])
-        demo.wait_for_log("event   Agent plant-2 has been offline since")
+        demo.wait_for_log("event   Agent globex/plant-2 has been offline since")
         run(["bash", "-c", thaw])
-        demo.wait_for_log("event   Agent plant-2 is back online after")
+        demo.wait_for_log("event   Agent globex/plant-2 is back online after")
         demo.signal(signal.SIGINT)
         self.assertEqual(demo.wait(), 0)
         self.assertTrue(demo.log.endswith("\nStopped.\n"))

@@ -10,6 +10,7 @@ from pico.cli.command import Decorated, Group, argument, option, output_flag, re
 from pico.cli.nodes.admin import AdminURL, route
 from pico.cli.nodes.fleet_client import PAGE, FleetCommand, call, print_json, split_name, table
 from pico.cli.nodes.fleet_connections import connections
+from pico.cli.nodes.fleet_console import console
 from pico.cli.nodes.fleet_list import list_agents, show
 from pico.cli.nodes.fleet_publish import publish
 from pico.cli.nodes.fleet_reports import events, notify, usage
@@ -17,9 +18,11 @@ from pico.cli.nodes.fleet_services import as_url, check, expose, unexpose
 from pico.cli.nodes.fleet_updates import update, updates
 from pico.cli.options import warn
 from pico.config.text import format_duration, format_time
+from pico.errors import PicoError
 from pico.node.fleet.api.inviting import CreatedInvitation, Invitation, InvitationPage
 from pico.node.fleet.api.listing import Agent
 from pico.node.fleet.api.management import Removal
+from pico.node.fleet.api.summary import PublicSettings
 from pico.node.fleet.membership.records import full_name
 from pico.runtime.terminal import printable
 
@@ -42,6 +45,7 @@ def fleet() -> None:
 for _command in (list_agents, show, expose, unexpose, check, update, updates, events, connections, notify, usage):
     fleet.add_command(_command)
 fleet.add_command(publish)
+fleet.add_command(console)
 
 
 def _read_labels(ctx: click.Context, param: click.Parameter, pairs: Sequence[str]) -> dict[str, str]:
@@ -134,6 +138,7 @@ _agent_argument = argument("agent", explanation="The agent, as NAME or TENANT/NA
     multiple=True,
     help="Public SSH key that signs releases, for the line that installs the agent; the flag can be repeated.",
 )
+@option("--default-update-keys", is_flag=True, help="Also put the keys in the node's fleet.update_keys into that line.")
 @option(
     "--release",
     metavar="VERSION",
@@ -164,6 +169,7 @@ def invite(
     replace: bool,
     targets: Sequence[str],
     update_keys: Sequence[str],
+    default_update_keys: bool,
     release: str,
     address: str,
     url: AdminURL,
@@ -187,6 +193,10 @@ def invite(
     wanted = {"name": name, "tenant": tenant, "endpoints": endpoints, "labels": labels, "ports": ports, "uses": uses}
     terms: dict[str, object] = {"expires_in": int(expires), "ephemeral": ephemeral, "replace": replace, "url": address}
     terms |= {"private": True} if private else {}  # Nodes of 0.2.0 refuse the field.
+    if default_update_keys:
+        if not (keys := call(url, "GET", route("fleet", "settings"), PublicSettings).update_keys):
+            raise PicoError("--default-update-keys: the node has none; set fleet.update_keys, or use --update-key")
+        update_keys = [*dict.fromkeys([*update_keys, *keys])]
     install = {"targets": targets, "update_keys": update_keys, "release": release}
     terms |= {"install": install} if any(install.values()) else {}
     exposed = [{"endpoint": endpoint, "address": as_url(text)} for endpoint, text in services.items()]

@@ -57,7 +57,7 @@ def call(url: AdminURL, method: str, path: str, result: type[_T], body: object =
         try:
             value = fetch(url, path, timeout, method, body).value
         except Refused as refusal:
-            value = fetch(_with_operator_token(url, refusal), path, timeout, method, body).value
+            value = fetch(with_operator_token(url, refusal), path, timeout, method, body).value
         return msgspec.convert(value, result)
     except Refused as refusal:
         if refusal.status == 404 and refusal.answer.get("error") == "not found":
@@ -67,8 +67,8 @@ def call(url: AdminURL, method: str, path: str, result: type[_T], body: object =
         raise PicoError(f"{url}{path}: unexpected response; is this the admin port of a node?") from None
 
 
-def _with_operator_token(url: AdminURL, refusal: Refused) -> AdminURL:
-    """Sign a token with the key that a refusal names, or raise the refusal again."""
+def with_operator_token(url: AdminURL, refusal: Refused, seconds: int = 60) -> AdminURL:
+    """Sign a token for some seconds with the key that a refusal names, or raise the refusal again."""
     from pico.node.fleet.api.callers import OPERATOR_KEY, operator_token
 
     named = refusal.answer.get("key_file")
@@ -76,7 +76,8 @@ def _with_operator_token(url: AdminURL, refusal: Refused) -> AdminURL:
         raise refusal
     try:
         key = Path(named).read_text().strip()
-        return attrs.evolve(url, token=operator_token(key, url.port or (443 if url.secure else 80), time.time()))
+        port = url.port or (443 if url.secure else 80)
+        return attrs.evolve(url, token=operator_token(key, port, time.time(), seconds))
     except (OSError, ValueError):
         raise refusal from None
 

@@ -173,7 +173,7 @@ def make_site(
         client may stall while receiving a response.
     :param max_connections: the number of connections at which a new connection evicts an old connection.
     :param check: called before anything else is done with a request.
-    :param mounted: handlers that route and authorize all requests below a top-level path themselves.
+    :param mounted: handlers that route and authorize all requests below a path themselves.
     """
     settings = ServerSettings(
         head_timeout=timeout,
@@ -222,7 +222,7 @@ class _Router:
         if request.target.startswith(TUNNEL_PATHS):
             error = "this is an admin port; set connect.url to the upstream port, usually 8001"
             return error_page(HTTPStatus.BAD_REQUEST, error)
-        mounted = self._mounted.get("/".join(path.split("/")[:2]))
+        mounted = next((each for top, each in self._mounted.items() if f"{path}/".startswith(f"{top}/")), None)
         if mounted is not None:
             return mounted(request)
         if path != "/health" and is_rebound(request):

@@ -177,12 +177,16 @@ class Problem:
     """A problem that the dashboard shows to the operator, with advice on what to do about it.
 
     :ivar link: the text and the path of a link, which the dashboard shows instead of the advice.
+    :ivar unserved: endpoints whose requests fail because of this problem, if they have no tunnel.
+    :ivar down: the endpoint whose service is down, which a node may report too.
     """
 
     what: str
     advice: str
     urgent: bool = True
     link: tuple[str, str] | None = None
+    unserved: frozenset[str] = frozenset()
+    down: str = ""
 
     def __str__(self) -> str:
         return f"{self.what}; {self.advice}"
@@ -229,7 +233,10 @@ def attention(overview: Overview) -> Sequence[Problem]:
         Problem(what, advice, urgent="leaving" not in what)
         for what, _, advice in (problem.partition("; ") for problem in overview.problems)
     ]
-    found += overview.fleet_problems
+    reported = [row for row in overview.endpoints if row.down][:_MAX_PROBLEMS]
+    found += [each for each in overview.fleet_problems if each.down not in {row.name for row in reported}]
+    unserved = frozenset().union(*(each.unserved for each in overview.fleet_problems))
+    unexplained = [row for row in overview.endpoints if row.tunnels or row.name not in unserved]
     found += [
         Problem(f"node {node.id} has not reported its state", node.problem, urgent=False)
         for node in overview.nodes
@@ -246,12 +253,11 @@ def attention(overview: Overview) -> Sequence[Problem]:
             f"start it, where the agent {row.down[0].agent} runs",
             urgent=not row.tunnels,
         )
-        for row in overview.endpoints
-        if row.down
-    ][:_MAX_PROBLEMS]
+        for row in reported
+    ]
     found += [
         _failing(row, overview.last_errors)
-        for row in sorted(overview.endpoints, key=_recent)[:_MAX_PROBLEMS]
+        for row in sorted(unexplained, key=_recent)[:_MAX_PROBLEMS]
         if _recent(row) <= -_FAILING
     ]
     return sorted(found, key=lambda problem: not problem.urgent)

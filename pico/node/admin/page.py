@@ -114,42 +114,34 @@ def document(frame: Frame, parts: Mapping[str, str], last: str) -> str:
     )
 
 
-def agents_document(title: str, cluster: str, main: str, *, signed_in: bool) -> str:
-    """Render a page about the fleet's agents, which has no live updates."""
-    header = f'<header class="bar">{_MARK}{_name(cluster)}{_navigation("Agents")}'
-    return html_document(
-        title, f'{_SYMBOLS}{header}<p class="end"></p>{_SIGN_OUT * signed_in}</header><main>{main}</main>'
-    )
-
-
 def _name(cluster: str) -> str:
     return f'<p class="name">{escape(cluster)}</p>' if cluster else ""
 
 
-def _navigation(current: str) -> str:
-    links = "".join(
-        f'<a href="{path}"{" aria-current=page" * (name == current)}>{name}</a>'
-        for name, path in (("Overview", "/dashboard"), ("Agents", "/dashboard/agents"))
-    )
-    return f'<nav class="tabs" aria-label="Pages">{links}</nav>'
-
-
-def sign_in(title: str, problem: str = "") -> str:
-    """Render the sign-in page, which asks for a token."""
+def sign_in(title: str, target: str, problem: str = "") -> str:
+    """Render the sign-in page, which asks for a token and then leads to the page at ``target``."""
     hint = escape(problem) or "The browser keeps it in a cookie until you close it."
     return html_document(
         "Sign in",
         f"""<header class="bar">{_MARK}{_name(title)}</header>
 <main><form class="first" method="post" action="/dashboard"><h1>Sign in</h1>
-<label for="token">Token with the right <code>status</code></label>
+<label for="token">Token with the right <code>status</code>, and further rights for actions</label>
 <input id="token" name="token" type="password" autocomplete="off" required autofocus aria-describedby="help">
 <p id="help" class="{"bad" if problem else "dim"}">{hint}</p>
-<p><button class="main">Sign in</button></p></form></main>""",
+<input name="key" type="hidden"><input name="next" type="hidden" value="{escape(target)}">
+<p><button class="main">Sign in</button></p>
+<p class="dim">Without a token, run <code>sudo pico fleet console</code> on the node's machine.</p></form></main>""",
+        "/dashboard/",
+        "console/sign-in.js",
     )
 
 
 _MARK = '<a class="mark" href="/dashboard"><span aria-hidden="true">p<i></i>co</span><span class="vh">Pico</span></a>'
 
+_NAVIGATION = (
+    '<nav class="tabs" aria-label="Pages"><a href="/dashboard" aria-current="page">Overview</a>'
+    '<a href="/dashboard/agents">Agents</a></nav>'
+)
 _SIGN_OUT = (
     '<form method="post" action="/dashboard"><button class="quiet" name="sign-out" value="1">Sign out</button></form>'
 )
@@ -196,7 +188,7 @@ def parts(overview: Overview, frame: Frame, selection: Selection) -> Mapping[str
 def _top(overview: Overview, frame: Frame, *, needs: bool) -> str:
     mark = _MARK.replace('"mark"', '"mark needs"') if needs else _MARK
     return (
-        f'<header id="top" class="bar">{mark}{_name(frame.title)}{_navigation("Overview")}'
+        f'<header id="top" class="bar">{mark}{_name(frame.title)}{_NAVIGATION}'
         f'<p class="dim end wide">answered by {escape(overview.node)} at {_clock(overview.now)} UTC</p>'
         f"{_SIGN_OUT * frame.signed_in}</header>"
     )

@@ -51,6 +51,7 @@ ROUTES: Final = (
     Route("GET", "/dashboard", Needs.TENANT, "[the dashboard](#dashboard)"),
     Route("GET", "/dashboard/agents", Needs.TENANT),
     Route("GET", "/dashboard/agent", Needs.TENANT),
+    Route("GET", "/dashboard/sign-in", Needs.NOTHING),
     Route("GET", "/dashboard/events", Needs.TENANT),
     Route("GET", "/dashboard/style.css", Needs.NOTHING),
     Route("GET", "/dashboard/dashboard.js", Needs.NOTHING),

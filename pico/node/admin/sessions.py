@@ -4,25 +4,32 @@ As a result, no token appears in a URL, no script can read the token, and no oth
 
 Cookies ignore ports, so a browser also sends the cookie of ``http://localhost:8002`` to any other program that listens
 on that machine. Such a cookie is therefore encrypted with a key that lasts only as long as this process.
+
+For the same reason, the cookie alone only lets its holder read. A change in the console also needs a random key, which
+the browser has sent when it signed in, and keeps in the storage of this origin. Cookies of 0.3.0 have no such key.
 """
 
 from __future__ import annotations
 
+import hmac
 import os
-from collections.abc import Sequence
+import re
+from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
-from urllib.parse import parse_qs
+from urllib.parse import parse_qsl
 
 import attrs
 import msgspec
 
 from pico.access.sealed import NONCE_SIZE, SECRET_SIZE, Sealer
 from pico.config.addresses import is_local
+from pico.errors import RemoteProtocolError
 from pico.net.http.origins import SAME_ORIGIN, parse_origin
 from pico.net.http.responses import Response
-from pico.net.pages.routes import Check, error_page, make_page
-from pico.net.pages.site import PageRequest
+from pico.net.pages.routes import Check, Handler, error_page, make_page
+from pico.net.pages.site import Answer, PageRequest
 from pico.node.admin import page
+from pico.node.admin.console.mount import ConsoleMount
 from pico.node.admin.forward import ARGUMENT
 from pico.node.admin.page import FORM_LINES, html_page
 
@@ -30,12 +37,18 @@ PAGE = "/dashboard"
 EVENTS = "/dashboard/events"
 AGENTS = "/dashboard/agents"
 AGENT = "/dashboard/agent"
+SIGN_IN = "/dashboard/sign-in"
+_CONSOLE_FILES = "/dashboard/console"
+_CONSOLE_API = "/dashboard/fleet"
+
+#: The header with the key of a session. Pages of other origins cannot send it, because no preflight request succeeds.
+_KEY_HEADER = "x-pico-console"
 
 #: The paths of HTML pages.
 _PAGES = (PAGE, AGENTS, AGENT)
 
 #: The paths that anyone may request without a token.
-FILES = frozenset({"/", "/dashboard/style.css", "/dashboard/dashboard.js"})
+FILES = frozenset({"/", SIGN_IN, "/dashboard/style.css", "/dashboard/dashboard.js"})
 
 COOKIE = "pico-dashboard"
 
@@ -44,24 +57,50 @@ _MAX_COOKIES = 8
 
 
 class _Session(msgspec.Struct, frozen=True):
+    """:ivar overview: whether the token opens the overview too, and not only the console."""
+
     token: str
+    key: str = ""
+    overview: bool = True
 
 
 class DashboardSessions:
-    """Handles signing in to the dashboard, and recovers a viewer's token from the session cookie."""
+    """Handles signing in, recovers a viewer's token from the session cookie, and serves the console with that token.
 
-    def __init__(self, check: Check, title: str, *, secrets: Sequence[bytes], secure: bool) -> None:
+    :ivar pages: handlers for GET by path; ``mounted`` has the handlers for all requests below a path.
+    """
+
+    def __init__(
+        self,
+        check: Check,
+        title: str,
+        *,
+        secrets: Sequence[bytes],
+        secure: bool,
+        api: Handler,
+        has_token: Callable[[PageRequest], bool],
+    ) -> None:
         """:param check: refuses requests that have no valid token.
         :param title: the name of the cluster, which is shown on the page.
         :param secrets: the secrets from which the cookie keys are derived (see :class:`~pico.access.sealed.Sealer`);
             empty to use a random secret.
         :param secure: whether the port uses TLS.
+        :param api: the fleet's API.
+        :param has_token: returns whether the API has verified a token, and raises :class:`RemoteProtocolError` if it
+            does not let the client read.
         """
+        self._api = api
+        self._has_token = has_token
         self._check = check
         self._sealer = Sealer(*(secrets or [os.urandom(SECRET_SIZE)]))
         self._local_sealer = Sealer(os.urandom(SECRET_SIZE))
         self._secure = secure
         self.title = title
+        self.pages: Mapping[str, Handler] = {
+            **dict.fromkeys((AGENTS, AGENT), self._console),
+            SIGN_IN: lambda request: html_page(page.sign_in(title, AGENTS)),
+        }
+        self.mounted: Mapping[str, Handler] = {_CONSOLE_FILES: _console_file, _CONSOLE_API: self._call_api}
 
     def check(self, request: PageRequest) -> Response | PageRequest:
         """Authorize any request to the admin port. Requests for the dashboard may carry a session cookie instead of a
@@ -77,38 +116,82 @@ class DashboardSessions:
         request = attrs.evolve(request, arguments={**request.arguments, ARGUMENT: ""})
         if request.method == "POST":
             return request
-        allowed = self._check(self._with_token(request))
+        session = self._session(request)
+        if request.path == PAGE and session is not None and not session.overview:
+            return redirect(AGENTS)
+        signed = request if session is None else _bearing(request, session.token)
+        allowed = self._check_console(signed) if request.path in (AGENTS, AGENT) else self._check(signed)
         if isinstance(allowed, Response) and request.path in _PAGES:
             problem = detail_of(allowed)
-            if allowed.status == HTTPStatus.UNAUTHORIZED and not self._with_token(request).header("authorization"):
+            if allowed.status == HTTPStatus.UNAUTHORIZED and not signed.header("authorization"):
                 problem = "Your session has ended, for example by a restart of the node." if cookies_of(request) else ""
-            return html_page(page.sign_in(self.title, problem), allowed.status)
-        return allowed
+            return html_page(page.sign_in(self.title, request.target.decode("latin-1"), problem), allowed.status)
+        return request if request.path in (AGENTS, AGENT) else allowed
 
-    def _with_token(self, request: PageRequest) -> PageRequest:
+    def _session(self, request: PageRequest) -> _Session | None:
+        """Return the session in a request's cookie, unless the request has a token of its own."""
         sealers = (self._sealer, self._local_sealer)
         opened = (sealer.open_text(COOKIE, cookie, _Session) for cookie in cookies_of(request) for sealer in sealers)
-        session = next(filter(None, opened), None)
-        return (
-            _bearing(request, session.token) if session is not None and not request.header("authorization") else request
+        return None if request.header("authorization") else next(filter(None, opened), None)
+
+    def _check_console(self, request: PageRequest, *, needs_token: bool = False) -> Response | PageRequest:
+        try:
+            if self._has_token(request) or not needs_token:
+                return request
+        except RemoteProtocolError as error:
+            return error_page(error.code, error.reason, error.detail)
+        return error_page(HTTPStatus.UNAUTHORIZED, "", "This link or token is not valid, or has expired.")
+
+    def _console(self, request: PageRequest) -> Response:
+        session = self._session(request) or _Session("")
+        return ConsoleMount(
+            title=self.title,
+            path=AGENTS,
+            files=f"{_CONSOLE_FILES}/",
+            api=_CONSOLE_API,
+            sign_out=PAGE if session.token else "",
+            overview=PAGE if session.overview else "",
+            read_only=not session.key,
+            connects_separately=True,
+        ).page()
+
+    def _call_api(self, request: PageRequest) -> Answer:
+        """Pass a request of the console's own page to the fleet's API, with the session's token."""
+        session, key = self._session(request), request.header(_KEY_HEADER)
+        if not key or _is_foreign(request):
+            return error_page(HTTPStatus.FORBIDDEN, "not permitted", "this is for the console; programs use /fleet")
+        has_key = session is not None and hmac.compare_digest(session.key.encode(), key.encode())
+        if request.method not in ("GET", "HEAD") and not has_key:
+            return error_page(HTTPStatus.UNAUTHORIZED, "not permitted", "this session can only read")
+        signed = request if session is None else _bearing(request, session.token)
+        return self._api(
+            attrs.evolve(
+                request,
+                path=request.path.removeprefix(PAGE),
+                target=request.target.removeprefix(PAGE.encode()),
+                header=lambda name: "" if name == "origin" else signed.header(name),
+            )
         )
 
     def sign(self, request: PageRequest) -> Response:
         """Handle the dashboard's form: set the session cookie if the token is valid, or clear the cookie to sign
         out.
         """
-        form = parse_qs(request.body.decode("utf-8", "replace"), keep_blank_values=True)
-        token = form.get("token", [""])[0].strip().removeprefix("Bearer ")
+        form = dict(parse_qsl(request.body.decode("utf-8", "replace"), keep_blank_values=True))
         if "sign-out" in form:
-            return redirect(self._cookie_line("", "; Max-Age=0"))
+            return redirect(PAGE, self._cookie_line("", "; Max-Age=0"))
+        token = form.get("token", "").strip().removeprefix("Bearer ")
+        target = form["next"] if re.fullmatch(rf"({'|'.join(_PAGES)})(\?[!-~]*)?", form.get("next", "")) else PAGE
+        signed = _bearing(attrs.evolve(request, method="GET"), token)
+        session = _Session(token, form.get("key", ""), overview=not isinstance(self._check(signed), Response))
         sealer = self._local_sealer if self._is_local(request) else self._sealer
-        sealed = sealer.seal_text(COOKIE, _Session(token), os.urandom(NONCE_SIZE))
+        sealed = sealer.seal_text(COOKIE, session, os.urandom(NONCE_SIZE))
         if sealer.open_text(COOKIE, sealed, _Session) is None:
-            return html_page(page.sign_in(self.title, "This is too long for a token."), HTTPStatus.BAD_REQUEST)
-        allowed = self._check(_bearing(attrs.evolve(request, method="GET"), token))
+            return html_page(page.sign_in(self.title, target, "This is too long for a token."), HTTPStatus.BAD_REQUEST)
+        allowed = self._check_console(signed, needs_token=True)
         if isinstance(allowed, Response):
-            return html_page(page.sign_in(self.title, detail_of(allowed)), allowed.status)
-        return redirect(self._cookie_line(sealed))
+            return html_page(page.sign_in(self.title, target, detail_of(allowed)), allowed.status)
+        return redirect(target, self._cookie_line(sealed))
 
     def _is_local(self, request: PageRequest) -> bool:
         """Return whether the page was opened on localhost without TLS, where other programs could receive the
@@ -123,10 +206,13 @@ class DashboardSessions:
         return f"Set-Cookie: {COOKIE}={value}; Path={PAGE}; HttpOnly; SameSite=Strict{secure}{lasts}".encode("ascii")
 
 
-def redirect(*lines: bytes) -> Response:
-    return make_page(
-        b"", b"text/plain", HTTPStatus.SEE_OTHER, (*FORM_LINES, b"Location: " + PAGE.encode("ascii"), *lines)
-    )
+def _console_file(request: PageRequest) -> Response:
+    found = ConsoleMount.file(request.path.removeprefix(f"{_CONSOLE_FILES}/"))
+    return found or error_page(HTTPStatus.NOT_FOUND, "not found")
+
+
+def redirect(target: str = PAGE, *lines: bytes) -> Response:
+    return make_page(b"", b"text/plain", HTTPStatus.SEE_OTHER, (*FORM_LINES, b"Location: " + target.encode(), *lines))
 
 
 def detail_of(refusal: Response) -> str:

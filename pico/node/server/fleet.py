@@ -24,6 +24,7 @@ from pico.node.cluster.member_table import EndpointChanges
 from pico.node.cluster.published import NodeProperty
 from pico.node.facts import FactKey, FactKind
 from pico.node.fleet.api.inviting import Reach, Terms
+from pico.node.fleet.api.summary import PublicSettings
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.joining import Destination, Joining
 from pico.node.fleet.membership.ledger import DatabaseHealth, Ledger
@@ -165,7 +166,9 @@ class Fleet(Part):
     def terms_of(self, tenant: str, endpoints: Sequence[str], url: str, private: bool) -> Terms:
         """Return what the node's settings mean for an invitation, or refuse it; see :class:`.Inviting`."""
         config, destination = self._config, self._joining.destination
-        if not (config.upstream.auth.required or any(each.auth.required for each in config.tenants)):
+        # Agents without a token have no tenant, so a node on a laptop, such as the demo's, can have both kinds.
+        is_trial = tenant and is_local(parse_address(config.upstream.bind_addr).host)
+        if not (config.upstream.auth.required or is_trial or any(each.auth.required for each in config.tenants)):
             detail = "any agent can connect to this node without an invitation; set domain or upstream.auth"
             raise RemoteProtocolError(409, "no tokens required", detail)
         if self.is_cluster() and not self._node.config.cluster.secret_keys:
@@ -179,6 +182,15 @@ class Fleet(Part):
             detail = "this node does not know the address at which agents reach it; add --url, or set fleet.url"
             raise RemoteProtocolError(409, "unknown address", detail)
         return Terms(url, destination.ca, *_reach_of(config, tenant, endpoints, private))
+
+    def public_settings(self) -> PublicSettings:
+        config, ssh = self._config, self._node.config.ssh
+        port = parse_address(ssh.bind_addr).port if ssh.bind_addr else self._agents.port.public_port
+        return PublicSettings(
+            releases=bool(config.fleet.releases),
+            update_keys=list(config.fleet.update_keys),
+            ssh=f"{config.domain}:{port or self._agents.port.proxy_port}" if ssh.active and config.domain else "",
+        )
 
     def _own_url(self) -> str:
         config, bound = self._config, self._agents.listener.host

@@ -11,6 +11,7 @@ from pico.node.fleet.api.releases import Releases
 from pico.node.fleet.api.reports import ReportRoutes
 from pico.node.fleet.api.routes import API
 from pico.node.fleet.api.services import Services
+from pico.node.fleet.api.summary import SummaryRoutes
 from pico.node.fleet.api.updating import Updating
 from pico.node.server.base import Node, Part
 from pico.node.server.facts import SharedFacts
@@ -37,6 +38,7 @@ class FleetAPI(Part):
             *Updating(ledger, fleet.releases).routes,
             *Releases(fleet.releases, fleet.is_cluster).routes,
             *AgentListing(ledger, flush).routes,
+            *SummaryRoutes(ledger, flush, fleet.public_settings).routes,
             *Services(ledger, fleet.removals, flush, node.clock).routes,
             *ReportRoutes(ledger, flush, monitoring.couriers, node.time_of_day).routes,
             *Connections(ledger, flush).routes,

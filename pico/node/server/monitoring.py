@@ -15,7 +15,7 @@ from twisted.logger import Logger
 from pico.config.server import ServerConfig
 from pico.errors import RemoteProtocolError
 from pico.net.waiters import background
-from pico.node.admin.agent_pages import AgentPages
+from pico.node.admin.agent_problems import find_problems
 from pico.node.fleet.database.runner import MAX_DURATION
 from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
 from pico.node.fleet.history import usage
@@ -58,7 +58,7 @@ class Monitoring(Part):
 
     A node without a database only counts, and forgets the counts at the end of each day.
 
-    :ivar pages: the dashboard's pages about agents.
+    :ivar problems: finds the problems of a tenant's agents, or of all agents, for the dashboard.
     """
 
     def __init__(self, node: Node, fleet: Fleet, certificates: Certificates, agents: Agents, clients: Clients) -> None:
@@ -91,7 +91,7 @@ class Monitoring(Part):
         self._failed_renewals: set[tuple[str, str]] = set()
         agents.port.open_tunnels.observers.append(self._tunnel_changed)
         ledger.observers += [track_membership, record_membership]
-        self.pages = AgentPages(ledger, self.flush)
+        self.problems = partial(find_problems, ledger)
         node.metrics.gauges(
             "pico_notify_failing_receivers",
             "Receivers to which this node could not deliver an event. Only nodes with receivers have this metric.",

@@ -103,6 +103,8 @@ class Operators(Part):
             config.domain or config.cluster.name,
             secrets=[hmac.digest(key, _COOKIES, "sha256") for key in cluster.credentials.keys] if trusted else [],
             secure=config.admin.tls.enabled,
+            api=fleet.api,
+            has_token=fleet.callers.has_token,
         )
         dashboard = Dashboard(
             view,
@@ -112,7 +114,7 @@ class Operators(Part):
             url_of=self._reports.url_of,
             forward=self._forwarder,
             clock=node.clock,
-            fleet_problems=monitoring.pages.problems,
+            fleet_problems=monitoring.problems,
         )
         self._site = make_admin_site(
             view,
@@ -129,7 +131,7 @@ class Operators(Part):
                 "/status/tokens": self._tokens.list_tokens,
                 "/tokens/match": self._tokens.match,
                 **dashboard.pages,
-                **monitoring.pages.handlers(sessions.title),
+                **sessions.pages,
             },
             actions={
                 **actions,
@@ -138,7 +140,7 @@ class Operators(Part):
                 **dashboard.actions,
             },
             check=sessions.check,
-            mounted={PREFIX: fleet.api},
+            mounted={PREFIX: fleet.api, **sessions.mounted},
         )
         if cluster.has_secret:
             # Twisted's method has no types.

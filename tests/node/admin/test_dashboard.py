@@ -7,6 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.base.metrics import Metrics
 from pico.base.names import DEFAULT_TENANT, NodeId, TenantId
 from pico.errors import RemoteProtocolError
+from pico.net.pages.routes import health_page
 from pico.node.admin.dashboard import INTERVAL, MAX_OF_CLIENT, Dashboard
 from pico.node.admin.forward import AdminForwarder
 from pico.node.admin.overview import NodeOverview, Overview
@@ -36,7 +37,14 @@ class DashboardTests(SynchronousTestCase):
             NodeStatus(NodeId(each), "active", "", f"{each}:8002", {"acme/e": 1, "f": 1}) for each in (name, other)
         ]
         access = AdminAccess(NodeId(name), (), status=self, operate=self)
-        sessions = DashboardSessions(access.check, "c", secrets=[b"x" * 32], secure=False)
+        sessions = DashboardSessions(
+            access.check,
+            "c",
+            secrets=[b"x" * 32],
+            secure=False,
+            api=health_page,
+            has_token=lambda request: bool(self.verify(lambda name: request.header(name.decode()).encode())),
+        )
         forward = AdminForwarder(node, host, host)
 
         def report(tenant: str) -> NodeOverview:

@@ -208,6 +208,11 @@ class SettingsTests(FleetTestCase):
         ]:
             self.assert_refused(self.make_fleet(**settings).api("POST", INVITATIONS, ALL), 409, error)
 
+    def test_node_that_only_its_machine_reaches_invites_tenants_without_requiring_tokens(self):
+        for address, tenant, status in (("127.0.0.1", "acme", 201), ("127.0.0.1", "", 409), ("", "acme", 409)):
+            fleet = self.make_fleet(upstream=Upstream(bind_addr=f"{address}:8001"))
+            self.assertEqual(fleet.api("POST", INVITATIONS, {**ALL, "tenant": tenant}).status, status)
+
     def test_cluster_without_a_secret_refuses_to_invite(self):
         fleet = self.make_fleet("ab", secret_keys=())
         self.assert_refused(fleet.api("POST", INVITATIONS, ALL), 409, "no cluster secret")

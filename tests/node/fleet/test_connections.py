@@ -69,10 +69,11 @@ class ConnectionTests(HistoryTestCase):
         fleet.advance(INTERVAL + 1)
         self.assertEqual(self.listed("state", "ended", "bytes_out"), [("open", None, 7)])
         agent_id = fleet.call("/fleet/agents/hq?tenant=acme")["id"]
-        self.assertIn(b"support-7", fleet.ask(f"/dashboard/agent?id={agent_id}").body)
+        self.assertEqual(len(fleet.call("/fleet/connections?open=true")["connections"]), 1)
         client.transport.loseConnection()
         fleet.advance(2)
         self.assertEqual(self.listed("state", "bytes_out", "agent_id"), [("closed", 7, agent_id)])
+        self.assertEqual(fleet.call("/fleet/connections?open=true")["connections"], [])
 
     def test_requests_are_summed_by_subject_for_some_minutes_and_public_endpoints_have_no_records(self):
         fleet = self.begin()

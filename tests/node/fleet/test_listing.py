@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
-from html import escape
 from pathlib import Path
 from urllib.parse import quote
 
@@ -82,7 +80,6 @@ class ListingTests(HistoryTestCase):
         self.fleet.member("new")
         (found,) = self.fleet.call("/fleet/agents?search=device")["agents"]
         self.assertEqual((found["name"], found["state"], found["since"]), ("new", "offline", None))
-        self.assertIn("never connected", self.page("/dashboard/agents")[1])
         self.fleet.call("/fleet/agents/new", "DELETE")
         self.fleet.call("/fleet/agents/hq?tenant=acme", "DELETE")
         self.assertEqual(self.fleet.states(), [("plant", "offline"), ("shop", "online")])
@@ -103,8 +100,8 @@ class ListingTests(HistoryTestCase):
         plant = self.fleet.call("/fleet/agents")["agents"][0]["id"]
         for path, status in [
             ("/dashboard", 200),
-            ("/dashboard/agents", 200),
-            (f"/dashboard/agent?id={plant}", 404),
+            ("/fleet/summary", 200),
+            (f"/fleet/agents-by-id/{plant}", 404),
             ("/fleet/agents?search=globex", 200),
         ]:
             self.assertIn("globex/plant" if "dashboard" in path else "globex", self.page(path)[1])
@@ -116,23 +113,20 @@ class ListingTests(HistoryTestCase):
             client = self.fleet.admin(path, node="a")
             self.assertEqual((client.status, b"Sign in" in client.body), (401, True))
 
-    def test_texts_from_agents_stay_text_on_the_pages(self):
+    def test_agent_that_has_not_joined_is_shown_by_its_id(self):
         self.open_tunnel(
-            sign({"sub": MARKUP, "pico": {"rights": ["serve"], "endpoints": ["*"]}}).decode(),
-            host=f"{MARKUP}\x1b\0",
-            system=MARKUP,
+            sign({"sub": MARKUP, "pico": {"rights": ["serve"], "endpoints": ["*"]}}).decode(), host="a\x1b"
         )
-        listed = self.page("/dashboard/agents")[1]
-        pages = [self.page(link)[1] for link in re.findall(r'href="(/dashboard/agent\?[^"]+)"', listed)]
-        pages += [listed, self.page(f"/dashboard/agents?q={quote(MARKUP)}+none")[1]]
-        self.assertEqual([escape(MARKUP) in text for text in pages], [False, True, True, False, True, True])
-        self.assertNotRegex("".join(pages), "<img|\x1b")
+        (guest,) = self.fleet.call("/fleet/agents?search=extra")["agents"]
+        shown = self.fleet.call(f"/fleet/agents-by-id/{guest['id']}")
+        self.assertEqual((shown["name"], shown["joined"], shown["hostnames"]), (MARKUP, None, {"extra": "extra"}))
+        self.assertNotIn("\x1b", shown["host"])
 
     def test_outage_of_the_database_is_an_error_and_not_an_empty_list(self):
         self.fleet.disconnect_database("a")
-        for path in ("/fleet/agents", "/fleet/events", "/fleet/usage", "/dashboard/agents"):
+        for path in ("/fleet/agents", "/fleet/events", "/fleet/usage", "/fleet/summary"):
             self.assertEqual(self.page(path)[0], 503, path)
-        self.assertNotIn(str(self.fleet.directory), self.page("/dashboard/agents", tenant="acme")[1])
+        self.assertNotIn(str(self.fleet.directory), self.page("/fleet/summary", tenant="acme")[1])
         self.assertIn("The state of the agents is unknown", self.page("/dashboard", tenant="acme")[1])
 
 

@@ -154,9 +154,8 @@ class RolloutTests(RolloutTestCase):
         self.assertEqual([self.events().count(each) for each in ("agent.update_failed", "rollout.stopped")], [1, 1])
         listed = json_of(self.fleet.api("GET", "/fleet/agents"))["agents"]
         self.assertEqual([each["update"]["problem"] for each in listed].count("<no space>"), 1)
-        page = self.fleet.api("GET", "/dashboard/agents").body
-        self.assertIn(b"2 updated, 2 pending, 1 failed", page)
-        self.assertIn(b"&lt;no space&gt;", page)
+        updating = json_of(self.fleet.api("GET", "/fleet/agents?state=updating"))["agents"]
+        self.assertEqual([each["update"]["state"] for each in updating], ["failed"])
         self.steer(rollout, "resume")
         self.wait(40)
         self.assert_progress("running", updated=4, failed=1)

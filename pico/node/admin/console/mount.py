@@ -11,11 +11,11 @@ from pico.net.http.responses import Response
 from pico.net.pages.site import file_response
 from pico.node.admin.page import html_document, html_page
 
-_OWN: Final = ("console.css", "main.js")
+_SCRIPTS: Final = ("activity", "agent", "api", "invite", "list", "main", "parts", "services", "sign-in", "words")
 
 #: The package of each file.
 FILES: Final = {
-    **dict.fromkeys(_OWN, "pico.node.admin.console"),
+    **dict.fromkeys(["console.css", *(f"{name}.js" for name in _SCRIPTS)], "pico.node.admin.console"),
     **dict.fromkeys(("style.css", "preact.js", "icons.js"), "pico.net.pages"),
 }
 
@@ -30,6 +30,8 @@ class ConsoleMount:
     :ivar api: what stands for ``/fleet`` in the paths of the API.
     :ivar sign_out: the URL to which a form posts ``sign-out=1``; empty if the viewer has no session.
     :ivar overview: the URL of the dashboard; empty if the viewer cannot open it.
+    :ivar read_only: whether the port refuses all changes, whatever the viewer's rights are.
+    :ivar connects_separately: whether the viewer reaches services with another token, whose rights are unknown.
     """
 
     title: str
@@ -38,10 +40,13 @@ class ConsoleMount:
     api: str
     sign_out: str = ""
     overview: str = ""
+    read_only: bool = False
+    connects_separately: bool = False
 
     def page(self) -> Response:
         """Return the page, with the headers that keep other sites from reading or framing it."""
-        data = "".join(f' data-{name}="{escape(value)}"' for name, value in attrs.asdict(self).items())
+        values = {name.replace("_", "-"): str(value or "") for name, value in attrs.asdict(self).items()}
+        data = "".join(f' data-{name}="{escape(value)}"' for name, value in values.items())
         body = f'<div id="console"{data}></div><noscript><p class="none">This page needs JavaScript.</p></noscript>'
         return html_page(html_document("Agents", body, self.files, "console.css", "main.js"))
 

@@ -140,11 +140,11 @@ class APICaller:
             raise RemoteProtocolError(403, "not permitted", f"this concerns endpoints that {where} not contain")
 
 
-def operator_token(key: str, port: int, now: float) -> str:
-    """Sign a token with the operator's key. It is only valid for a moment and for one port, so that another program
-    that listens on this machine gains nothing by receiving it. Its subject is the account that runs this process.
+def operator_token(key: str, port: int, now: float, seconds: int = _VALID) -> str:
+    """Sign a token with the operator's key. It is valid for one port and by default for a moment, so that another
+    program on this machine gains nothing by receiving it. Its subject is the account that runs this process.
     """
-    return sign_token({"sub": account_name(), "aud": f"admin:{port}", "exp": int(now) + _VALID}, key)
+    return sign_token({"sub": account_name(), "aud": f"admin:{port}", "exp": int(now) + seconds}, key)
 
 
 def _identity_of(verifier: IVerifier, header: Callable[[bytes], bytes]) -> Identity:
@@ -190,6 +190,14 @@ class Callers:
         if changes:
             log_command(f"{request.method} {request.path[:100]}", request.peer, identity)
         return APICaller.of(identity, rights)
+
+    def has_token(self, request: PageRequest) -> bool:
+        """Return whether a client has a valid token, and does not only read a port that requires none.
+
+        :raises RemoteProtocolError: the client may not read.
+        """
+        self.identify(request, changes=False)
+        return bool(self._verify(request, "")[0].authorization)
 
     def _verify(self, request: PageRequest, right: str) -> tuple[Identity, Iterable[str]]:
         def header(name: bytes) -> bytes:

@@ -56,6 +56,7 @@ class ConnectionFilter(Arguments, frozen=True):
     agent_id: PlainText = ""
     endpoint: PlainText = ""
     subject: PlainText = ""
+    open: Annotated[bool, msgspec.Meta(description="Whether to list only the connections that are open.")] = False
     since: _Seconds = 0
     until: _Seconds = 0
     after: Annotated[str, matching(r"([0-9]{1,12}\.[0-9]{1,20}/[0-9a-f]{24})?", "the field next of a page")] = ""
@@ -76,7 +77,8 @@ def select_connections(transaction: Transaction, wanted: ConnectionFilter) -> Co
     found = transaction.execute(
         f"""SELECT {", ".join(ConnectionRow.__struct_fields__)} FROM client_connections
         WHERE {"".join(f"{name} = ? AND " for name in equal)} protocol <> '{DROPPED}' AND {period}
-        AND (started, id) < (?, ?) ORDER BY started DESC, id DESC LIMIT ?""",
+        {"AND reporter IN (SELECT id FROM reporters)" * wanted.open} AND (started, id) < (?, ?)
+        ORDER BY started DESC, id DESC LIMIT ?""",
         *(*equal.values(), *times, float(started or 2**53), last_id, wanted.limit + 1),
     )
     rows = [ConnectionRow(*row) for row in found[: wanted.limit]]

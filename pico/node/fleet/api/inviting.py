@@ -18,7 +18,7 @@ from pico.config.targets import split_targets
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.listing import get_agent
-from pico.node.fleet.api.routes import AgentName, Arguments, Limit, Route, TenantName, matching
+from pico.node.fleet.api.routes import AgentName, Arguments, Limit, PlainText, Route, TenantName, matching
 from pico.node.fleet.api.service_types import InvitedService, make_service
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.invitations import (
@@ -64,6 +64,9 @@ MAX_LABELS: Final = 20
 #: The default and the maximum number of seconds for which an invitation is open.
 DEFAULT_LIFETIME: Final = 7 * 86_400
 _MAX_LIFETIME: Final = 3650 * 86_400
+
+#: Holds for an invitation that is open at a time.
+IS_OPEN: Final = "used < uses AND withdrawn IS NULL AND expires > ?"
 
 Reach = Literal["everyone", "token", "rules", "nobody"]
 
@@ -182,6 +185,9 @@ class InvitationPage(msgspec.Struct):
 
 class InvitationFilter(Arguments, frozen=True):
     tenant: TenantName = ""
+    id: PlainText = ""
+    open: Annotated[bool, msgspec.Meta(description="Whether to list only the invitations that can be used.")] = False
+    search: Annotated[PlainText, msgspec.Meta(description="Part of `TENANT/NAME`.")] = ""
     after: Annotated[str, matching("[a-z0-9]{0,32}", "the field next of the previous page")] = ""
     limit: Limit = 100
 
@@ -285,7 +291,14 @@ class Inviting:
         self._ledger.check_shared()
 
         def select(transaction: Transaction) -> list[Invitation]:
-            found = select_invitations(transaction, "id > ? ORDER BY id LIMIT ?", wanted.after, wanted.limit + 1)
+            conditions = {
+                "id = ?": wanted.id,
+                f"id IN (SELECT id FROM invitations WHERE {IS_OPEN})": wanted.open and transaction.now,
+                "replace(lower(tenant || '/' || name), lower(?), '') <> lower(tenant || '/' || name)": wanted.search,
+            }
+            given = {condition: value for condition, value in conditions.items() if value}
+            query = " AND ".join([*given, "id > ? ORDER BY id LIMIT ?"])
+            found = select_invitations(transaction, query, *given.values(), wanted.after, wanted.limit + 1)
             return [_describe(each, transaction.now) for each in found]
 
         found = await self._ledger.read(scope, select) if self._ledger.is_used else []

@@ -5,10 +5,11 @@ from __future__ import annotations
 import unicodedata
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
-from typing import Annotated, Final, Literal, NamedTuple
+from typing import Annotated, Final, Literal
 
 import msgspec
 
+from pico.base.names import EndpointKey, TenantId, host_of_key
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.routes import AgentName, Arguments, Limit, PlainText, Route, TenantName
@@ -30,29 +31,36 @@ from pico.node.fleet.membership.records import (
     time_of,
     to_column,
 )
-from pico.node.fleet.releases.progress import UpdateState
+from pico.node.fleet.releases.progress import UNPROVEN, UpdateState
+from pico.wire.check_in import REFUSED, Report
 
 #: The number of events that are shown with an agent.
 _RECENT_EVENTS: Final = 50
 
-#: The number of offline agents that a summary names.
-_NAMED: Final = 3
+#: Holds for the column "state" of an agent that has a failing service, and for a report that has a refused service.
+#: Quotes within JSON strings are escaped, so no text of an agent can match.
+HAS_FAILING: Final = """state LIKE '%"failing":[%'"""
+HAS_REFUSED: Final = """data LIKE '%},"state":"refused"%'"""
+
+#: Holds for an agent that is offline although it should not be. One that has never connected is still being installed.
+IS_MISSED: Final = "online = 0 AND ephemeral = 0 AND since IS NOT NULL"
 
 #: The joined agents and the connected guests, with the columns of :class:`ListedAgent`.
-_LISTED: Final = """(
+LISTED: Final = f"""(
     SELECT presence.agent AS id, presence.tenant, presence.name, coalesce(endpoints, '[]'),
-        coalesce(labels, '{}') AS labels,
+        coalesce(labels, '{{}}') AS labels,
         coalesce(ports, 0), coalesce(ephemeral, 0) AS ephemeral, presence.host, presence.system, presence.version,
         coalesce(key, ''), agents.joined, online, since, address, serves, machines, presence.state,
-        coalesce(url, '') AS url, rollout, agent_updates.version AS wanted, agent_updates.state AS progress, problem
+        coalesce(url, '') AS url, CASE WHEN {HAS_REFUSED} THEN data END AS refusals,
+        rollout, agent_updates.version AS wanted, agent_updates.state AS progress, problem
     FROM presence LEFT JOIN agents ON agents.id = presence.agent
         LEFT JOIN agent_reports ON agent_reports.agent = presence.agent
         LEFT JOIN agent_updates ON agent_updates.agent = presence.agent
     WHERE removed IS NULL AND (agents.id IS NOT NULL OR (presence.joined = 0 AND online = 1))
 ) AS listed"""
 
-#: Occurs in the column "state" of an agent that has a failing service.
-_FAILING: Final = '"failing":['
+#: The states of an update that has begun and not succeeded.
+_UNFINISHED: Final = (*UNPROVEN, UpdateState.FAILED, UpdateState.LOST, UpdateState.REFUSED)
 
 #: A condition in SQL, followed by its values.
 _Condition = tuple[str, *tuple[object, ...]]
@@ -108,6 +116,9 @@ class ListedAgent(_Described, kw_only=True):
     failing: Annotated[list[str], msgspec.Meta(description="Up to ten endpoints whose service is failing.")] = []
     dials: Annotated[str, msgspec.Meta(description="The address at which the agent last got a token.")] = ""
     update: AgentUpdate | None = None
+    refused: Annotated[
+        list[str], msgspec.Meta(description="The managed services that wait for the agent's owner.")
+    ] = []
 
     @property
     def progress(self) -> str:
@@ -149,6 +160,9 @@ class AgentDetails(ListedAgent, kw_only=True):
     )
     targets: list[str] = []
     services: list[ServiceStatus] = []
+    hostnames: Annotated[
+        dict[str, str], msgspec.Meta(description="Each endpoint's name at the gateway and in SSH; empty if too long.")
+    ] = {}
 
 
 class AgentPage(msgspec.Struct):
@@ -164,9 +178,12 @@ class AgentFilter(Arguments, frozen=True):
         list[PlainText], msgspec.Meta(max_length=20, description="`NAME=VALUE`, or `NAME` for any value.")
     ] = []
     state: Annotated[
-        Literal["", "offline", "online", "failing"],
-        msgspec.Meta(description="`failing` is online with a failing service."),
+        Literal["", "offline", "online", "failing", "refused", "updating"],
+        msgspec.Meta(
+            description="`failing` and `refused` are online with such a service. `updating` includes failures."
+        ),
     ] = ""
+    healthy: Annotated[bool, msgspec.Meta(description="Whether to leave out the agents that need attention.")] = False
     dials: Annotated[PlainText, msgspec.Meta(description="Part of the address that the agent dials.")] = ""
     version: PlainText = ""
     search: Annotated[PlainText, msgspec.Meta(description="Part of a name, host, address, endpoint or label.")] = ""
@@ -174,22 +191,13 @@ class AgentFilter(Arguments, frozen=True):
     limit: Limit = 100
 
 
+class AgentID(Arguments, frozen=True):
+    id: PlainText
+
+
 class NamedAgent(Arguments, frozen=True):
     name: AgentName
     tenant: TenantName = ""
-
-
-class Summary(NamedTuple):
-    """The joined agents that need attention.
-
-    :ivar offline: the number of agents that have been online and are offline now, except for ephemeral agents.
-        ``names`` has the most recent.
-    :ivar copied: some of the agents that are connected from several machines.
-    """
-
-    offline: int = 0
-    names: tuple[str, ...] = ()
-    copied: tuple[str, ...] = ()
 
 
 def describe_agent(agent: AgentRecord) -> Agent:
@@ -207,7 +215,7 @@ def get_agent(transaction: Transaction, tenant: str, name: str) -> AgentRecord:
 
 
 def _listed(transaction: Transaction, row: Row) -> ListedAgent:
-    *described, joined, online, since, address, serves, machines, state, url = row[:-4]
+    *described, joined, online, since, address, serves, machines, state, url, refusals = row[:-4]
     fields = from_columns(transaction, "agent", _Described.__struct_fields__, tuple(described))
     fields["private"] = is_private(fields["private"])
     where = f"the record of the agent {full_name(fields['tenant'], fields['name'])} (ID {row[0]})"
@@ -219,10 +227,15 @@ def _listed(transaction: Transaction, row: Row) -> ListedAgent:
         address=address,
         serves=transaction.decode(serves, list[str], where),
         machines=machines,
-        failing=transaction.decode(state, AgentState, where).failing if online and _FAILING in str(state) else [],
+        failing=transaction.decode(state, AgentState, where).failing if online and '"failing"' in str(state) else [],
+        refused=refused_in(transaction.decode(refusals, Report, where)) if online and refusals else [],
         dials=url,
         update=None if row[-4] is None else AgentUpdate(*row[-4:]),
     )
+
+
+def refused_in(report: Report) -> list[str]:
+    return sorted(each.service.endpoint for each in report.services if each.state == REFUSED)
 
 
 def _join(operator: str, conditions: Sequence[_Condition]) -> _Condition:
@@ -231,10 +244,17 @@ def _join(operator: str, conditions: Sequence[_Condition]) -> _Condition:
 
 def _conditions(tenant: str, wanted: AgentFilter, hides_endpoints: bool) -> Iterator[_Condition]:
     """Yield conditions that each concern one row, so that a page costs only the rows up to its end."""
-    if wanted.state:
+    has_fixed_state = wanted.state not in ("", "updating")
+    if has_fixed_state:
         yield "online = ?", int(wanted.state != "offline")
     if wanted.state == "failing":
-        yield "replace(state, ?, '') <> state", _FAILING
+        yield (HAS_FAILING,)
+    if wanted.state == "refused":
+        yield (f"id IN (SELECT agent FROM agent_reports WHERE {HAS_REFUSED})",)
+    if wanted.state == "updating":
+        yield (f"id IN (SELECT agent FROM agent_updates WHERE {is_among('state', _UNFINISHED)})",)
+    if wanted.healthy:
+        yield (f"NOT ({IS_MISSED})",)
     if wanted.dials:
         yield "replace(lower(url), ?, '') <> lower(url)", wanted.dials.lower()
     if wanted.version:
@@ -250,8 +270,12 @@ def _conditions(tenant: str, wanted: AgentFilter, hides_endpoints: bool) -> Iter
         online, last_tenant, last_id, last_name = [*wanted.after.split("/", 3), "", "", ""][:4]
         last = {"online": int(online == "1"), "tenant": last_tenant, "name": last_name, "id": last_id}
         # An index can continue at the cursor only if the comparison leaves out the columns that have a fixed value.
-        columns = [name for name in last if not {"online": wanted.state, "tenant": tenant}.get(name)]
+        columns = [name for name in last if not {"online": has_fixed_state, "tenant": tenant}.get(name)]
         yield f"({', '.join(columns)}) > ({', '.join('?' * len(columns))})", *(last[name] for name in columns)
+
+
+def is_among(column: str, states: Sequence[UpdateState]) -> str:
+    return f"{column} IN ({', '.join(repr(each.value) for each in states)})"
 
 
 def _has_label(label: str) -> _Condition:
@@ -265,7 +289,7 @@ def select_page(transaction: Transaction, wanted: AgentFilter, hides_endpoints: 
     """:param hides_endpoints: whether a search has to ignore the names of endpoints."""
     condition, *values = _join(" AND ", [("1 = 1",), *_conditions(transaction.tenant, wanted, hides_endpoints)])
     transaction.prefer_index_order()
-    query = f"SELECT * FROM {_LISTED} WHERE {condition} ORDER BY online, tenant, name, id LIMIT ?"
+    query = f"SELECT * FROM {LISTED} WHERE {condition} ORDER BY online, tenant, name, id LIMIT ?"
     rows = transaction.execute(query, *values, wanted.limit + 1)
     page = [_listed(transaction, row) for row in rows[: wanted.limit]]
     if len(rows) == len(page):
@@ -274,21 +298,30 @@ def select_page(transaction: Transaction, wanted: AgentFilter, hides_endpoints: 
     return AgentPage(page, f"{int(last.state == 'online')}/{last.tenant}/{last.id}/{last.name}")
 
 
+def select_listed(transaction: Transaction, ids: Sequence[str]) -> list[ListedAgent]:
+    """Return those of a few agents that are listed, in the order of their IDs."""
+    rows = (row for each in ids for row in transaction.execute(f"SELECT * FROM {LISTED} WHERE id = ?", each))
+    return [_listed(transaction, row) for row in rows]
+
+
 def get_details(transaction: Transaction, agent_id: str) -> AgentDetails:
     """Return everything that is known about an agent, or refuse the request with 404."""
-    rows = transaction.execute(f"SELECT * FROM {_LISTED} WHERE id = ?", agent_id)
-    if not rows:
+    found = select_listed(transaction, [agent_id])
+    if not found:
         raise RemoteProtocolError(404, "no such agent", "it was removed, or it had not joined and has disconnected")
     tunnels = [_tunnel(each) for each in open_tunnels(transaction, agent_id) if each.endpoint]
     events = select_events(transaction, f"agent = ? ORDER BY number DESC LIMIT {_RECENT_EVENTS}", agent_id)
     listed = list_services(transaction, agent_id)
     return AgentDetails(
-        **msgspec.structs.asdict(_listed(transaction, rows[0])),
+        **msgspec.structs.asdict(found[0]),
         tunnels=tunnels,
         events=events,
         managed=bool(listed.targets) or (listed.managed and listed.online),
         targets=listed.targets,
         services=listed.services,
+        hostnames={
+            each.endpoint: host_of_key(EndpointKey(TenantId(found[0].tenant), each.endpoint)) for each in tunnels
+        },
     )
 
 
@@ -303,19 +336,6 @@ def _tunnel(details: TunnelDetails) -> Tunnel:
     )
 
 
-def summarize(transaction: Transaction) -> Summary:
-    """Find the agents that need attention. An agent that has never connected is still being installed."""
-    offline = transaction.execute(
-        f"""SELECT tenant, name, count(*) OVER () FROM {_LISTED}
-        WHERE online = 0 AND ephemeral = 0 AND since IS NOT NULL ORDER BY since DESC LIMIT {_NAMED}"""
-    )
-    copied = transaction.execute(
-        f"SELECT tenant, name FROM presence WHERE machines > 1 AND joined = 1 ORDER BY tenant, name LIMIT {_NAMED}"
-    )
-    names = tuple(full_name(each[0], each[1]) for each in offline)
-    return Summary(offline[0][2] if offline else 0, names, tuple(full_name(*each) for each in copied))
-
-
 def visible_events(caller: APICaller, events: Sequence[Event]) -> list[Event]:
     """Leave out the events about endpoints that a client does not see."""
     return [
@@ -323,14 +343,16 @@ def visible_events(caller: APICaller, events: Sequence[Event]) -> list[Event]:
     ]
 
 
-def _hide_endpoints(caller: APICaller, agent: ListedAgent) -> None:
+def hide_endpoints(caller: APICaller, agent: ListedAgent) -> None:
     """Remove what a client does not see from the description of an agent."""
     if not caller.is_confined:
         return
     sees = partial(caller.sees, agent.tenant)
     agent.endpoints = [each for each in agent.endpoints if each == "*" or sees(each)]
     agent.serves, agent.failing = list(filter(sees, agent.serves)), list(filter(sees, agent.failing))
+    agent.refused = list(filter(sees, agent.refused))
     if isinstance(agent, AgentDetails):
+        agent.hostnames = {name: host for name, host in agent.hostnames.items() if sees(name)}
         agent.tunnels = [each for each in agent.tunnels if sees(each.endpoint)]
         agent.services = [each for each in agent.services if sees(each.endpoint)]
         agent.events = visible_events(caller, agent.events)
@@ -346,6 +368,7 @@ class AgentListing:
         self.routes = [
             Route("GET", "/fleet/agents", self.list_agents, AgentPage, AgentFilter),
             Route("GET", "/fleet/agents/{name}", self.show_agent, AgentDetails, NamedAgent),
+            Route("GET", "/fleet/agents-by-id/{id}", self.show_agent_by_id, AgentDetails, AgentID),
         ]
 
     async def list_agents(self, caller: APICaller, wanted: AgentFilter) -> AgentPage:
@@ -354,8 +377,11 @@ class AgentListing:
         await self._prepare()
         page = await self._ledger.read(scope, lambda transaction: select_page(transaction, wanted, caller.is_confined))
         for agent in page.agents:
-            _hide_endpoints(caller, agent)
-        page.agents = [each for each in page.agents if each.failing or wanted.state != "failing"]
+            hide_endpoints(caller, agent)
+        if wanted.state in ("failing", "refused"):
+            page.agents = [each for each in page.agents if getattr(each, wanted.state)]
+        if wanted.healthy:
+            page.agents = [each for each in page.agents if not (each.failing or each.refused or each.is_copied)]
         return page
 
     async def show_agent(self, caller: APICaller, named: NamedAgent) -> AgentDetails:
@@ -367,5 +393,12 @@ class AgentListing:
 
         await self._prepare()
         agent = await self._ledger.read(tenant, select)
-        _hide_endpoints(caller, agent)
+        hide_endpoints(caller, agent)
+        return agent
+
+    async def show_agent_by_id(self, caller: APICaller, named: AgentID) -> AgentDetails:
+        """Show an agent of the list, which need not have joined."""
+        await self._prepare()
+        agent = await self._ledger.read(caller.scope(), partial(get_details, agent_id=named.id))
+        hide_endpoints(caller, agent)
         return agent

@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred, gatherResults
 
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import APICaller
-from pico.node.fleet.api.listing import visible_events
+from pico.node.fleet.api.listing import select_listed, visible_events
 from pico.node.fleet.api.routes import Arguments, Limit, PlainText, Route, TenantName, matching
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.delivery import Courier
@@ -31,6 +31,7 @@ class EventFilter(Arguments, frozen=True):
     tenant: TenantName = ""
     agent_id: PlainText = ""
     after: Annotated[int, msgspec.Meta(ge=0, le=2**53, description="The cursor after which to continue.")] = 0
+    before: Annotated[int, msgspec.Meta(ge=0, le=2**53, description="The cursor before which to end, unless 0.")] = 0
     newest: Annotated[bool, msgspec.Meta(description="Whether to skip all but the last `limit` events.")] = False
     limit: Limit = 100
 
@@ -41,12 +42,18 @@ class EventPage(msgspec.Struct):
     events: list[Event]
     cursor: Annotated[int, msgspec.Meta(description="The value of `after` for the next request, now or later.")]
     more: Annotated[bool, msgspec.Meta(description="Whether further events are waiting.")]
+    earlier: Annotated[
+        int | None, msgspec.Meta(description="With `newest`, the value of `before` for older events, if there are any.")
+    ] = None
 
 
 class UsageFilter(Arguments, frozen=True):
     month: Annotated[str, matching(MONTH, "a month such as 2026-12", description="By default, the current month.")] = ""
     tenant: TenantName = ""
     endpoint: PlainText = ""
+    agent_id: Annotated[PlainText, msgspec.Meta(description="Selects the endpoints that an agent has last served.")] = (
+        ""
+    )
     after: PlainText = ""
     limit: Limit = 1000
 
@@ -98,17 +105,17 @@ class ReportRoutes:
     async def list_events(self, caller: APICaller, wanted: EventFilter) -> EventPage:
         """Read the events from a cursor."""
         scope = caller.scope(wanted.tenant)
-        condition = "agent = ? AND " * bool(wanted.agent_id) + "number > ? ORDER BY number"
-        values = [*filter(None, [wanted.agent_id]), wanted.after]
+        condition = "agent = ? AND " * bool(wanted.agent_id) + "number > ? AND number < ? ORDER BY number"
+        values = [*filter(None, [wanted.agent_id]), wanted.after, wanted.before or 2**62]
 
         def select(transaction: Transaction) -> EventPage:
+            order = " DESC" * wanted.newest
+            found = select_events(transaction, f"{condition}{order} LIMIT ?", *values, wanted.limit + 1)
+            cut = found[-2].cursor if len(found) > wanted.limit else None
+            end = min(last_event(transaction), (wanted.before or 2**62) - 1)
             if wanted.newest:
-                found = select_events(transaction, f"{condition} DESC LIMIT ?", *values, wanted.limit)[::-1]
-            else:
-                found = select_events(transaction, f"{condition} LIMIT ?", *values, wanted.limit + 1)
-            if len(found) > wanted.limit:
-                return EventPage(found[:-1], found[-2].cursor, more=True)
-            return EventPage(found, last_event(transaction), more=False)
+                return EventPage(found[: wanted.limit][::-1], end, more=False, earlier=cut)
+            return EventPage(found[: wanted.limit], cut or end, more=cut is not None)
 
         await self._prepare()
         page = await self._ledger.read(scope, select)
@@ -118,12 +125,18 @@ class ReportRoutes:
     async def list_usage(self, caller: APICaller, wanted: UsageFilter) -> UsagePage:
         """List a month's usage by day, tenant and endpoint."""
         scope = caller.scope(wanted.tenant)
-        condition = "endpoint = ? AND " * bool(wanted.endpoint) + "day <= ? AND (day, tenant, endpoint) > (?, ?, ?)"
 
         def select(transaction: Transaction) -> list[Usage]:
+            condition = "endpoint = ? AND " * bool(wanted.endpoint) + "day <= ? AND (day, tenant, endpoint) > (?, ?, ?)"
             month = wanted.month or day_of(transaction.now)[:7]
             after = max([*wanted.after.split("/", 2), "", ""][:3], [f"{month}-00", "", ""])
             values, found = [*filter(None, [wanted.endpoint]), f"{month}-31"], list[Usage]()
+            if wanted.agent_id:
+                agent = next(iter(select_listed(transaction, [wanted.agent_id])), None)
+                if agent is None or not agent.serves:
+                    return []
+                condition = f"tenant = ? AND endpoint IN ({', '.join('?' * len(agent.serves))}) AND {condition}"
+                values = [agent.tenant, *agent.serves, *values]
             # The cursor names a row, so a page has to end with a row that the client sees.
             while len(found) <= wanted.limit:
                 rows = select_usage(transaction, condition, *values, *after, limit=_USAGE_BATCH)

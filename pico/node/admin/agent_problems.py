@@ -1,0 +1,79 @@
+"""Finds the problems of the fleet's agents for the dashboard's overview."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+from urllib.parse import urlencode
+
+from pico.errors import RemoteProtocolError
+from pico.node.admin.overview import Problem
+from pico.node.admin.sessions import AGENTS
+from pico.node.fleet.api.summary import COPIED, FAILING, MISSED
+from pico.node.fleet.database.transaction import Transaction
+from pico.node.fleet.history.presence import open_tunnels
+from pico.node.fleet.membership.ledger import DatabaseHealth, Ledger
+from pico.node.fleet.membership.records import full_name
+
+#: The number of agents that are named for each kind of problem.
+_NAMED: Final = 3
+
+#: The number of the most recent offline agents whose failed requests do not count as further problems.
+_EXPLAINED: Final = 1000
+
+#: Seconds for which the overview waits for the database.
+_TIMEOUT: Final = 2.0
+
+
+async def find_problems(ledger: Ledger, tenant: str) -> Sequence[Problem]:
+    """Return the problems of a tenant's agents, or of all agents if ``tenant`` is empty."""
+    if not ledger.is_used:
+        return []
+    unknown = "the state of the agents is unknown"
+    if ledger.health is DatabaseHealth.UNREACHABLE:
+        # The node's own problems, which tenants do not see, say more.
+        return [Problem(unknown, "the database is unavailable", urgent=False)] if tenant else []
+    try:
+        return await ledger.read(
+            tenant, lambda read: [*_offline(read), *_failing(read), *_copied(read)], timeout=_TIMEOUT
+        )
+    except RemoteProtocolError:
+        return [Problem(unknown, "the database has not responded", urgent=False)]
+
+
+def _offline(transaction: Transaction) -> list[Problem]:
+    rows = transaction.execute(f"SELECT tenant, name, serves, count(*) OVER () {MISSED} LIMIT {_EXPLAINED}")
+    if not rows:
+        return []
+    count, names = rows[0][3], ", ".join(full_name(*row[:2]) for row in rows[:_NAMED])
+    unserved = frozenset(
+        full_name(row[0], endpoint) for row in rows for endpoint in transaction.decode(row[2], list[str], "an agent")
+    )
+    if count == 1:
+        link = "Check its machine and its network, or see the list of agents", AGENTS
+        return [Problem(f"agent {names} is offline", "check its machine and its network", link=link, unserved=unserved)]
+    what = f"{count:,} agents are offline: {names}" + f" and {count - _NAMED:,} more" * (count > _NAMED)
+    link = "See the list of agents", AGENTS
+    return [Problem(what, "'pico fleet list --state offline' lists them", link=link, unserved=unserved)]
+
+
+def _failing(transaction: Transaction) -> list[Problem]:
+    rows = transaction.execute(f"SELECT agent, tenant, name, count(*) OVER () {FAILING} LIMIT {_NAMED}")
+    found = []
+    for agent, tenant, name, _ in rows:
+        problems = {each.endpoint: each.problem for each in open_tunnels(transaction, agent) if each.problem}
+        link = "Check it on the agent's page", f"{AGENTS}?{urlencode({'id': agent})}"
+        for endpoint, problem in sorted(problems.items())[:_NAMED]:
+            what = f"the service {endpoint} of agent {full_name(tenant, name)} is down: {problem}"
+            found.append(Problem(what, "start it", urgent=False, link=link, down=full_name(tenant, endpoint)))
+    if rows and (others := rows[0][3] - len(rows)):
+        what = f"{others:,} more agent{'s have' if others > 1 else ' has'} a failing service"
+        link = "See the list of agents", f"{AGENTS}?state=failing"
+        found.append(Problem(what, "'pico fleet list --state failing' lists them", urgent=False, link=link))
+    return found
+
+
+def _copied(transaction: Transaction) -> list[Problem]:
+    names = (full_name(*row) for row in transaction.execute(f"SELECT tenant, name {COPIED} LIMIT {_NAMED}"))
+    advice = "let each copy join by itself"
+    return [Problem(f"agent {name} is connected from several machines", advice, urgent=False) for name in names]

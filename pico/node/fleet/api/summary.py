@@ -1,0 +1,129 @@
+"""The routes with which a page about the fleet begins: the numbers of agents by state, and the node's settings."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import cache, partial
+from typing import Annotated, Final
+
+import msgspec
+
+from pico.node.fleet.api.callers import APICaller
+from pico.node.fleet.api.inviting import IS_OPEN
+from pico.node.fleet.api.listing import (
+    HAS_FAILING,
+    HAS_REFUSED,
+    IS_MISSED,
+    LISTED,
+    ListedAgent,
+    hide_endpoints,
+    is_among,
+    refused_in,
+    select_listed,
+)
+from pico.node.fleet.api.routes import Arguments, Route, TenantName
+from pico.node.fleet.database.transaction import Transaction
+from pico.node.fleet.history.absences import AgentState
+from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.releases.progress import UNPROVEN
+from pico.wire.check_in import Report
+
+#: The number of agents that a summary shows for each kind of problem.
+_SHOWN: Final = 4
+
+#: The agents that have each kind of problem, in the order in which they are shown. The cross join and the expressions
+#: make SQLite read each table in one pass, which is several times faster than along an index.
+MISSED: Final = f"FROM {LISTED} WHERE {IS_MISSED} ORDER BY since DESC"
+FAILING: Final = f"FROM presence WHERE {HAS_FAILING} AND online + 0 = 1 ORDER BY tenant || '/' || name"
+COPIED: Final = "FROM presence WHERE machines > 1 AND joined = 1 ORDER BY tenant, name"
+_REFUSED: Final = f"""FROM agent_reports CROSS JOIN presence
+    WHERE {HAS_REFUSED} AND presence.agent = agent_reports.agent AND online = 1 ORDER BY presence.tenant, name"""
+
+
+class SummaryFilter(Arguments, frozen=True):
+    tenant: TenantName = ""
+
+
+class FleetSummary(msgspec.Struct, kw_only=True):
+    """The numbers of listed agents, in total and in each state. An agent can be in several states."""
+
+    agents: int
+    tenants: int
+    offline: int
+    failing: int
+    refused: int
+    updating: Annotated[int, msgspec.Meta(description="The updates that are in progress.")]
+    invited: Annotated[int, msgspec.Meta(description="The open invitations.")]
+    attention: Annotated[int, msgspec.Meta(description="Those that have gone offline, fail, refuse or were copied.")]
+    problems: Annotated[list[ListedAgent], msgspec.Meta(description=f"Up to {_SHOWN} of them for each reason.")]
+
+
+class PublicSettings(msgspec.Struct, kw_only=True):
+    """The settings that a client needs to invite agents and to reach their services."""
+
+    releases: Annotated[bool, msgspec.Meta(description="Whether `fleet.releases` is set.")]
+    update_keys: list[str]
+    ssh: Annotated[str, msgspec.Meta(description="The host and port of the nodes' SSH server; empty if unknown.")]
+
+
+def _summarize(caller: APICaller, transaction: Transaction) -> FleetSummary:
+    @cache
+    def sees_all(tenant: str) -> bool:
+        return caller.sees(tenant, "*")
+
+    def ids(source: str, column: str, endpoints_in: Callable[[str], list[str]]) -> list[str]:
+        """Select the agents whose problem concerns an endpoint that the client sees."""
+        columns = f"presence.agent, presence.tenant, {column if caller.is_confined else 'NULL'}"
+        return [
+            agent
+            for agent, tenant, text in transaction.execute(f"SELECT {columns} {source}")
+            if sees_all(tenant) or any(caller.sees(tenant, each) for each in endpoints_in(text))
+        ]
+
+    def count(source: str, *values: object) -> int:
+        return int(transaction.execute(f"SELECT count(*) FROM {source}", *values)[0][0])
+
+    failing = ids(FAILING, "state", lambda text: transaction.decode(text, AgentState, "an agent's state").failing)
+    refused = ids(_REFUSED, "data", lambda text: refused_in(transaction.decode(text, Report, "an agent's report")))
+    missed = [agent for (agent,) in transaction.execute(f"SELECT id {MISSED}")]
+    kinds = (missed, failing, refused, [agent for (agent,) in transaction.execute(f"SELECT agent {COPIED}")])
+    return FleetSummary(
+        agents=count("presence WHERE online = 1") + (offline := count("presence WHERE online = 0 AND joined = 1")),
+        tenants=count("(SELECT DISTINCT tenant FROM presence WHERE tenant <> '') AS named"),
+        offline=offline,
+        failing=len(failing),
+        refused=len(refused),
+        updating=count(f"agent_updates WHERE {is_among('state', UNPROVEN)}"),
+        invited=count(f"invitations WHERE {IS_OPEN}", transaction.now),
+        attention=len(set().union(*kinds)),
+        problems=select_listed(transaction, [*dict.fromkeys(agent for kind in kinds for agent in kind[:_SHOWN])]),
+    )
+
+
+class SummaryRoutes:
+    """Handles the API routes for the numbers of agents and for the node's settings."""
+
+    def __init__(
+        self, ledger: Ledger, prepare: Callable[[], Awaitable[None]], settings: Callable[[], PublicSettings]
+    ) -> None:
+        """:param prepare: see :class:`pico.node.fleet.api.listing.AgentListing`."""
+        self._ledger = ledger
+        self._prepare = prepare
+        self._settings = settings
+        self.routes = [
+            Route("GET", "/fleet/summary", self.summarize, FleetSummary, SummaryFilter),
+            Route("GET", "/fleet/settings", self.show_settings, PublicSettings),
+        ]
+
+    async def summarize(self, caller: APICaller, wanted: SummaryFilter) -> FleetSummary:
+        """Count the agents in each state, and show some of those that need attention."""
+        scope = caller.scope(wanted.tenant)
+        await self._prepare()
+        summary = await self._ledger.read(scope, partial(_summarize, caller))
+        for agent in summary.problems:
+            hide_endpoints(caller, agent)
+        return summary
+
+    async def show_settings(self, caller: APICaller, _: Arguments) -> PublicSettings:
+        """Show the settings that a client needs to invite agents and to reach their services."""
+        return self._settings()

@@ -1,0 +1,181 @@
+"""The fleet's console on the admin port, in Chromium."""
+
+from __future__ import annotations
+
+import json
+import re
+from urllib.parse import quote
+
+from playwright.sync_api import expect
+
+from tests.node.fleet.releases import ARCHIVE, publish
+from tests.node.tokens.support import SECRET, sign
+from tests.system.case import Node, SystemTestCase, pico, run
+from tests.system.console import Journey, check_page, press, row_of
+from tests.system.customers import Gateway, token
+from tests.system.http_client import fetch
+from tests.system.processes import PICO, eventually, free_port
+from tests.system.test_gateway_browser import Device
+from tests.testing.browser import Visitor, visit
+
+MARKUP = "<img src=x onerror=alert(1)>\"'"
+
+#: A tenant's name with which a shell would run a command, if the name were not quoted.
+TRAP = "a b;echo $(id)"
+
+
+class ConsoleTests(SystemTestCase):
+    def start(self, **settings: object) -> None:
+        releases, upstream = self.testbed.directory / "releases", free_port()
+        files = {ARCHIVE: b"", "pico-windows-amd64.zip": b"", "install.sh": b"", "install.ps1": b""}
+        publish(releases, pico("version").stdout.split()[1], files)
+        self.key = " ".join((releases / "key.pub").read_text().split()[:2])
+        own = {
+            "upstream.auth.hmac_secret_key": SECRET,
+            "upstream.bind_addr": f"127.0.0.1:{upstream}",
+            "state_dir": self.testbed.directory / "node",
+            "fleet.releases": releases,
+            "fleet.update_keys": self.key,
+            "fleet.offline_after": "1s",
+        }
+        self.node = Node(self.testbed, {**own, **settings})
+        self.url = f"http://127.0.0.1:{self.node.admin}/dashboard/agents"
+
+    def fleet(self, *words: str) -> str:
+        done = pico("fleet", *words, f"--server.url=http://127.0.0.1:{self.node.admin}")
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return done.stdout.strip()
+
+    def add_agent(self, name: str, *options: str) -> None:
+        invitation = json.loads(self.fleet("invite", name, "--endpoint=*", "-o", "json", *options))["invitation"]
+        identity = f"--connect.identity={self.testbed.directory}/{free_port()}.json"
+        self.assertEqual(pico("join", invitation, identity).returncode, 0)
+        self.agent = self.testbed.start("agent", [*PICO, "agent", "managed", "--target=127.0.0.1", identity])
+
+    def sign_in(self, tenants: object, *rights: str, endpoints: tuple[str, ...] = ("*",)) -> Visitor:
+        visitor = visit(self, f"{self.url}?q=")
+        permissions = {"tenant": tenants, "endpoints": endpoints, "rights": rights}
+        visitor.page.get_by_label("Token").fill(sign({"sub": "ada", "pico": permissions}).decode())
+        press(visitor.page.get_by_role("button", name="Sign in"))
+        visitor.page.wait_for_selector("#console h1")
+        self.assertEqual((visitor.page.url, len(visitor.problems)), (f"{self.url}?q=", 1))
+        visitor.problems.clear()  # The form has the status 401.
+        return visitor
+
+    def test_journey_begins_with_the_link_of_the_command(self) -> None:
+        self.start()
+        connect = {"connect.url": f"http://127.0.0.1:{self.node.proxy}", "connect.token": token()}
+        link = self.fleet("console")
+        visitor = visit(self, link)
+        visitor.page.wait_for_url(self.url)
+        Journey(self, visitor, self.url, Gateway(self.testbed, connect).port).run()
+        self.assertNotIn(link.rpartition(".")[2], self.node.program.log)
+        press(visitor.page.get_by_role("button", name="Sign out"))
+        visitor.page.wait_for_url("**/dashboard")
+        visitor.page.goto(self.url)
+        expect(visitor.page.locator("main")).to_contain_text("Invite one with pico fleet invite")
+
+    def test_line_is_copied_with_the_update_keys_and_cannot_be_shown_again(self) -> None:
+        self.start()
+        self.assertNotIn(self.key, self.fleet("invite", "--endpoint=*"))
+        self.assertIn(self.key, self.fleet("invite", "--endpoint=*", "--default-update-keys"))
+        visitor = visit(self, self.fleet("console"))
+        page = visitor.page
+        page.wait_for_url(self.url)
+        page.goto(f"{self.url}?invite&tenant=acme")
+        page.get_by_label("Agent's name").fill("hq")
+        page.keyboard.press("Enter")
+        expect(page.locator("mark")).to_have_text(f"--target localhost --update-key '{self.key}'")
+        press(page.get_by_role("button", name="Windows"))
+        expect(page.locator("mark")).to_have_text(f"'--target','localhost','--update-key','{self.key}'")
+        visitor.context.grant_permissions(["clipboard-read"])
+        press(page.get_by_role("button", name="Copy the line"))
+        self.assertEqual(page.evaluate("navigator.clipboard.readText()"), page.text_content("pre"))
+        page.reload()
+        expect(page.locator("main")).to_contain_text("The line cannot be shown again")
+        press(page.get_by_role("button", name="Withdraw the invitation"))
+        expect(page.locator("h1")).to_have_text("acme/hq is no longer invited")
+
+    def test_tokens_see_only_their_customers_and_their_actions(self) -> None:
+        self.start(**{"admin.auth.hmac_secret_key": SECRET})
+        for name in ("acme/hq", "globex/hq"):
+            self.add_agent(name, *(f"--expose={each}=tcp://127.0.0.1:{self.node.admin}" for each in ("db", "ssh")))
+        for rights, endpoints, expected in [
+            (["status"], ("*",), "Connect db, Connect ssh"),
+            (["expose"], ("db",), "Connect db, Check db, Close db, Expose"),
+            (["fleet"], ("*",), "Connect db, Connect ssh, Remove acme/hq"),
+        ]:
+            page = self.sign_in(["acme", "initech"], *rights, endpoints=endpoints).page
+            self.assertEqual(page.locator(".roster a").all_inner_texts(), ["acme/hq"])
+            self.assertEqual(page.get_by_role("link", name="Invite", exact=True).count(), rights == ["fleet"])
+            self.assertEqual(page.get_by_role("link", name="Overview").count(), 0)
+            page.get_by_role("link", name="acme/hq").click()
+            expect(page.locator("main button")).to_have_text(expected.split(", "))
+
+    def test_texts_stay_text_in_pages_and_commands(self) -> None:
+        self.start()
+        self.add_agent(f"{TRAP}/hq", f"--label=note={MARKUP}\u202e", "--expose=db=tcp://127.0.0.1:5432")
+        self.add_agent(f"{MARKUP}/hq", "--expose=db=tcp://127.0.0.1:5432")
+        connect = [
+            f"--connect.url=http://127.0.0.1:{self.node.upstream}",
+            f"--connect.token={token('', 'serve', MARKUP)}",
+        ]
+        self.testbed.start("guest", [*PICO, "agent", "tcp", "own", "5432", *connect]).wait_for_log("connected to")
+        visitor = visit(self, f"{self.url}?q={quote(MARKUP)}")
+        page = visitor.page
+        expect(page.locator(".roster")).to_contain_text(f"{MARKUP} (not joined)")
+        page.goto(self.url)
+        expect(page.locator(".roster")).to_contain_text(f"note={MARKUP}\N{REPLACEMENT CHARACTER}")
+        links = {each.inner_text(): each.get_attribute("href") for each in page.locator(".roster a").all()}
+        for name, link in links.items():
+            page.goto(self.url.replace("/dashboard/agents", link.replace("agents?", "agent?")))
+            expect(page.locator("h1")).to_contain_text(name)
+            if name != MARKUP:
+                press(page.get_by_role("button", name="Connect db"))
+                commands = row_of(page, "db").locator(".copy code").all_inner_texts()
+                words = [run(["sh", "-c", f"printf '%s\\n' {each}"]).stdout.splitlines() for each in commands]
+                self.assertEqual(words, [["pico", "forward", "tcp", "5432", f"{TRAP}/db"]] * (TRAP in name))
+            self.assertEqual(page.locator("img").count(), 0)
+        self.assertEqual(len(links), 3)
+
+    def test_list_leads_from_the_overview_to_the_problems(self) -> None:
+        self.start()
+        device, dead = self.testbed.run(Device("hq")), f"http://127.0.0.1:{free_port()}"
+        services = [
+            f"--expose=erp={dead}",
+            "--expose=router=tcp://10.0.5.2:22",
+            f"--expose=api=http://127.0.0.1:{device.port}",
+        ]
+        self.add_agent("acme/hq", "--label=plan=gold", *services)
+        self.add_agent(f"{'brightwater-utilities-' * 3}/{'pumpstation' * 5}")
+        self.fleet("invite", "acme/plant-2", "--endpoint=*")
+        self.add_agent("globex/plant")
+        eventually(lambda: self.fleet("list").count("online") == 3, "the agents")
+        self.agent.kill()
+        headers = [("Authorization", f"Bearer {token('acme', subject='support-7' * 6)}")]
+        eventually(lambda: fetch(self.node.proxy, endpoint="api", headers=headers).status == 200, "the service")
+        visitor = visit(self, self.fleet("console"))
+        page = visitor.page
+        page.get_by_role("link", name="acme/hq").click()
+        press(page.get_by_role("button", name="Check all"))
+        expect(row_of(page, "erp")).to_contain_text(re.compile("down: .*refused.*allowed.*Checked at", re.S))
+        check_page(self, visitor, "problems")
+        page.get_by_role("link", name="Overview").click()
+        expect(page.locator(".todo")).to_contain_text("The service erp of agent acme/hq is down", timeout=60_000)
+        page.get_by_role("link", name="see the list of agents").click(timeout=60_000)
+        expect(page.locator("h1")).to_have_text("2 agents need attention")
+        expect(page.locator(".counts strong")).to_have_text(["3", "1", "1", "1", "0", "1"])
+        check_page(self, visitor, "list")
+        press(page.get_by_role("link", name="Waiting for the customer"))
+        expect(page.locator(".roster tbody")).to_have_text(
+            re.compile("^acme/hq erp is down, router is not allowed yet")
+        )
+        page.keyboard.press("/")
+        page.keyboard.type("pumpstation\n")
+        press(page.get_by_role("link", name="pumpstation"))
+        expect(page.locator("h2").first).to_have_text("Services")
+        check_page(self, visitor, "long")
+        self.node.program.kill()
+        expect(page.get_by_role("alert")).to_contain_text("This page is out of date: the node does not answer")
+        visitor.context.close()
+        visitor.problems[:] = [each for each in visitor.problems if "net::ERR_" not in each]
