@@ -59,6 +59,7 @@ from pico.wire.proxy_protocol import ProxyHeaderReader
 from pico.wire.websocket.connection import ByteStream, Side
 from pico.wire.yamux import session as yamux
 from pico.wire.yamux.stream import ACK, FIN, RST, SYN
+from tests.fuzz import stored_files
 from tests.net.http.support import Peer
 from tests.net.http2 import support as http2
 from tests.node.acme.test_dns import query
@@ -378,6 +379,13 @@ _HTTP2_WORDS = (
     *(http2.HEAD, b"\x00", b"\x01", b"\x04", b"\x7f", b"\xff", b"\x82"),
 )
 
+_JSON_WORDS = (
+    *(b"{", b"}", b"[", b"]", b'"', b",", b":", b"/", b"null", b"-", b"9" * 20, b"e999", b"\xff"),
+    *(b"\\u001b", b"\\u0000", b"\\ud83d", b"\\n", b'"later":[],'),
+)
+_TIMED = b'{"id":"a","target":"db:22","end":2000,"ended":""}'
+_DEEP = b'"later":' + b"[" * 5000 + b"]" * 5000
+
 TARGETS = (
     Target(
         "HTTP requests",
@@ -650,5 +658,55 @@ TARGETS = (
             (b"", b'from="10.0.0.0/8" ' + _SSH_KEY + b"\n", b""),
             (b"ssh-rsa ", b"AAAA", b""),
         ),
+    ),
+    Target(
+        "timed targets",
+        stored_files.timed_targets,
+        (
+            b'[{"id":"a","target":"10.0.5.0/24:22","start":{"time":1000,"uptime":50},"end":2000}]',
+            b"[{" + _DEEP + b"}]",
+        ),
+        _JSON_WORDS,
+    ),
+    Target(
+        "progress of timed targets",
+        stored_files.progress_of_timed_targets,
+        (
+            b'{"a":{"timed":%s,"seen":{"time":1001,"uptime":51}}}' % _TIMED,
+            b'{"b":{"timed":%s,"seen":{"time":1001,"uptime":51}}}' % _TIMED,
+            b'{"a":{' + _DEEP + b"}}",
+        ),
+        _JSON_WORDS,
+    ),
+    Target(
+        "status of an installation",
+        stored_files.agent_status,
+        (
+            b'{"connected":true,"connection":"connected","version":"1.0.0","problem":"\\u001b[2J","targets":["db:22"],'
+            b'"timed_targets":[%s],"services":[{"service":{"id":"1","endpoint":"db","address":"tcp://db:22",'
+            b'"by":"ada"},"state":"applied"}]}' % _TIMED,
+            b"{" + _DEEP + b"}",
+        ),
+        _JSON_WORDS,
+        ((b'{"connected":true,"connection":"","version":"","targets":[""', b',"db"', b"]}"),),
+    ),
+    Target(
+        "fleet of an installation",
+        stored_files.fleet_record,
+        (b'{"database":"5f0c","environment":{"https_proxy":"http://proxy:3128"}}', b"{" + _DEEP + b"}"),
+        _JSON_WORDS,
+    ),
+    Target(
+        "addresses of a gateway",
+        stored_files.gateway_addresses,
+        (b'["acme/db","M\\u00fcller GmbH/db","db"]', b'["","/","a/b/c","db","db"]'),
+        _JSON_WORDS,
+        ((b'["db"', b',"acme/db"', b"]"),),
+    ),
+    Target(
+        "rights that a node refuses",
+        stored_files.refused_rights,
+        (b'{"connect":"proxy.auth","status":"admin.auth"}',),
+        _JSON_WORDS,
     ),
 )

@@ -92,7 +92,7 @@ def read_approvals(folder: Path) -> Sequence[Approval]:
         return ()
     except OSError as error:
         raise ConfigError(f"cannot read {path}: {reason_of(error)}") from None
-    except ValueError as error:
+    except (ValueError, RecursionError) as error:
         raise ConfigError(f"{path} is damaged: {error}; delete it") from None
     return approvals
 

@@ -136,7 +136,7 @@ class FleetInstallation:
         path = self.folder / FLEET_FILE
         try:
             return msgspec.json.decode(path.read_bytes(), type=FleetRecord)
-        except (OSError, ValueError) as error:
+        except (OSError, ValueError, RecursionError) as error:
             reason = error.strerror if isinstance(error, OSError) else "it is damaged"
             raise PicoError(f"cannot read {path}: {reason}; to repair it, paste the line again") from None
 
