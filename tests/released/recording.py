@@ -21,6 +21,7 @@ from pico.access.page import MARK
 from pico.base.names import LOGOUT_PATH
 from tests.node.server.support import ADMIN, GOSSIP, PROXY, UPGRADE, UPSTREAM
 from tests.released.recording_fleet import record_fleet, record_managed_agent
+from tests.released.recording_installation import record_installation
 from tests.released.samples import AUTHORITY_PORT, DOMAIN, Observed, Probe
 from tests.soak.connections import Reply, Request
 from tests.soak.login import log_in
@@ -46,6 +47,8 @@ def record_samples(folder: Path) -> None:
         record_fleet(testbed, folder / "fleet", _SERVICE_PORT)
     with _testbed() as testbed:
         record_managed_agent(testbed, folder / "managed", _SERVICE_PORT)
+    with _testbed() as testbed:
+        record_installation(testbed, folder / "installation")
 
 
 @contextmanager

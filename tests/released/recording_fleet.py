@@ -27,18 +27,18 @@ def record_fleet(testbed: Testbed, folder: Path, service_port: int) -> None:
     agents = {}
     for name in ("kept", "removed"):
         identity = f"--connect.identity={folder}/{name}.json"
-        _output("join", _invite(f"acme/{name}", f"--endpoint={name}", "--endpoint=lost"), identity)
+        output_of("join", _invite(f"acme/{name}", f"--endpoint={name}", "--endpoint=lost"), identity)
         agents[name] = testbed.start(name, [*PICO, "agent", "http", name, str(service_port), identity])
         agents[name].wait_for_log(f"{name}: connected to")
     former_token = json.loads((folder / "kept.json").read_text())["token"]
-    _output("fleet", "change", "acme/kept", "--endpoint=kept")
+    output_of("fleet", "change", "acme/kept", "--endpoint=kept")
     eventually(lambda: former_token not in (folder / "kept.json").read_text(), "the agent to renew its token")
-    _output("fleet", "remove", "acme/removed")
+    output_of("fleet", "remove", "acme/removed")
     invitation = _invite("acme/late", "--endpoint=late")
     _send_request(endpoint=None, host="kept.acme.test")
-    eventually(lambda: _list("usage"), "the usage")
+    eventually(lambda: listed("usage"), "the usage")
 
-    records = {name: _list(name) for name in ("invitations", "agents", "events", "usage")}
+    records = {name: listed(name) for name in ("invitations", "agents", "events", "usage")}
     (folder / "postgresql.sql").write_text(node.database.dump())
     node.copy_and_stop_database()
     _send_request(endpoint=None, host="kept.acme.test")
@@ -48,14 +48,14 @@ def record_fleet(testbed: Testbed, folder: Path, service_port: int) -> None:
 def record_managed_agent(testbed: Testbed, folder: Path, service_port: int) -> None:
     node = _RecordedNode(testbed, folder, proxy={"auth": {"hmac_secret_key": SECRET, "required": False}})
     identity = f"--connect.identity={folder}/plant.json"
-    _output("join", _invite("plant", "--endpoint=*"), identity)
+    output_of("join", _invite("plant", "--endpoint=*"), identity)
     agent = testbed.start("plant", [*PICO, "agent", "managed", "--target=127.0.0.1", identity])
-    eventually(lambda: _list("agents")[0]["state"] == "online", "the agent to connect")
-    _output("fleet", "expose", "plant", "web", f"http://127.0.0.1:{service_port}")
+    eventually(lambda: listed("agents")[0]["state"] == "online", "the agent to connect")
+    output_of("fleet", "expose", "plant", "web", f"http://127.0.0.1:{service_port}")
     _send_request(endpoint="web", headers=[("Authorization", f"Bearer {client_token('early')}")])
-    eventually(lambda: _list("connections"), "the record of the request", timeout=90)
+    eventually(lambda: listed("connections"), "the record of the request", timeout=90)
 
-    records = {name: _list(name) for name in ("connections", "agents/plant/services")}
+    records = {name: listed(name) for name in ("connections", "agents/plant/services")}
     node.copy_and_stop_database()
     _send_request(endpoint="web", headers=[("Authorization", f"Bearer {client_token('late')}")])
     node.finish([agent], ObservedFleet(0, records))
@@ -81,7 +81,7 @@ class _RecordedNode:
 
     def copy_and_stop_database(self) -> None:
         path = self._folder / "node" / DEFAULT_FILE
-        _output("database", "copy", f"--config.path={self._config}", f"--to={path}")
+        output_of("database", "copy", f"--config.path={self._config}", f"--to={path}")
         with closing(sqlite3.connect(path)) as copy:
             copy.execute("VACUUM")
         self.database.stop()
@@ -95,7 +95,7 @@ class _RecordedNode:
         (self._folder / "observed.json").write_bytes(msgspec.json.format(text) + b"\n")
 
 
-def _output(*arguments: str) -> str:
+def output_of(*arguments: str) -> str:
     done = pico(*arguments)
     if done.returncode:
         raise AssertionError(f"pico {arguments[0]} failed with status {done.returncode}: {done.stderr}")
@@ -103,10 +103,10 @@ def _output(*arguments: str) -> str:
 
 
 def _invite(name: str, *flags: str) -> str:
-    return json.loads(_output("fleet", "invite", name, "--label=plan=gold", *flags, "--output=json"))["invitation"]
+    return json.loads(output_of("fleet", "invite", name, "--label=plan=gold", *flags, "--output=json"))["invitation"]
 
 
-def _list(path: str) -> list[dict[str, object]]:
+def listed(path: str) -> list[dict[str, object]]:
     return fetch(8002, f"/fleet/{path}", endpoint=None, host="localhost:8002").json()[path.rpartition("/")[2]]
 
 

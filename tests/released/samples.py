@@ -20,6 +20,14 @@
 - ``node``, the node's state directory, with one connection in the database, and another one that the database lacks;
 - ``plant.json`` and ``plant.json.instructions``, the agent's identity and its services;
 - ``observed.json``, which is an :class:`ObservedFleet` without an invitation and a former token.
+
+``installation``, from version 0.4.0 on, is a node with a domain and other keys for clients, the installation of a line,
+and a gateway. It contains:
+
+- ``node``, the node's state directory, with the database;
+- ``home``, with a user's installation, which has a permanent, a timed and a withdrawn target, and the agent's status;
+- ``gateway``, the state directory of a gateway with an address for the endpoint ``web``;
+- ``observed.json``, which is an :class:`ObservedFleet` with the events and that address.
 """
 
 from __future__ import annotations
@@ -45,9 +53,13 @@ AUTHORITY = f"https://127.0.0.1:{AUTHORITY_PORT}/dir"
 #: The receiver of the fleet's events, which does not exist while they are recorded.
 RECEIVER = "http://127.0.0.1:4999/"
 
+#: The targets of the sample ``installation``, and the port of its gateway.
+PERMANENT_TARGET, TIMED_TARGET = "127.0.0.1:4001", "127.0.0.1:4000"
+GATEWAY_PORT = 7000
+
 
 def client_token(subject: str) -> str:
-    """Return a token for the private endpoint of the sample ``managed``."""
+    """Return a token for the private endpoint of the samples ``managed`` and ``installation``."""
     return jwt.encode({"sub": subject, "piko": {"endpoints": ["web"]}}, SECRET)
 
 

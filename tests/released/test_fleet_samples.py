@@ -38,7 +38,7 @@ class RecordedFleet(Fleet):
         self.observed = msgspec.json.decode((folder / "observed.json").read_bytes(), type=ObservedFleet)
         config = self.configure("a", "a", database=DatabaseSettings(), state_dir=str(folder / "node"), **settings)
         host = self.host("a")
-        node = make_server(config, host, clock=host, rng=random.Random(1), wall_time=self._time_of_day)
+        node = make_server(config, host, clock=host, rng=random.Random(1), wall_time=self.time_of_day)
         node.privilegedStartService()
         node.startService()
 
@@ -61,7 +61,7 @@ class RecordedFleet(Fleet):
         make_agent(config, Runtime(host, host, rng=random.Random(1))).startService()
         self.advance(3)
 
-    def _time_of_day(self) -> float:
+    def time_of_day(self) -> float:
         return self.observed.time + self.clock.seconds()
 
 

@@ -88,7 +88,7 @@ class Installation:
 
 class SampleTests(SynchronousTestCase):
     def samples(self, *names: str) -> list[Path]:
-        found = [version / name for version in sorted(SAMPLES.iterdir()) for name in names]
+        found = [sample for name in names for sample in sorted(SAMPLES.glob(f"*/{name}"))]
         self.assertTrue(found)
         return found
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import sqlite3
 import sys
@@ -9,7 +10,8 @@ from contextlib import closing
 
 from pico.config.fleet import DEFAULT_FILE, DatabaseAddress
 from pico.node.fleet.database.backup import copy_database
-from tests.released.samples import SAMPLES
+from tests.node.server.support import PROXY
+from tests.released.samples import GATEWAY_PORT, SAMPLES
 from tests.system.case import SystemTestCase
 from tests.system.http_client import fetch
 from tests.system.postgres import PostgreSQL
@@ -42,3 +44,19 @@ class ReleasedTests(SystemTestCase):
                     found.append([set(copy.execute(f"SELECT * FROM {table}")) for table in tables])
             self.assertTrue(all(found[0]))
             self.assertEqual(*found)
+
+
+class GatewayTests(SystemTestCase):
+    def test_gateway_opens_the_recorded_address_again(self):
+        samples = sorted(SAMPLES.glob("*/installation"))
+        self.assertTrue(samples)
+        for sample in samples:
+            (address,) = json.loads((sample / "observed.json").read_text())["records"]["addresses"]
+            state = shutil.copytree(sample / "gateway", self.testbed.directory / sample.parent.name)
+            flags = [f"--gateway.port={GATEWAY_PORT}", f"--connect.url=http://127.0.0.1:{PROXY}"]
+            command = [*PICO, "forward", "gateway", *flags]
+            gateway = self.testbed.start("gateway", command, environment={"STATE_DIRECTORY": str(state)})
+            gateway.wait_for_log(f"http://localhost:{GATEWAY_PORT}")
+            self.assertEqual(fetch(GATEWAY_PORT, "/addresses", endpoint=None).json(), {"web": address})
+            gateway.terminate()
+            self.assertEqual(gateway.wait(), 0)
