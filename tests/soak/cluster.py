@@ -2,7 +2,8 @@
 
 Node ``a``, the steady agent and the SSH client run for the whole test, so that leaks have time to show. Node ``b``
 keeps its parent process while its serving process is replaced. Node ``c`` and the second agent are restarted. Both of
-these agents have joined the fleet, a third agent has a token in a file, and a fourth is managed.
+these agents have joined the fleet, a third agent has a token in a file, and a fourth is managed. The gateway prefers
+the nodes that restart, and ``ssh -L`` stays at node ``a``.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from tests.net.tls import Authority
+from tests.soak.customers import Customers
 from tests.soak.fleet import Fleet
 from tests.soak.managed import ManagedAgent
 from tests.system.balancers import Backend, HAProxy
@@ -31,7 +33,7 @@ _JOINED = ("steady-agent", "second-agent")
 
 
 class Cluster:
-    """Three nodes behind HAProxy, four agents, an SSH client, an identity provider and the service.
+    """Three nodes behind HAProxy, six agents, two SSH clients, a gateway, an identity provider and the service.
 
     :ivar port: the load balancer's port for clients.
     :ivar tcp_ports: the ports of the TCP endpoint, on the nodes that are not restarted.
@@ -40,6 +42,7 @@ class Cluster:
     :ivar ca_file: the certificate of the CA that has issued the nodes' certificate.
     :ivar token: the current token of clients and of the agent that has not joined.
     :ivar managed: the managed agent.
+    :ivar customers: the tenants, and the ways to reach them.
     """
 
     def __init__(self, testbed: Testbed, pico: Sequence[str]) -> None:
@@ -73,6 +76,7 @@ class Cluster:
         ssh = self._ssh_files.openssh(self._ssh_port, f"by-ssh:80:127.0.0.1:{self.service_port}")
         testbed.start("ssh", ssh.words, environment=ssh.environment)
         self._nodes["a"].wait_for_tunnels("by-ssh")
+        self._start_customers()
         for node in self._nodes.values():
             eventually(lambda node=node: self._knows_all_endpoints(node), "every node to know every endpoint")
 
@@ -84,6 +88,7 @@ class Cluster:
             "parent of b": self._nodes["b"].program.pid,
             "steady agent": self._steady_agent.pid,
             "launcher": self.managed.launcher.pid,
+            "gateway": self.customers.gateway.pid,
         }
 
     @property
@@ -153,6 +158,7 @@ class Cluster:
 
     def renew_token_and_use_inspector(self) -> None:
         self._issue_token()
+        self.customers.renew_token()
         self._expect("/download/", "requests", "--endpoint=shop", "path:/download")
 
     def _create_credentials(self) -> None:
@@ -172,8 +178,19 @@ class Cluster:
             self._write(path.name, path.read_text())
 
     def _issue_token(self) -> None:
-        self.token = self._command("token", "issue", f"--key={self._folder / 'token.key'}", "--endpoint=*").strip()
+        self.token = self._issue("--endpoint=*")
         self._write("agent.token", self.token)
+
+    def _issue(self, *flags: str) -> str:
+        return self._command("token", "issue", f"--key={self._folder / 'token.key'}", *flags).strip()
+
+    def _start_customers(self) -> None:
+        self.customers = Customers(self._testbed, self._pico, self._issue, self._write)
+        connect = {"url": self._urls[::-1], "tls": {"root_cas": str(self.ca_file)}}
+        self.customers.start_agents(connect, self._service_ports[:2])
+        urls = ",".join(f"https://127.0.0.1:{self._backends[name].proxy}" for name in "cba")
+        self.customers.start_gateway([f"--connect.url={urls}", f"--connect.tls.root-cas={self.ca_file}"])
+        self.customers.start_ssh(self._ssh_files, self._ssh_port)
 
     def _start_services(self) -> None:
         service = [sys.executable, "-m", "tests.soak.service", *map(str, self._service_ports)]

@@ -49,9 +49,10 @@ class Reply:
 
 
 class HTTP1Client:
-    """Sends one request at a time over TLS, and reuses its connection."""
+    """Sends one request at a time, and reuses its connection."""
 
-    def __init__(self, port: int, tls: ssl.SSLContext) -> None:
+    def __init__(self, port: int, tls: ssl.SSLContext | None, host: str = "127.0.0.1") -> None:
+        self._host = host
         self._port = port
         self._tls = tls
         self._client: AsyncClient | None = None
@@ -62,7 +63,7 @@ class HTTP1Client:
         if time.monotonic() - self._last_used > _MAX_IDLE_SECONDS or self._requests >= _REQUESTS_PER_CONNECTION:
             self.close()
         if self._client is None:
-            self._client = AsyncClient(*await asyncio.open_connection("127.0.0.1", self._port, ssl=self._tls))
+            self._client = AsyncClient(*await asyncio.open_connection(self._host, self._port, ssl=self._tls))
         length = {"content-length": len(request.body)} if request.method == "POST" else {}
         headers = {"host": request.host, **request.headers, **length}
         lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())

@@ -19,6 +19,7 @@ from websockets.asyncio.client import connect
 from tests.soak import bodies
 from tests.soak.cluster import USER, Cluster
 from tests.soak.connections import HTTP1Client, HTTP2Client, Reply, Request
+from tests.soak.customers import SERVICES
 from tests.soak.login import log_in
 from tests.soak.managed import PRIVATE
 from tests.soak.verdict import Ledger
@@ -55,6 +56,7 @@ class Traffic:
         http2_tls.set_alpn_protocols(["h2"])
         self._http2 = [HTTP2Client(cluster.port, http2_tls) for _ in range(3)]
         self._http1 = [HTTP1Client(cluster.port, self._tls) for _ in range(21)]
+        self._to_gateway = {name: HTTP1Client(cluster.customers.gateway_port, None) for name in SERVICES}
         self._cookie = ""
         self._stopping = asyncio.Event()
         self.ledger = Ledger()
@@ -75,14 +77,14 @@ class Traffic:
             for index, (weight, operations) in enumerate(clients):
                 interval = total / weight / self._rate
                 tasks.create_task(self._repeat(operations, interval, delay=interval * index / len(clients)))
-        for client in (*self._http1, *self._http2):
+        for client in (*self._http1, *self._http2, *self._to_gateway.values()):
             client.close()
 
     def stop(self) -> None:
         self._stopping.set()
 
     def _clients(self) -> Iterator[tuple[float, list[tuple[str, _Operation]]]]:
-        """Yield each client's operations per second at a total rate of 200, and the operations that it repeats."""
+        """Yield each client's operations per second at a total rate of about 200, and the operations it repeats."""
         for version, clients in (("HTTP/1.1", self._http1[5:]), ("HTTP/2", self._http2 * 4)):
             for index, client in enumerate(clients):
                 mix = [(f"{version} {kind}", partial(operation, client)) for kind, operation in self._http_mix()]
@@ -99,6 +101,12 @@ class Traffic:
         yield 1.0, [("temporary services", partial(self._temporary_services, self._http1[4]))]
         for port in self._cluster.tcp_ports:
             yield 3.0, [("TCP", partial(self._tcp, port))]
+        customers = self._cluster.customers
+        for name, client in self._to_gateway.items():
+            address = customers.addresses[name]
+            yield 4.0, [("request through the gateway", partial(self._of_customer, name, client))]
+            yield 2.0, [("TCP through the gateway", partial(self._raw, name, address["host"], address["port"]))]
+            yield 2.0, [("TCP through ssh -L", partial(self._raw, name, "127.0.0.1", customers.ssh_ports[name]))]
         yield 2.0, [("UDP", self._udp)]
         yield 0.2, [("login", self._log_in)]
 
@@ -222,6 +230,22 @@ class Traffic:
             writer.write(body)
             writer.write_eof()
             _expect("echo", await reader.read(), body)
+
+    async def _of_customer(self, name: str, client: HTTP1Client, number: int) -> None:
+        """Upload or download something at a customer's service."""
+        body, host = bodies.binary(number, number * 977 % 50_000), f"web.{name}.localhost"
+        host += f":{self._cluster.customers.gateway_port}"
+        if number % 2:
+            request, expected = Request("POST", host, f"/upload/{number}", {}, body), hashlib.sha256(body).digest()
+        else:
+            request, expected = Request("GET", host, f"/download/{number}?size={number * 977 % 50_000}", {}), body
+        reply = await client.send(request)
+        _expect("response", (reply.status, reply.body), (200, expected))
+        _expect("customer's service", reply.header("served-by"), SERVICES[name])
+
+    async def _raw(self, name: str, host: str, port: int, number: int) -> None:
+        with contextlib.closing(HTTP1Client(port, None, host)) as client:
+            await self._of_customer(name, client, number)
 
     async def _udp(self, number: int) -> None:
         loop = asyncio.get_running_loop()
