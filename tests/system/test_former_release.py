@@ -150,14 +150,19 @@ class SharedDatabaseTests(FleetTestCase):
 
 
 class FleetTests(FleetTestCase):
-    """All nodes and agents start with 0.2.0. The node a is upgraded by a reload, and the others by a restart."""
+    """All nodes and agents start with a former version. The node a is upgraded by a reload, the others by a restart."""
 
-    def test_rolling_upgrade_loses_no_request_and_no_record(self) -> None:
+    def test_rolling_upgrade_from_the_first_fleet_loses_no_request_and_no_record(self) -> None:
+        self.upgrade_from(FIRST_WITH_FLEET)
+
+    def test_rolling_upgrade_from_the_latest_release_loses_no_request_and_no_record(self) -> None:
+        self.upgrade_from(RELEASED)
+
+    def upgrade_from(self, version: str) -> None:
+        has_managed_services = version != FIRST_WITH_FLEET
         folder, places = self.testbed.directory, self.places[:3]
         balancer = HAProxy(self.testbed, places)
-        installed = {
-            name: Installation(folder / f"venv-{name}", FIRST_WITH_FLEET) for name in ("a", "b", "c", "agents")
-        }
+        installed = {name: Installation(folder / f"venv-{name}", version) for name in ("a", "b", "c", "agents")}
         shared = {
             "upstream.auth.hmac_secret_key": SECRET,
             "database.url": self.testbed.run(PostgreSQL()).url,
@@ -181,6 +186,10 @@ class FleetTests(FleetTestCase):
             ([name for name, *_ in agents], len(invitations), [kind for _, kind in events]),
             (["one", "two"], 1, [JOINED, JOINED, JOINED, REMOVED]),
         )
+        if has_managed_services:
+            self.start_managed_agent(installed["agents"])
+            managed = self.use_managed_service("a", "before")
+            agents, invitations, events = self.records("a")
         crowd = Crowd(balancer.clients, endpoints=("one", "two"), rate=RATE)
 
         def upgrade(name: str) -> None:
@@ -197,15 +206,37 @@ class FleetTests(FleetTestCase):
                 await asyncio.to_thread(upgrade, name)
             await crowd.until(STEP)
 
-        self.drive(crowd, plan, None, 4 * STEP, f"three nodes with a fleet from {FIRST_WITH_FLEET}")
+        self.drive(crowd, plan, None, 4 * STEP, f"three nodes with a fleet from {version}")
         self.assert_nothing_failed(crowd, None, 4 * STEP)
-        sent = [crowd.served + crowd.counts["stream"], crowd.counts["websocket"]]
+        sent = [crowd.served + crowd.counts["stream"] + has_managed_services, crowd.counts["websocket"]]
         eventually(lambda: self.usage() == sent, f"the usage {sent}", interval=1)
         for name, node in self.nodes.items():
             self.assertEqual(self.records(name), (agents, invitations, events))
             self.assertEqual(ask(node, removed).status, 410)
         self.assertEqual(ask(self.nodes["c"], invited, joins=True).status, 200)
         self.assertEqual(self.usage(), sent)
+        if has_managed_services:
+            self.assertEqual(self.use_managed_service("b", "after")[1:], managed)
+
+    def start_managed_agent(self, installation: Installation) -> None:
+        identity = f"--connect.identity={self.testbed.directory}/plant.json"
+        self.assertEqual(run([*installation.pico, "join", self.invite("plant"), identity]).returncode, 0)
+        self.testbed.start("agent", [*installation.pico, "agent", "managed", "--target=127.0.0.1", identity])
+        eventually(lambda: "online" in self.output("fleet", "show", "plant"), "the managed agent")
+        self.output("fleet", "expose", "plant", "plant", f"http://127.0.0.1:{self._ports[0]}")
+
+    def use_managed_service(self, node: str, subject: str) -> list[tuple]:
+        """Send one request to the private service, and return the records of all its clients, the newest first."""
+
+        def records() -> list[tuple]:
+            found = self.listed("connections", "connections", node)
+            return [(each["subject"], each["agent"], each["started"], each["requests"]) for each in found]
+
+        headers = [("Authorization", f"Bearer {token('', subject=subject)}")]
+        self.assertEqual(self.nodes[node].fetch(endpoint="plant").status, 502)
+        self.assertEqual(self.nodes[node].fetch(endpoint="plant", headers=headers).status, 200)
+        eventually(lambda: [each[0] for each in records()[:1]] == [subject], "the record", interval=1)
+        return records()
 
     def listed(self, command: str, field: str, node: str = "a") -> list[dict]:
         return json.loads(self.output("fleet", command, "-o", "json", node=node))[field]
