@@ -263,7 +263,7 @@ def _parts() -> Iterator[str]:
     yield from _keys(AccessRule)
     yield "### `routes` of a listener\n"
     yield _ROUTES
-    yield from _keys(RouteConfig, like=(ListenerConfig, "[for a listener](#an-agents-listeners)"))
+    yield from _keys(RouteConfig)
     yield "### `redirects` of a listener\n"
     yield _REDIRECTS
     yield from _keys(Redirect)
@@ -283,11 +283,12 @@ def _tree(tree: Tree, like: Tree | None = None) -> Iterator[str]:
 
     :param like: a program that is described before. Settings that are the same there are only named.
     """
+    known = {leaf.path: leaf for leaf in leaves(like)} if like is not None else {}
     below = {name: section for name, section in sections(tree).items() if section not in _SHARED}
     for name, section in below.items():
         yield f"### `{name}`\n"
         yield f"{_summary(section)}\n"
-        yield from _keys(section, (name,), like=(like, f"[for an agent](#{name})") if like else None)
+        yield from _keys(section, (name,), known=known)
     yield "### Top level\n"
     yield from _keys(tree, without=below)
 
@@ -307,18 +308,15 @@ def _table(named: Iterable[tuple[str, Leaf]]) -> str:
     return "\n".join(["| setting | value | default | description |", "|---|---|---|---|", *lines]) + "\n"
 
 
-def _keys(
-    tree: Tree, above: Path = (), without: Container[str] = (), like: tuple[Tree, str] | None = None
-) -> Iterator[str]:
+def _keys(tree: Tree, above: Path = (), without: Container[str] = (), known: Mapping[Path, Leaf] = {}) -> Iterator[str]:
     """Yield the Markdown that documents one configuration section: links to subsections that are described elsewhere,
     and a table of all other settings.
 
     :param tree: the class of the section.
     :param above: the keys that lead to the section in a configuration file.
     :param without: names of subsections to leave out.
-    :param like: other settings, and a link to them. A setting that is the same there gets that link instead of a row.
+    :param known: the agent's settings by path. A setting that is the same there gets a link instead of a row.
     """
-    known = {leaf.path: leaf for leaf in leaves(like[0])} if like else {}
     shared = {path: base for path, base in _shared(tree, above) if path[0] not in without}
     if shared:
         links = (f"[`{'.'.join(path)}`](#{_anchor(_SHARED[base])})" for path, base in shared.items())
@@ -333,8 +331,8 @@ def _keys(
         and leaf.setting.kind is not Kind.SECTIONS
     ]
     same = [f"`{leaf.dotted}`" for leaf in own if _same(leaf, known.get(leaf.path))]
-    if like and same:
-        yield f"These settings are the same as {like[1]}: {', '.join(same)}.\n"
+    if same:
+        yield f"These settings are the same as [for an agent](#{above[0]}): {', '.join(same)}.\n"
     yield _table((leaf.dotted, leaf) for leaf in own if not _same(leaf, known.get(leaf.path)))
 
 
