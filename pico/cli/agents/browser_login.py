@@ -135,5 +135,5 @@ class _Redirect(BaseHTTPRequestHandler):
             if is_ours:
                 self.server.results.put(arguments)
 
-    def log_message(self, *args: object) -> None:  # type: ignore[override]  # It needs no format.
+    def log_message(self, *args: object) -> None:
         """Print nothing, because the request contains the code."""
