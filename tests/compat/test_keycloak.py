@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Sequence
 from pathlib import Path
 from shutil import unpack_archive
 from urllib.error import URLError
@@ -15,6 +16,7 @@ from dev.generate.files import ROOT
 from tests.compat.case import InstallingTestCase
 from tests.executables import tool
 from tests.node.login.providers import ADDRESS, KEYCLOAK
+from tests.system import staff
 from tests.system.processes import DEADLINE, eventually, free_port
 from tests.system.services import HTTPService
 from tests.testing.browser import visit
@@ -45,15 +47,16 @@ GROUPS = {
 
 
 class KeycloakTests(InstallingTestCase):
-    def start_keycloak(self, *clients: dict[str, object]) -> str:
-        """Start Keycloak with a realm that has one user and these clients; return its issuer."""
+    def start_keycloak(self, *clients: dict[str, object], users: Sequence[object] = (ADA,)) -> str:
+        """Start Keycloak with a realm that has these clients and users; return its issuer."""
         tool("java", "openjdk-17-jre-headless")
         copy = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy"
         artifact = f"-Dartifact=org.keycloak:keycloak-quarkus-dist:{VERSION}:zip"
         self.run_command([tool("mvn", "maven"), "-q", "-B", copy, artifact, f"-DoutputDirectory={self.directory}"])
         unpack_archive(self.directory / f"keycloak-quarkus-dist-{VERSION}.zip", self.directory)
         home: Path = self.directory / f"keycloak-{VERSION}"
-        realm = {"realm": "team", "enabled": True, "groups": [{"name": "shop"}], "users": [ADA], "clients": clients}
+        groups = [{"name": "shop"}, {"name": "support"}]
+        realm = {"realm": "team", "enabled": True, "groups": groups, "users": users, "clients": clients}
         (home / "data" / "import").mkdir(parents=True)
         (home / "data" / "import" / "team-realm.json").write_text(json.dumps(realm))
         port = free_port()
@@ -110,6 +113,22 @@ class KeycloakTests(InstallingTestCase):
         page.goto(url)
         self.assertTrue(page.locator("#username").is_visible())
         visitor.problems.clear()
+
+    def test_staff_sign_in_and_work_from_the_console(self) -> None:
+        def log_in(page, name):
+            page.fill("#username", name)
+            page.fill("#password", "otter")
+            page.click("#kc-login")
+
+        port = free_port()
+        callback = f"http://login.pico.localhost:{port}/_pico/callback"
+        client = {"clientId": "pico", "secret": "secret", "redirectUris": [callback], "protocolMappers": [GROUPS]}
+        users = [
+            {**ADA, "username": name, "email": f"{name}@example.com", "groups": groups}
+            for name, groups in staff.GROUPS.items()
+        ]
+        issuer = self.start_keycloak(client, users=users)
+        staff.check_journey(self, staff.StaffCluster(self.testbed, issuer, port, log_in))
 
     def test_oauth_recipe_of_the_manual_accepts_only_tokens_for_its_resource(self) -> None:
         page = (ROOT / "docs" / "howto" / "mcp.md").read_text(encoding="utf-8")

@@ -10,11 +10,13 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import yaml
-from playwright.sync_api import Page
+from playwright.sync_api import Page, expect
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.node.tokens.support import SECRET
-from tests.system.case import Testbed, pico
+from tests.system.case import SystemTestCase, Testbed, pico
+from tests.system.console import Journey
+from tests.system.http_client import fetch
 from tests.system.processes import PICO, Program, eventually, free_port
 from tests.testing.browser import Visitor, visit
 
@@ -146,3 +148,43 @@ class Desk:
         self._test.assertEqual(login.wait(), 0, login.log)
         self._test.assertRegex(login.log, rf"signed in as {self.name}@example.com until \d\d:\d\d")
         return self
+
+    def gateway(self) -> int:
+        """Start a gateway with this profile, and return its port."""
+        port = free_port()
+        self.start("forward", "gateway", f"--gateway.port={port}").wait_for_log(f"localhost:{port}")
+        return port
+
+
+def status_at(gateway: int, host: str) -> int:
+    return fetch(gateway, "/", endpoint=None, host=f"{host}.localhost:{gateway}").status
+
+
+def check_journey(test: SystemTestCase, cluster: StaffCluster) -> None:
+    """Ada takes a new customer from its invitation to its removal. Bob, who has another customer, sees none of it."""
+    url = f"{cluster.url}/_pico/fleet"
+    ada, bob = Desk(test, cluster, "ada").sign_in(), Desk(test, cluster, "bob").sign_in()
+    visitor, other = ada.open(url), bob.open(url)
+    for each in (visitor, other):
+        each.page.wait_for_selector("#console h1")
+        each.problems.clear()
+    journey = Journey(test, visitor, url, ada.gateway(), "umbrella")
+    journey.invite()
+    journey.expose()
+    journey.use()
+
+    for query in ("", "?q=umbrella", "?state=invited"):
+        other.page.goto(url + query)
+        other.page.wait_for_selector("#console h1")
+        expect(other.page.locator("main a", has_text="umbrella")).to_have_count(0)
+    other.page.goto(visitor.page.url)
+    expect(other.page.locator("main")).to_contain_text("removed")
+    test.assertNotIn("umbrella", other.page.content())
+    test.assertEqual(status_at(bob.gateway(), "admin.umbrella"), 401)
+
+    journey.close()
+    journey.remove()
+    test.assertEqual(visitor.problems, [])
+    test.assertNotIn("umbrella", bob.output("fleet", "events") + bob.output("fleet", "connections"))
+    visitor.page.get_by_role("button", name="Sign out").click()
+    expect(visitor.page.locator("h1")).to_have_text("You are signed out")

@@ -15,11 +15,10 @@ import yaml
 from tests.executables import tool
 from tests.system.case import SharedTestbedTestCase, Testbed, run
 from tests.system.customers import token
-from tests.system.http_client import fetch
 from tests.system.processes import DEADLINE, PICO, Program, clean_environment, eventually, free_port
 from tests.system.services import HTTPService
 from tests.system.ssh_clients import SSHFiles, start_sshd
-from tests.system.staff import RULES, Desk, StaffCluster, choose_account, start_provider
+from tests.system.staff import RULES, Desk, StaffCluster, check_journey, choose_account, start_provider, status_at
 from tests.system.test_gateway_browser import Device
 from tests.system.test_ssh_connect import NamedEcho, ssh
 
@@ -62,14 +61,6 @@ class StaffTests(SharedTestbedTestCase):
     def desk(self, name: str = "ada") -> Desk:
         return Desk(self, self.cluster, name)
 
-    def gateway(self, desk: Desk) -> int:
-        port = free_port()
-        desk.start("forward", "gateway", f"--gateway.port={port}").wait_for_log(f"localhost:{port}")
-        return port
-
-    def status(self, gateway: int, host: str) -> int:
-        return fetch(gateway, "/", endpoint=None, host=f"{host}.localhost:{gateway}").status
-
     def connect(self, port: int) -> socket.socket:
         connection = socket.create_connection(("127.0.0.1", port), DEADLINE)
         self.addCleanup(connection.close)
@@ -94,12 +85,15 @@ class StaffTests(SharedTestbedTestCase):
             except ConnectionResetError:
                 continue
 
+    def test_person_works_from_the_console_and_another_sees_none_of_it(self) -> None:
+        check_journey(self, self.cluster)
+
     def test_one_profile_serves_all_commands_while_the_provider_is_down(self) -> None:
         desk = self.desk().sign_in()
         self.provider.freeze()
         self.addCleanup(self.provider.thaw)
         self.assertEqual(stat.S_IMODE(desk.token_file.stat().st_mode), 0o600)
-        self.assertEqual(self.status(self.gateway(desk), "web.acme"), 200)
+        self.assertEqual(status_at(desk.gateway(), "web.acme"), 200)
         proxy = f"ProxyCommand={shlex.join(PICO)} forward tcp - %n"
         words = [tool("ssh"), *shlex.split(self.sshd_options), "-o", proxy, "root@acme/ssh", "echo", "inside"]
         self.assertEqual(run(words, environment=desk.environment).stdout, "inside\n")
@@ -125,8 +119,8 @@ class StaffTests(SharedTestbedTestCase):
 
     def test_person_with_one_customer_sees_and_reaches_no_other(self) -> None:
         desk = self.desk("bob").sign_in()
-        gateway = self.gateway(desk)
-        self.assertEqual([self.status(gateway, host) for host in ("web.globex", "web.acme")], [200, 401])
+        gateway = desk.gateway()
+        self.assertEqual([status_at(gateway, host) for host in ("web.globex", "web.acme")], [200, 401])
         for command in ("list", "events", "connections", "usage", "invitations"):
             self.assertNotIn("acme", desk.output("fleet", command))
         self.assertIn("for the tenant 'acme'", desk.pico("fleet", "show", "acme/hq").stderr)
@@ -147,18 +141,18 @@ class StaffTests(SharedTestbedTestCase):
 
     def test_logout_closes_the_connections_of_one_token_and_a_running_gateway_gets_the_next(self) -> None:
         desk, other = self.desk().sign_in(), self.desk().sign_in()
-        gateway, connections, kept = self.gateway(desk), self.open_connections(desk), self.ssh
+        gateway, connections, kept = desk.gateway(), self.open_connections(desk), self.ssh
         others = self.open_connections(other)
         self.assertIn("signed out on all nodes", desk.output("logout"))
         self.assert_closed(connections)
         kept.wait()
-        self.assertEqual(self.status(gateway, "web.acme"), 401)
+        self.assertEqual(status_at(gateway, "web.acme"), 401)
         self.assertIn("pico login", desk.pico("fleet", "list").stderr)
         for connection in others:
             connection.sendall(b"x")
             self.assertEqual(connection.recv(1), b"x")
         desk.sign_in()
-        eventually(lambda: self.status(gateway, "web.acme") == 200, "the gateway to read the new token")
+        eventually(lambda: status_at(gateway, "web.acme") == 200, "the gateway to read the new token")
 
     def test_revocation_and_a_narrower_rule_close_connections_on_all_nodes(self) -> None:
         self.addCleanup(self.cluster.reload, RULES)

@@ -187,7 +187,7 @@ class Fleet(Part):
         config, ssh = self._config, self._node.config.ssh
         port = parse_address(ssh.bind_addr).port if ssh.bind_addr else self._agents.port.public_port
         return PublicSettings(
-            releases=bool(config.fleet.releases),
+            releases=bool(self.releases.location),
             update_keys=list(config.fleet.update_keys),
             ssh=f"{config.domain}:{port or self._agents.port.proxy_port}" if ssh.active and config.domain else "",
         )

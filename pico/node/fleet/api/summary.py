@@ -61,7 +61,7 @@ class FleetSummary(msgspec.Struct, kw_only=True):
 class PublicSettings(msgspec.Struct, kw_only=True):
     """The settings that a client needs to invite agents and to reach their services."""
 
-    releases: Annotated[bool, msgspec.Meta(description="Whether `fleet.releases` is set.")]
+    releases: Annotated[bool, msgspec.Meta(description="Whether the node serves releases.")]
     update_keys: list[str]
     ssh: Annotated[str, msgspec.Meta(description="The host and port of the nodes' SSH server; empty if unknown.")]
 
