@@ -2,7 +2,7 @@
 
 The demo runs in a terminal emulator, while a client sends one request after the other. A node that holds a tunnel is
 killed between two requests, and started again. Each different screen becomes a frame of an animated SVG. Afterwards,
-an agent is frozen for a picture of the dashboard.
+an agent is frozen for a picture of the console.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from tests.testing.browser import Visitor
 
 PICTURES = ROOT / "docs" / "_static"
 
-COLUMNS, ROWS, LINE_HEIGHT = 100, 50, 17
+COLUMNS, ROWS, LINE_HEIGHT = 100, 60, 17
 
 _COLORS = {"active": "#57ab5a", "unreachable": "#f47067", "killed": "#f47067"}
 
@@ -106,9 +106,8 @@ def as_svg(frames: list[tuple[float, list[str]]]) -> str:
     )
 
 
-def take_picture() -> None:
-    link = "http://localhost:8002/dashboard/agents"
-    visitor = Visitor([link], size=(1200, 270), dark=False, scripts=True)
+def take_picture(link: str) -> None:
+    visitor = Visitor([link], size=(1200, 380), dark=False, scripts=True)
     visitor.page.goto(link)
     visitor.page.wait_for_selector("text=plant-2")
     visitor.page.screenshot(path=PICTURES / "agents.png")
@@ -119,6 +118,7 @@ def main() -> None:
     try:
         number = demo.wait_for(r"pico-(\d)-\w+ +active +\d+ +[1-9]")[1]
         member = int(demo.wait_for(r"kill -STOP (\d+)")[1])
+        link = "".join(demo.wait_for(r"(http://\S+#token=\S+(\n\S+)*)\n\n")[1].split())
         demo.wait_for(r"(?s)(has joined.*){3}Press")
         demo.record(2)
         demo.press(number)
@@ -133,7 +133,7 @@ def main() -> None:
         (PICTURES / "demo.svg").write_text(as_svg(demo.frames))
         os.kill(member, signal.SIGSTOP)
         demo.wait_for("has been offline")
-        take_picture()
+        take_picture(link)
     finally:
         demo.press("\x03")
         os.waitpid(demo.process, 0)

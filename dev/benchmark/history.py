@@ -47,7 +47,7 @@ _READS = {
     "last page of the list": "/fleet/agents?after=1/customer-999//",
     "search without a match": "/fleet/agents?search=nothing",
     "search that matches all": "/fleet/agents?search=e",
-    "search on the dashboard": "/dashboard/agents?q=device-4711",
+    "counts by state": "/fleet/summary",
 }
 
 #: The lists that are read to their end. Each has all agents.

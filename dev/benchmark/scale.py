@@ -184,7 +184,7 @@ class _Cluster:
                 subprocess.run(
                     [self._program, *words, f"--server.url=127.0.0.1:{admin}"], check=True, capture_output=True
                 )
-        for path in ("/metrics", "/dashboard", "/dashboard/agents"):
+        for path in ("/metrics", "/dashboard", "/fleet/summary"):
             time.sleep(0 if self._bench.seconds == QUICK[0] else 6 * (path == "/dashboard"))  # It caches the overview.
             with self.phase(path), urlopen(f"http://127.0.0.1:{admin}{path}", timeout=60) as response:
                 response.read()

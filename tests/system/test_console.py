@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import socket
 from urllib.parse import quote
 
 from playwright.sync_api import expect
@@ -179,3 +180,34 @@ class ConsoleTests(SystemTestCase):
         expect(page.get_by_role("alert")).to_contain_text("This page is out of date: the node does not answer")
         visitor.context.close()
         visitor.problems[:] = [each for each in visitor.problems if "net::ERR_" not in each]
+
+    def test_open_connections_earlier_activity_and_the_rollout_are_shown(self) -> None:
+        self.start()
+        service = f"tcp://127.0.0.1:{self.testbed.run(Device('hq')).port}"
+        self.add_agent("acme/hq", *(f"--expose={name}={service}" for name in ("db", *(f"s{n}" for n in range(29)))))
+        invitation = json.loads(self.fleet("invite", "acme/new", "--endpoint=*", "-o", "json"))["invitation"]
+        pico("join", invitation, f"--connect.identity={self.testbed.directory}/new.json")
+        publish(self.testbed.directory / "releases", "9.0.0")
+        self.fleet("update", "9.0.0")
+        visitor = visit(self, self.fleet("console"), dark=True)
+        page = visitor.page
+        for name in ("Pause", "Resume", "Pause"):
+            press(page.get_by_role("button", name=name))
+        expect(page.get_by_label("Rollout")).to_contain_text(re.compile("Updating to 9.0.0.*0 of 2.*Paused"))
+        check_page(self, visitor, "rollout")
+        page.get_by_role("link", name="acme/hq").click()
+        expect(page.get_by_role("button", name="Connect db")).to_be_visible()
+        gateway = Gateway(
+            self.testbed, {"connect.url": f"http://127.0.0.1:{self.node.proxy}", "connect.token": token()}
+        )
+        with socket.create_connection(gateway.address("acme/db")):
+            expect(page.get_by_label("Connected now")).to_contain_text("reportsdb")
+            press(page.get_by_role("button", name="Close db"))
+            expect(page.locator(".ask")).to_contain_text("This ends 1 open connection.")
+            press(page.get_by_role("button", name="Keep it"))
+            expect(page.get_by_role("button", name="Close db")).to_be_focused()
+            expect(page.locator(".activity")).not_to_contain_text("The agent joined")
+            page.get_by_role("button", name="Earlier").click()
+            expect(page.locator(".activity tr").last).to_contain_text("The agent joined")
+            self.assertEqual(page.locator(".activity tr", has_text="asked for").count(), 30)
+            check_page(self, visitor, "dark")

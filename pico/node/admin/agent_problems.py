@@ -42,10 +42,11 @@ async def find_problems(ledger: Ledger, tenant: str) -> Sequence[Problem]:
 
 
 def _offline(transaction: Transaction) -> list[Problem]:
-    rows = transaction.execute(f"SELECT tenant, name, serves, count(*) OVER () {MISSED} LIMIT {_EXPLAINED}")
+    rows = transaction.execute(f"SELECT tenant, name, serves {MISSED} ORDER BY since DESC LIMIT {_EXPLAINED}")
     if not rows:
         return []
-    count, names = rows[0][3], ", ".join(full_name(*row[:2]) for row in rows[:_NAMED])
+    ((count,),) = transaction.execute(f"SELECT count(*) {MISSED}")
+    names = ", ".join(full_name(*row[:2]) for row in rows[:_NAMED])
     unserved = frozenset(
         full_name(row[0], endpoint) for row in rows for endpoint in transaction.decode(row[2], list[str], "an agent")
     )

@@ -151,7 +151,8 @@ class DashboardSessions:
             api=_CONSOLE_API,
             sign_out=PAGE if session.token else "",
             overview=PAGE if session.overview else "",
-            read_only=not session.key,
+            sign_in=SIGN_IN,
+            read_only=not (session.key and self._has_token(_bearing(request, session.token))),
             connects_separately=True,
         ).page()
 

@@ -23,7 +23,7 @@ from pico.node.fleet.history.connections import ConnectionRecorder, find_excess,
 from pico.node.fleet.history.delivery import Courier, give_up_old_deliveries
 from pico.node.fleet.history.events import forget_old_events, record_failed_renewal, record_membership
 from pico.node.fleet.history.messages import CheckedReceiver, make_destinations
-from pico.node.fleet.history.presence import HEARTBEAT, Presence, forget_former_agents, track_membership
+from pico.node.fleet.history.presence import HEARTBEAT, Presence, track_membership
 from pico.node.fleet.history.sightings import Sightings, TunnelDetails, Who
 from pico.node.fleet.membership.ledger import DatabaseHealth
 from pico.node.server.agents import Agents
@@ -276,7 +276,6 @@ def _fire(result: object, deferred: Deferred[None]) -> object:
 
 def _delete_old_rows(transaction: Transaction) -> tuple[bool, int]:
     """Return whether more rows are old, and the number of deliveries that were given up."""
-    forget_former_agents(transaction)
     usage.forget_old_usage(transaction)
     return forget_old_events(transaction), give_up_old_deliveries(transaction)
 

@@ -98,7 +98,7 @@ class DoorTests(FleetTestCase):
         cookie = self.sign_in(operator_token(key, ADMIN, NOW + self.fleet.clock.seconds(), 600))
         self.assertEqual(self.invite(cookie, WITH_KEY, *OWN), 201)
         self.fleet.advance(900)
-        self.assertEqual(self.invite(cookie, WITH_KEY, *OWN), 401)
+        self.assert_only_reads(cookie)
 
     def test_token_for_several_tenants_gets_the_console_and_nothing_else(self):
         cookie = self.sign_in(token_for(["acme", "globex"]))

@@ -85,6 +85,7 @@ class InvitationTests(FleetTestCase):
             self.fleet.skip(DAY / 4)
             self.assertEqual(self.fleet.renew(running).status, 200)
         self.assertEqual(self.fleet.names(), ["lasting", "running"])
+        self.assertEqual(json_of(self.fleet.api("GET", "/fleet/summary"))["agents"], 2)
         self.assert_refused(self.fleet.renew(gone), 410, "unknown agent")
 
     def test_secrets_are_neither_logged_nor_listed_nor_stored(self):

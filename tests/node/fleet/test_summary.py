@@ -56,6 +56,11 @@ class SummaryTests(HistoryTestCase):
                 [(each["name"], each["failing"], each["refused"]) for each in summary["problems"]], problems
             )
 
+    def test_removed_agents_no_longer_count(self):
+        for name in ("hq?tenant=acme", "plant?tenant=globex"):
+            self.fleet.call(f"/fleet/agents/{name}", "DELETE")
+        self.assertEqual([self.read("summary")[name] for name in COUNTS], [1, 1, 0, 0, 0, 0, 1, 0])
+
     def test_filters_ignore_the_problems_of_endpoints_that_the_token_lacks(self):
         for query, everything, confined in (("state=refused", "hq", ""), ("healthy=true", "shop", "hq shop")):
             self.assertEqual(self.names(f"agents?{query}"), everything)

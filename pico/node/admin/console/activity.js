@@ -11,7 +11,8 @@ const shown = query.get("show") ?? "";
 const SENTENCES = {
   "agent.joined": () => ["ok", "The agent joined"],
   "agent.offline": () => ["fail", "The agent went offline"],
-  "agent.online": ({ offline_since }, time) => ["ok", `The agent came back after ${duration(between(offline_since ?? time, time))}`],
+  "agent.online": ({ offline_since }, time) =>
+    ["ok", `The agent came back after ${duration(between(offline_since ?? time, time))}`],
   "agent.updated": ({ version }) => ["ok", `The agent was updated to ${version}`],
   "agent.update_failed": ({ version, problem }) => ["fail", `The update to ${version} failed: ${problem}`],
   "service.down": ({ name, problem }) => ["fail", name, ` went down: ${problem}`],
@@ -51,9 +52,10 @@ function merge({ events, connections, before, after }) {
   for (const entry of all.filter((each) => limits.every((limit) => new Date(each.time) >= limit))) {
     const last = entries.at(-1);
     // Consecutive sums of one client's requests to one service become one.
-    const isSame = last && ["subject", "endpoint"].every((key) => last[key] === entry[key]) && dayOf(last.time) === dayOf(entry.time);
-    if (isSame && last.requests && entry.requests) for (const key of ["requests", "bytes_in", "bytes_out"]) last[key] += entry[key];
-    else entries.push(entry);
+    const isSame = last && ["subject", "endpoint"].every((key) => last[key] === entry[key]);
+    if (isSame && last.requests && entry.requests && dayOf(last.time) === dayOf(entry.time)) {
+      for (const key of ["requests", "bytes_in", "bytes_out"]) last[key] += entry[key];
+    } else entries.push(entry);
   }
   return [entries, Boolean((shown !== "connections" && before) || (shown !== "events" && after))];
 }

@@ -42,7 +42,8 @@ export function AgentPage() {
     <${LoadFailure} ...${page} />
     <section class="state">
       <div class="line title">
-        <h1>${agent.tenant && html`<a href=${link({ tenant: agent.tenant })}>${agent.tenant}</a>/`}${agent.name}<${AgentKind} agent=${agent} /></h1>
+        <h1>${agent.tenant && html`<a href=${link({ tenant: agent.tenant })}>${agent.tenant}</a>/`}
+          ${agent.name}<${AgentKind} agent=${agent} /></h1>
         <p><${AgentState} agent=${agent} brief /></p>
       </div>
       <${Facts} Host=${agent.host} Address=${agent.address} Version=${version} Labels=${labelsOf(agent)} />
@@ -95,7 +96,8 @@ function Usage({ usage }) {
           ${bytes.map((count, index) => html`<path d="M${7 + 14 * index} 48v${-Math.ceil((42 * count) / peak)}">
             <title>${DAYS[index]}: ${size(count)}</title></path>`)}
         </svg>
-        <p class="axis" aria-hidden="true">${[0, 6, 12, 18, 24].map((index) => html`<span>${date(DAYS[index], { month: "short" })}</span>`)}</p>
+        <p class="axis" aria-hidden="true">
+          ${[0, 6, 12, 18, 24].map((index) => html`<span>${date(DAYS[index], { month: "short" })}</span>`)}</p>
       </div>`}
     </section>`;
 }

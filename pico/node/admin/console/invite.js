@@ -7,6 +7,7 @@ import { Refusal, check, stateOf } from "./services.js";
 import { clock, command, date, fullName, labelsOf, number, plural } from "./words.js";
 
 const SYSTEMS = { linux: ["Linux", "For a shell with sudo."], windows: ["Windows", "For an administrator's PowerShell."] };
+const ENDINGS = { open: "is invited", used: "has joined", expired: "was not installed in time", withdrawn: "is no longer invited" };
 
 const split = (text, separator = "\n") => text.split(separator).map((each) => each.trim()).filter(Boolean);
 
@@ -29,9 +30,9 @@ async function invite(fields) {
 
 export function InvitePage() {
   const inviting = useAction(invite);
-  const form = html`<${InviteForm} inviting=${inviting} />`;
   if (query.has("invitation")) return html`<${Invitation} id=${query.get("invitation")} />`;
-  return inviting.result ? html`<${Invitation} id=${inviting.result.id} created=${inviting.result} />` : form;
+  if (inviting.result) return html`<${Invitation} id=${inviting.result.id} created=${inviting.result} />`;
+  return html`<${InviteForm} inviting=${inviting} />`;
 }
 
 const Layout = ({ title, more, left, children }) => html`
@@ -58,10 +59,12 @@ function InviteForm({ inviting }) {
     <${Form} class="editor invite" action=${inviting}>
       <div>
         <label class="grow"><strong>Customer</strong>
-          <input name="tenant" defaultValue=${tenant} required=${!can("fleet", "")} onInput=${({ target }) => setTenant(target.value.trim())} />
+          <input name="tenant" defaultValue=${tenant} required=${!can("fleet", "")}
+            onInput=${({ target }) => setTenant(target.value.trim())} />
           <small>${Object.hasOwn(counts, tenant) && `Has ${plural(counts[tenant], "agent")}. `}A new name adds a customer.</small></label>
         <label><strong>Agent's name</strong>
-          <input name="name" size="18" required pattern="[a-z0-9]([a-z0-9\\-]*[a-z0-9])?" title="Lowercase letters, digits and inner hyphens" /></label>
+          <input name="name" size="18" required pattern="[a-z0-9]([a-z0-9\\-]*[a-z0-9])?"
+            title="Lowercase letters, digits and inner hyphens" /></label>
       </div>
       <label><strong>Targets</strong><textarea name="targets" rows="2" placeholder="localhost"></textarea>
         <small>What you may expose later: one host, host:port or network per line. After the installation, only the${" "}
@@ -70,19 +73,23 @@ function InviteForm({ inviting }) {
         <label><span><strong>First service</strong> <${Dim}>optional<//></span><input name="endpoint" size="18" /></label>
         <label class="grow"><span>Its address</span><input name="address" placeholder="http://… or tcp://host:port" /></label></div>`}
       <details><summary>More <${Dim}>lifetime, ${settings.releases && "keys for updates, "}labels<//></summary>
-        <label>Open for<select name="seconds">${[7, 1, 30].map((days) => html`<option value=${days * 86400}>${plural(days, "day")}</option>`)}</select></label>
-        ${settings.releases && html`<label>Public keys for updates<textarea name="keys" rows="2" defaultValue=${settings.update_keys.join("\n")} />
+        <label>Open for<select name="seconds">
+          ${[7, 1, 30].map((days) => html`<option value=${days * 86400}>${plural(days, "day")}</option>`)}</select></label>
+        ${settings.releases && html`<label>Public keys for updates
+          <textarea name="keys" rows="2" defaultValue=${settings.update_keys.join("\n")} />
           <small>Without a key, the agent never updates itself.</small></label>`}
         <label>Labels<input name="labels" placeholder="plan=gold, region=eu" /></label>
       </details>
-      <p class="line"><button class="main">Create the line</button><${Dim}>Only clients with a token${tenant && ` for ${tenant}`} get in.<//></p>
+      <p class="line"><button class="main">Create the line</button>
+        <${Dim}>Only clients with a token${tenant && ` for ${tenant}`} get in.<//></p>
       <${Failure} error=${inviting.error} />
     <//>`;
   return html`
     <${Layout} title="Invite an agent" left=${form}>
       <div class="outcome"><h2>What happens next</h2><ol class="hops">
         <${Step} sign="1">You get one line, for Linux or Windows, and send it to the customer's administrator.<//>
-        <${Step} sign="2">They paste it on a machine that can reach the targets and ${mount.title || "the nodes"}. No port has to be opened.<//>
+        <${Step} sign="2">They paste it on a machine that can reach the targets and ${mount.title || "the nodes"}.${" "}
+          No port has to be opened.<//>
         <${Step} sign="3">The agent ${settings.releases ? "installs itself" : "joins"}, and appears here.<//></ol></div>
     <//>`;
 }
@@ -108,16 +115,23 @@ function Invitation({ id, created }) {
   useTitle(name ?? "Invitation");
   if (!invitation) return html`<${Missing} ...${page} />`;
   const { state, tenant, uses, used } = invitation;
-  const ending = { open: "is invited", used: "has joined", expired: "was invited too long ago", withdrawn: "is no longer invited" }[state];
-  const facts = { Customer: tenant, Agent: invitedName(invitation), "May serve": invitation.endpoints.join(", ").replace(/^\*$/, "any endpoint"), Labels: labelsOf(invitation), Targets: created?.targets.join(", ") };
-  const left = html`<dl class="editor invite terms">${Object.entries(facts).map(([term, value]) => value && html`<dt>${term}</dt><dd>${value}</dd>`)}</dl>`;
+  const facts = {
+    Customer: tenant,
+    Agent: invitedName(invitation),
+    "May serve": invitation.endpoints.join(", ").replace(/^\*$/, "any endpoint"),
+    Labels: labelsOf(invitation),
+    Targets: created?.targets.join(", "),
+  };
+  const left = html`<dl class="editor invite terms">
+    ${Object.entries(facts).map(([term, value]) => value && html`<dt>${term}</dt><dd>${value}</dd>`)}</dl>`;
   const another = can("fleet", tenant) && html`<a href=${link({ invite: 1, tenant })}>Invite another</a>`;
   return html`
     <${LoadFailure} ...${page} />
-    <${Layout} title=${html`${state === "used" && html`<${Sign} name="ok" />`}${name} ${ending}`} more=${another} left=${left}>
+    <${Layout} title=${html`${state === "used" && html`<${Sign} name="ok" />`}${name} ${ENDINGS[state]}`} more=${another} left=${left}>
       ${state === "open" && (created ? html`<${Lines} ...${created} />` : html`<div class="outcome"><h2>The line cannot be shown again</h2>
         <p>If it was lost, withdraw the invitation and invite the agent again.</p></div>`)}
       <div class="outcome">
+        ${agent && html`<h2>${checked.result?.problem === "" ? "Ready to use" : "Progress"}</h2>`}
         <ol class="hops" aria-live="polite">
           <${Step} sign=${html`<${Sign} name="ok" />`} time=${invitation.created}>
             Invited, for ${uses > 1 ? plural(uses, "machine") : "one machine"}, until ${date(invitation.expires)}<//>
@@ -137,7 +151,8 @@ function Invitation({ id, created }) {
 function Progress({ agent, asked, result }) {
   const sign = (name) => html`<${Sign} name=${name} />`;
   const sorted = (targets) => split(targets.join(), /[\s,]/).sort().join();
-  const hasChanged = asked && agent.tunnels.length + agent.targets.length > 0 && sorted(asked.length ? asked : ["localhost"]) !== sorted(agent.targets);
+  const hasReported = agent.state === "online" || agent.targets.length > 0;
+  const hasChanged = asked && hasReported && sorted(asked.length ? asked : ["localhost"]) !== sorted(agent.targets);
   return html`
     <${Step} sign=${sign("ok")} time=${agent.joined}><strong>Joined</strong> from ${agent.host}${" "}
       <${Dim}>${[agent.address, agent.system, agent.version].filter(Boolean).join(", ")}<//><//>
@@ -164,7 +179,8 @@ function Lines({ tenant, install, invitation, targets, explanation }) {
   return html`
     <div class="outcome">
       <h2 tabindex="-1" ref=${heading}>Send this line to ${tenant || "the customer"}'s administrator</h2>
-      <p><${Sign} name="warn"><strong>It is shown only once.</strong><//> Send it as you would send a password. The customer can narrow the marked part.</p>
+      <p><${Sign} name="warn"><strong>It is shown only once.</strong><//> Send it as you would send a password.${" "}
+        The customer can narrow the marked part.</p>
       <div class="line">
         ${system && html`<span role="group" aria-label="System" class="joined">${systems.map((each) =>
           html`<button aria-pressed=${each === system} onClick=${() => setSystem(each)}>${SYSTEMS[each][0]}</button>`)}</span>`}

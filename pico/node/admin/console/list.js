@@ -26,13 +26,14 @@ async function load() {
   const limit = isStart ? 3 : 100;
   const hasInvitations = state === "invited" || (!state && !after);
   const [summary, agents, invitations, rollouts] = await Promise.all([
-    get("/summary", { tenant }),
+    // A search reads all agents, as the counts do, so both would take twice as long.
+    !search && get("/summary", { tenant }),
     state !== "invited" && get("/agents", { tenant, search, state, after, healthy: isStart }),
     hasInvitations && get("/invitations", { tenant, search, after, limit, open: true }),
-    get("/rollouts", { tenant, limit: 1 }),
+    !search && get("/rollouts", { tenant, limit: 1 }),
   ]);
   const next = (agents || invitations).next;
-  return { summary, agents: agents.agents ?? [], invitations: invitations.invitations ?? [], next, rollout: rollouts.rollouts[0] };
+  return { summary, agents: agents.agents ?? [], invitations: invitations.invitations ?? [], next, rollout: rollouts.rollouts?.[0] };
 }
 
 export function ListPage() {
@@ -42,21 +43,21 @@ export function ListPage() {
   // Rows do not move while someone points at them.
   const shown = useRef();
   if (!document.querySelector(".roster:is(:hover, :focus-within)")) shown.current = page.data;
-  if (!summary) return html`<${Missing} ...${page} />`;
+  if (!page.data) return html`<${Missing} ...${page} />`;
   const invite = (text) => grantsWith("fleet").length > 0 && html`<a class="main" href=${link({ invite: 1, tenant })}>${text}</a>`;
-  if (!summary.agents && !summary.invited && !tenant) {
+  if (isStart && !summary.agents && !summary.invited && !tenant) {
     return html`<${LoadFailure} ...${page} /><section class="first"><h1>No agents yet</h1>
       <p>An agent runs in a customer's network, and connects from there to ${mount.title || "the nodes"}. The customer${" "}
         installs it by pasting one line.</p>
       <p>${invite("Invite the first agent") || html`Invite one with <code>pico fleet invite</code>.`}</p></section>`;
   }
   const { attention } = summary;
+  const needs = attention ? `${plural(attention, "agent")} need${attention > 1 ? "" : "s"}` : "No agent needs";
   return html`
     <${LoadFailure} ...${page} />
     <section class="state">
       <h1 aria-live="polite">
-        <${Sign} name=${attention ? "fail" : "ok"} />
-        ${attention ? `${plural(attention, "agent")} need${attention > 1 ? "" : "s"}` : "No agent needs"} attention
+        ${search ? `Agents that match “${search}”` : html`<${Sign} name=${attention ? "fail" : "ok"} />${needs} attention`}
       </h1>
       <div class="line">
         <form class="search" role="search" action=${mount.path}>
@@ -66,14 +67,14 @@ export function ListPage() {
         ${invite("Invite")}
       </div>
     </section>
-    <${Counts} summary=${summary} />
+    ${summary && html`<${Counts} summary=${summary} />`}
     ${rollout && html`<${Rollout} rollout=${rollout} reload=${page.reload} />`}
     <${Roster} ...${shown.current} />`;
 }
 
 const Counts = ({ summary }) => html`
   <nav class="counts" aria-label="Filters">
-    <a href=${link({ tenant })} aria-current=${!state && !search}><strong>${number(summary.agents)}</strong> Agents
+    <a href=${link({ tenant })} aria-current=${!state}><strong>${number(summary.agents)}</strong> Agents
       ${summary.tenants > 0 && html`<span class="wide"> of ${tenant || plural(summary.tenants, "customer")}</span>`}</a>
     ${FILTERS.map(([name, title, sign, color]) => html`
       <a href=${link({ state: name, tenant })} aria-current=${state === name}>
@@ -100,7 +101,8 @@ function Rollout({ rollout, reload }) {
         <span class="dim wide">${others.map(([agents, text]) => `, ${number(agents)} ${text}`)}</span></p>
       ${failed > 0 && html`<${Sign} name="fail"><a class="bad" href=${link({ state: "updating" })}>${number(failed)} failed</a><//>`}
       ${!isRunning && html`<${Sign} name="warn">${[capital(rollout.state), rollout.reason].filter(Boolean).join(": ")}<//>`}
-      ${can("update", rollout.tenant) && html`<button class="quiet" onClick=${steer.run}>${isRunning ? "Pause" : "Resume"}</button>`}
+      ${(rollout.tenant ? can("update", rollout.tenant) : grantsWith("update").some((grant) => !grant.tenants)) &&
+      html`<button class="quiet" onClick=${steer.run}>${isRunning ? "Pause" : "Resume"}</button>`}
       <${Failure} error=${steer.error} />
     </section>`;
 }
@@ -128,7 +130,7 @@ function Roster({ summary, agents, invitations, next }) {
         ${rows(agents)}</tbody>`}
     </table>
     <nav class="pages" aria-label="Pages of agents">
-      <span>${problems.length + invitations.length + agents.length ? "Sorted by customer" : "Nothing matches"}${search && ` · “${search}”`}</span>
+      <span>${problems.length + invitations.length + agents.length ? "Sorted by customer" : "Nothing matches"}</span>
       ${(!isStart || tenant) && html`<a href=${link()}>Show all</a>`}
       ${next && html`<a href=${link({ q: search, state, tenant, after: next })}>Next</a>`}
     </nav>`;
@@ -139,7 +141,7 @@ const Name = ({ tenant, name }) => (tenant ? html`<strong>${tenant}</strong>/${n
 function AgentRow({ agent }) {
   const { update, serves } = agent;
   const hasFailed = FAILED.includes(update?.state);
-  const progress = update && update.state !== "updated" && (UPDATE_WORDS[update.state] ?? update.state);
+  const progress = update && !["updated", "pending", "offline"].includes(update.state) && (UPDATE_WORDS[update.state] ?? update.state);
   return html`<tr>
     <td><a href=${agentLink(agent)}><${Name} ...${agent} /></a><${AgentKind} agent=${agent} /></td>
     <td>${hasFailed && state === "updating"
@@ -147,7 +149,8 @@ function AgentRow({ agent }) {
       : html`<${AgentState} agent=${agent} />`}</td>
     <td class="wide ${agent.state === "offline" ? "dim" : ""}">
       ${serves.slice(0, 3).join(", ")}${serves.length > 3 && html` <${Dim}>and ${serves.length - 3} more<//>`}</td>
-    <td class="wide">${agent.version} ${progress && html`<${Dim}><${Sign} name=${hasFailed ? "fail" : "again"}>${progress}<//><//>`}</td>
+    <td class="wide">${agent.version}${" "}
+      ${progress && html`<${Dim}><${Sign} name=${hasFailed ? "fail" : "again"}>${progress}<//><//>`}</td>
     <td class="wide dim">${agent.address}</td>
     <td class="wide dim">${labelsOf(agent)}</td>
   </tr>`;
@@ -159,7 +162,8 @@ function InvitationRow({ invitation }) {
   const label = `Withdraw the invitation for ${fullName(named)}`;
   return html`<tr>
     <td><a href=${invitationLink(invitation)}><${Name} ...${named} /></a></td>
-    <td aria-live="polite">${withdraw.result ? html`<${Sign} name="off">withdrawn<//>` : html`<${InvitationState} invitation=${invitation} />`}</td>
+    <td aria-live="polite">
+      ${withdraw.result ? html`<${Sign} name="off">withdrawn<//>` : html`<${InvitationState} invitation=${invitation} />`}</td>
     <td class="wide" colspan="3"><${Failure} error=${withdraw.error} /></td>
     <td class="wide n">${can("fleet", invitation.tenant, invitation.endpoints, invitation.ports) && !withdraw.result &&
       html`<button class="quiet" aria-label=${label} onClick=${withdraw.run}>Withdraw</button>`}</td>

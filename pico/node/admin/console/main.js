@@ -17,6 +17,7 @@ const Console = ({ children }) => html`
       <a href=${link()} aria-current="page">Agents</a>
     </nav>
     <p class="end dim"><span class="wide">${viewer.subject}</span></p>
+    ${mount.readOnly && html`<a class="quiet" href=${mount.signIn}>Sign in for actions</a>`}
     ${mount.signOut &&
     html`<form method="post" action=${mount.signOut}><button class="quiet" name="sign-out" value="1">Sign out</button></form>`}
   </header>

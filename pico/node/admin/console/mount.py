@@ -29,6 +29,7 @@ class ConsoleMount:
     :ivar files: the path to which the name of a file is appended, with the final slash.
     :ivar api: what stands for ``/fleet`` in the paths of the API.
     :ivar sign_out: the URL to which a form posts ``sign-out=1``; empty if the viewer has no session.
+    :ivar sign_in: the URL of the form for signing in; empty if reloading the page signs in.
     :ivar overview: the URL of the dashboard; empty if the viewer cannot open it.
     :ivar read_only: whether the port refuses all changes, whatever the viewer's rights are.
     :ivar connects_separately: whether the viewer reaches services with another token, whose rights are unknown.
@@ -39,6 +40,7 @@ class ConsoleMount:
     files: str
     api: str
     sign_out: str = ""
+    sign_in: str = ""
     overview: str = ""
     read_only: bool = False
     connects_separately: bool = False

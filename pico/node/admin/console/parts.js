@@ -1,7 +1,7 @@
 // The parts that several pages have.
 import { html, useEffect, useState } from "./preact.js";
 import { Icon } from "./icons.js";
-import { link } from "./api.js";
+import { link, mount } from "./api.js";
 import { areOrIs, capital, number, since, until } from "./words.js";
 
 const COLORS = { fail: "bad", warn: "warn", refuse: "warn" };
@@ -20,7 +20,7 @@ export const Targets = ({ targets }) => targets.map((each) => html`<code class="
 export const Failure = ({ error, prefix = "", ...rest }) =>
   error &&
   html`<p role="alert" ...${rest}><${Sign} name="fail">${capital(prefix + error.message)}<//>
-    ${error.status === 401 && html` <a href=${location.href}>Sign in again</a>`}</p>`;
+    ${error.status === 401 && html` <a href=${mount.signIn || location.href}>Sign in again</a>`}</p>`;
 
 export const LoadFailure = ({ data, error }) =>
   html`<${Failure} class="outage" error=${error} prefix=${data ? "this page is out of date: " : ""} />`;

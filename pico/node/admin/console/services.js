@@ -9,6 +9,7 @@ const COLUMNS = ["Name", "Address at the customer", "State", "Closes", "Asked by
 const LIFETIMES = [["1 hour", 3600], ["4 hours", 14400], ["1 day", 86400], ["7 days", 604800], ["no limit", ""]];
 const STEPS = { limits: "allowed", name: "name", connection: "connection", tls: "TLS", http: "HTTP" };
 const GATEWAY_PORT = "7000";
+const MAX_TIMED_HOURS = 30 * 24;
 
 export const check = ({ name, tenant }, endpoint) => call("POST", `/agents/${name}/checks`, { tenant }, { endpoint });
 
@@ -47,8 +48,10 @@ export function Services({ agent, open, recent, reload }) {
         <div class="line">
           ${isOnline && can("connect", agent.tenant) && agent.services.some(isWeb) && html`
             <p class="dim">To use Open, run this on your computer:</p><${Command} text=${gateway} />
-            <label class="dim">Port <input type="number" min="1" max="65535" required defaultValue=${port} onInput=${choosePort} /></label>`}
-          ${canCheck && services.size > 0 && html`<button onClick=${checkAll.run}>${checkAll.busy ? "Checking…" : "Check all"}</button>`}
+            <label class="dim wide">Port
+              <input type="number" min="1" max="65535" required defaultValue=${port} onInput=${choosePort} /></label>`}
+          ${canCheck && services.size > 0 &&
+          html`<button onClick=${checkAll.run}>${checkAll.busy ? "Checking…" : "Check all"}</button>`}
         </div>
       </header>
       <${Failure} class="none" error=${checkAll.error} />
@@ -78,8 +81,9 @@ function Service({ agent, service, open, user, checked, port, gateway, reload })
     await reload();
   });
   useEffect(() => {
-    if (!checked?.results.some((each) => each.endpoint === endpoint)) return;
-    setDiagnosis(checked);
+    const result = checked?.results?.find((each) => each.endpoint === endpoint);
+    if (!result || service.state === "refused") return;
+    setDiagnosis(result.problem ? checked : { ...checked, warnings: [] });
     setPanel("Check");
   }, [checked]);
   const [sign, words] = stateOf(agent, service);
@@ -96,9 +100,12 @@ function Service({ agent, service, open, user, checked, port, gateway, reload })
   }
   const named = html`<span class="vh"> ${endpoint}</span>`;
   const button = (name, isShown) =>
-    isShown ? html`<button class="quiet" aria-expanded=${panel === name} onClick=${() => toggle(name)}>${name}${named}</button>` : html`<span />`;
+    isShown
+      ? html`<button class="quiet" aria-expanded=${panel === name} onClick=${() => toggle(name)}>${name}${named}</button>`
+      : html`<span />`;
   const more = (content) => html`<tr class="more"><td></td><td colspan="5">${content}</td></tr>`;
-  const effect = open ? `This ends ${plural(open, "open connection")}.` : user ? `${user} has used it in the last 5 minutes.` : "No one is connected.";
+  const unconnected = user ? `${user} has used it in the last 5 minutes.` : "No one is connected.";
+  const effect = open ? `This ends ${plural(open, "open connection")}.` : unconnected;
   return html`
     <tbody class=${{ fail: "down", refuse: "soon" }[sign]} ref=${row}>
       <tr>
@@ -119,7 +126,8 @@ function Service({ agent, service, open, user, checked, port, gateway, reload })
       ${sign === "refuse" && more(html`<${Refusal} agent=${agent} service=${service} />`)}
       ${panel === "Connect" && more(html`<${Connect} ...${{ agent, service, url, gateway }} />`)}
       ${panel === "Check" && more(html`<div role="status"><${Failure} error=${checking.error} />
-        ${checking.busy ? html`<${Dim}>Checking…<//>` : !checking.error && diagnosis && html`<${Diagnosis} ...${diagnosis} endpoint=${endpoint} />`}</div>`)}
+        ${checking.busy && html`<${Dim}>Checking…<//>`}
+        ${!checking.busy && !checking.error && diagnosis && html`<${Diagnosis} ...${diagnosis} endpoint=${endpoint} />`}</div>`)}
       ${panel === "Close" && more(html`<div class="line ask">
         <p>Close ${endpoint}? ${isServed ? effect : "This withdraws the request."}</p>
         <button class="danger" onClick=${closing.run}>Close ${endpoint}</button><button onClick=${keep}>Keep it</button>
@@ -132,14 +140,18 @@ export function Refusal({ agent, service: { address, expires, problem } }) {
   if (!problem.startsWith("does not allow ")) return html`<p>The agent ${problem}.</p>`;
   const target = hostAndPort(address).join(":");
   const hours = expires && Math.max(1, Math.ceil(between(Date.now(), expires) / 3600));
-  const line = hours && hours <= 720 ? command`pico service allow ${target} --for ${`${hours}h`}` : command`pico service allow ${target}`;
+  const isTimed = hours && hours <= MAX_TIMED_HOURS;
+  const line = isTimed ? command`pico service allow ${target} --for ${`${hours}h`}` : command`pico service allow ${target}`;
   return html`<div class="line">
     <p>Outside the customer's targets. It opens once they run this on ${agent.host || "the machine"}. Send it to them:</p>
     <${Command} text=${line && (agent.system.startsWith("windows") ? line : `sudo ${line}`)} /></div>`;
 }
 
 function Connect({ agent, service: { endpoint, address }, url, gateway }) {
-  if (url) return html`<div class="line"><${Command} text=${command`curl ${url}`} /><p>while this runs:</p><${Command} text=${gateway} /></div>`;
+  if (url) {
+    return html`<div class="line">
+      <${Command} text=${command`curl ${url}`} /><p>while this runs:</p><${Command} text=${gateway} /></div>`;
+  }
   const [, port] = hostAndPort(address);
   // Only root may listen on a low port.
   const local = port === 22 ? 2222 : port < 1024 ? port + 8000 : port;
@@ -177,7 +189,9 @@ function Diagnosis({ id, endpoint, results, rtt_ms, clock_error = 0, warnings = 
 
 function Expose({ agent, reload }) {
   const expose = useAction(async ({ endpoint, address, seconds }, form) => {
-    if (agent.services.some((each) => each.endpoint === endpoint)) throw new Error(`${endpoint} exists; close it, or choose another name`);
+    if (agent.services.some((each) => each.endpoint === endpoint)) {
+      throw new Error(`the service ${endpoint} exists; close it, or choose another name`);
+    }
     const terms = { address: address.trim(), expires_in: Number(seconds) || null };
     await call("PUT", `/agents/${agent.name}/services/${encodeURIComponent(endpoint)}`, { tenant: agent.tenant }, terms);
     form.reset();
@@ -188,10 +202,12 @@ function Expose({ agent, reload }) {
     <${Form} class="editor expose" action=${expose}>
       ${can("expose", agent.tenant) && html`<section><h3>Expose a service</h3>
         <div>
-          <label>Name<input name="endpoint" size="12" required pattern="[A-Za-z0-9][\\w.\\-]*" title="Letters, digits and _ . -" /></label>
+          <label>Name
+            <input name="endpoint" size="12" required pattern="[A-Za-z0-9][\\w.\\-]*" title="Letters, digits and _ . -" /></label>
           <label class="grow">Address at the customer
             <input name="address" placeholder="http://… or tcp://host:port" required aria-describedby="targets" /></label>
-          <label>For how long<select name="seconds">${LIFETIMES.map(([text, value]) => html`<option value=${value}>${text}</option>`)}</select></label>
+          <label>For how long<select name="seconds">
+            ${LIFETIMES.map(([text, value]) => html`<option value=${value}>${text}</option>`)}</select></label>
           <button class="main">${expose.busy ? "Exposing…" : "Expose"}</button>
         </div>
         <${Failure} error=${expose.error} /></section>`}

@@ -42,11 +42,11 @@ _RECENT_EVENTS: Final = 50
 HAS_FAILING: Final = """state LIKE '%"failing":[%'"""
 HAS_REFUSED: Final = """data LIKE '%},"state":"refused"%'"""
 
-#: Holds for an agent that is offline although it should not be. One that has never connected is still being installed.
-IS_MISSED: Final = "online = 0 AND ephemeral = 0 AND since IS NOT NULL"
+#: Selects the agents that may be offline without being missed. So may an agent that has never connected.
+EPHEMERAL: Final = "SELECT id FROM agents WHERE ephemeral = 1"
 
 #: The joined agents and the connected guests, with the columns of :class:`ListedAgent`.
-LISTED: Final = f"""(
+_LISTED: Final = f"""(
     SELECT presence.agent AS id, presence.tenant, presence.name, coalesce(endpoints, '[]'),
         coalesce(labels, '{{}}') AS labels,
         coalesce(ports, 0), coalesce(ephemeral, 0) AS ephemeral, presence.host, presence.system, presence.version,
@@ -254,7 +254,7 @@ def _conditions(tenant: str, wanted: AgentFilter, hides_endpoints: bool) -> Iter
     if wanted.state == "updating":
         yield (f"id IN (SELECT agent FROM agent_updates WHERE {is_among('state', _UNFINISHED)})",)
     if wanted.healthy:
-        yield (f"NOT ({IS_MISSED})",)
+        yield (f"(online = 1 OR since IS NULL OR id IN ({EPHEMERAL}))",)
     if wanted.dials:
         yield "replace(lower(url), ?, '') <> lower(url)", wanted.dials.lower()
     if wanted.version:
@@ -288,8 +288,9 @@ def _has_label(label: str) -> _Condition:
 def select_page(transaction: Transaction, wanted: AgentFilter, hides_endpoints: bool = False) -> AgentPage:
     """:param hides_endpoints: whether a search has to ignore the names of endpoints."""
     condition, *values = _join(" AND ", [("1 = 1",), *_conditions(transaction.tenant, wanted, hides_endpoints)])
-    transaction.prefer_index_order()
-    query = f"SELECT * FROM {LISTED} WHERE {condition} ORDER BY online, tenant, name, id LIMIT ?"
+    if wanted.state not in ("refused", "updating"):  # These are few, and so are faster to sort.
+        transaction.prefer_index_order()
+    query = f"SELECT * FROM {_LISTED} WHERE {condition} ORDER BY online, tenant, name, id LIMIT ?"
     rows = transaction.execute(query, *values, wanted.limit + 1)
     page = [_listed(transaction, row) for row in rows[: wanted.limit]]
     if len(rows) == len(page):
@@ -300,7 +301,7 @@ def select_page(transaction: Transaction, wanted: AgentFilter, hides_endpoints: 
 
 def select_listed(transaction: Transaction, ids: Sequence[str]) -> list[ListedAgent]:
     """Return those of a few agents that are listed, in the order of their IDs."""
-    rows = (row for each in ids for row in transaction.execute(f"SELECT * FROM {LISTED} WHERE id = ?", each))
+    rows = (row for each in ids for row in transaction.execute(f"SELECT * FROM {_LISTED} WHERE id = ?", each))
     return [_listed(transaction, row) for row in rows]
 
 

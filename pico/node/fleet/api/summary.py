@@ -11,10 +11,9 @@ import msgspec
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.inviting import IS_OPEN
 from pico.node.fleet.api.listing import (
+    EPHEMERAL,
     HAS_FAILING,
     HAS_REFUSED,
-    IS_MISSED,
-    LISTED,
     ListedAgent,
     hide_endpoints,
     is_among,
@@ -31,13 +30,20 @@ from pico.wire.check_in import Report
 #: The number of agents that a summary shows for each kind of problem.
 _SHOWN: Final = 4
 
-#: The agents that have each kind of problem, in the order in which they are shown. The cross join and the expressions
-#: make SQLite read each table in one pass, which is several times faster than along an index.
-MISSED: Final = f"FROM {LISTED} WHERE {IS_MISSED} ORDER BY since DESC"
-FAILING: Final = f"FROM presence WHERE {HAS_FAILING} AND online + 0 = 1 ORDER BY tenant || '/' || name"
-COPIED: Final = "FROM presence WHERE machines > 1 AND joined = 1 ORDER BY tenant, name"
+#: Holds for the presence of a listed agent. The row of a removed agent stays until it is judged. Joining all rows with
+#: their agents would take several times as long.
+_IS_LISTED: Final = """(joined = 1 OR online = 1) AND presence.agent NOT IN (
+    SELECT id FROM presence CROSS JOIN agents WHERE due = 0 AND id = presence.agent AND removed IS NOT NULL)"""
+
+#: The agents that have each kind of problem. "+ 0" and the cross join make SQLite read a table in one pass, which is
+#: several times faster than along an index.
+MISSED: Final = f"""FROM presence
+    WHERE online + 0 = 0 AND since IS NOT NULL AND {_IS_LISTED} AND agent NOT IN ({EPHEMERAL})"""
+FAILING: Final = f"FROM presence WHERE {HAS_FAILING} AND online + 0 = 1 AND {_IS_LISTED} ORDER BY tenant || '/' || name"
+COPIED: Final = f"FROM presence WHERE machines > 1 AND joined = 1 AND {_IS_LISTED} ORDER BY tenant, name"
 _REFUSED: Final = f"""FROM agent_reports CROSS JOIN presence
-    WHERE {HAS_REFUSED} AND presence.agent = agent_reports.agent AND online = 1 ORDER BY presence.tenant, name"""
+    WHERE {HAS_REFUSED} AND presence.agent = agent_reports.agent AND online = 1 AND {_IS_LISTED}
+    ORDER BY presence.tenant, name"""
 
 
 class SummaryFilter(Arguments, frozen=True):
@@ -81,21 +87,24 @@ def _summarize(caller: APICaller, transaction: Transaction) -> FleetSummary:
         ]
 
     def count(source: str, *values: object) -> int:
-        return int(transaction.execute(f"SELECT count(*) FROM {source}", *values)[0][0])
+        return int(transaction.execute(f"SELECT count(*) {source}", *values)[0][0])
 
     failing = ids(FAILING, "state", lambda text: transaction.decode(text, AgentState, "an agent's state").failing)
     refused = ids(_REFUSED, "data", lambda text: refused_in(transaction.decode(text, Report, "an agent's report")))
-    missed = [agent for (agent,) in transaction.execute(f"SELECT id {MISSED}")]
-    kinds = (missed, failing, refused, [agent for (agent,) in transaction.execute(f"SELECT agent {COPIED}")])
+    copied = [agent for (agent,) in transaction.execute(f"SELECT agent {COPIED}")]
+    missed = [agent for (agent,) in transaction.execute(f"SELECT agent {MISSED} ORDER BY since DESC LIMIT {_SHOWN}")]
+    totals = "count(*), count(DISTINCT nullif(tenant, '')), coalesce(sum(online), 0)"
+    ((agents, tenants, online),) = transaction.execute(f"SELECT {totals} FROM presence WHERE {_IS_LISTED}")
+    kinds = (missed, failing, refused, copied)
     return FleetSummary(
-        agents=count("presence WHERE online = 1") + (offline := count("presence WHERE online = 0 AND joined = 1")),
-        tenants=count("(SELECT DISTINCT tenant FROM presence WHERE tenant <> '') AS named"),
-        offline=offline,
+        agents=agents,
+        tenants=tenants,
+        offline=agents - int(online),
         failing=len(failing),
         refused=len(refused),
-        updating=count(f"agent_updates WHERE {is_among('state', UNPROVEN)}"),
-        invited=count(f"invitations WHERE {IS_OPEN}", transaction.now),
-        attention=len(set().union(*kinds)),
+        updating=count(f"FROM agent_updates WHERE {is_among('state', UNPROVEN)}"),
+        invited=count(f"FROM invitations WHERE {IS_OPEN}", transaction.now),
+        attention=count(MISSED) + len({*failing, *refused, *copied}),
         problems=select_listed(transaction, [*dict.fromkeys(agent for kind in kinds for agent in kind[:_SHOWN])]),
     )
 

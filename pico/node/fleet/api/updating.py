@@ -350,10 +350,11 @@ def _describe_some(ids: Sequence[int], transaction: Transaction) -> list[Rollout
 
 def _describe(transaction: Transaction, rollout: RolloutRecord) -> Rollout:
     joined = "FROM agent_updates JOIN presence ON presence.agent = agent_updates.agent WHERE rollout = ?"
-    counts: Counter[str] = Counter()
-    grouped = f"SELECT agent_updates.state, online, count(*) {joined} GROUP BY agent_updates.state, online"
-    for state, is_online, count in transaction.execute(grouped, rollout.id):
-        counts[UpdateState.OFFLINE.value if state == UpdateState.PENDING and not is_online else state] += count
+    grouped = "SELECT state, count(*) FROM agent_updates WHERE rollout = ? GROUP BY state"
+    counts = Counter[str](dict(transaction.execute(grouped, rollout.id)))
+    waiting = f"SELECT count(*) {joined} AND agent_updates.state = ? AND online = 0"
+    ((offline,),) = transaction.execute(waiting, rollout.id, UpdateState.PENDING.value)
+    counts.update({UpdateState.OFFLINE.value: offline, UpdateState.PENDING.value: -offline})
 
     def problems_in(*states: UpdateState) -> list[UpdateProblem]:
         rows = transaction.execute(
@@ -368,7 +369,7 @@ def _describe(transaction: Transaction, rollout: RolloutRecord) -> Rollout:
         back=bool(rollout.back),
         by=rollout.subject,
         created=time_of(transaction.time(rollout.created, f"the rollout {rollout.id}")),
-        agents=dict(counts),
+        agents=dict(+counts),
         problems=problems_in(UpdateState.FAILED, UpdateState.LOST, UpdateState.REFUSED),
         delays=problems_in(UpdateState.APPLIED, UpdateState.PENDING, UpdateState.WAITING),
     )

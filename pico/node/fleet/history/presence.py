@@ -322,10 +322,3 @@ def open_tunnels(transaction: Transaction, agent: str) -> list[TunnelDetails]:
     rows = transaction.execute("SELECT tunnels FROM visits WHERE agent = ? AND closed IS NULL", agent)
     tunnels = [tunnel for (text,) in rows for tunnel in _decode_tunnels(transaction, agent, text)]
     return sorted(tunnels, key=lambda each: (each.endpoint, each.node))
-
-
-def forget_former_agents(transaction: Transaction) -> None:
-    """Delete the presence of the ephemeral agents that the fleet has forgotten."""
-    current = "SELECT 1 FROM agents WHERE agents.id = presence.agent AND removed IS NULL"
-    settled = "joined = 1 AND due IS NULL AND online = 0"
-    transaction.execute(f"DELETE FROM presence WHERE {settled} AND NOT EXISTS ({current})")

@@ -196,3 +196,6 @@ def forget_old(transaction: Transaction) -> None:
         has_owner = f"SELECT 1 FROM {owners} WHERE {owners}.id = {table}.{key}"
         with transaction.uncounted():
             transaction.execute(f"DELETE FROM {table} WHERE NOT EXISTS ({has_owner})")
+    current = "SELECT 1 FROM agents WHERE agents.id = presence.agent AND removed IS NULL"
+    settled = "joined = 1 AND due IS NULL AND online = 0"
+    transaction.execute(f"DELETE FROM presence WHERE {settled} AND NOT EXISTS ({current})")
