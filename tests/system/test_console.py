@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import re
 import socket
+import sqlite3
+from contextlib import closing
 from urllib.parse import quote
 
 from playwright.sync_api import expect
@@ -185,15 +187,16 @@ class ConsoleTests(SystemTestCase):
         self.start()
         service = f"tcp://127.0.0.1:{self.testbed.run(Device('hq')).port}"
         self.add_agent("acme/hq", *(f"--expose={name}={service}" for name in ("db", *(f"s{n}" for n in range(29)))))
-        invitation = json.loads(self.fleet("invite", "acme/new", "--endpoint=*", "-o", "json"))["invitation"]
-        pico("join", invitation, f"--connect.identity={self.testbed.directory}/new.json")
         publish(self.testbed.directory / "releases", "9.0.0")
-        self.fleet("update", "9.0.0")
+        self.fleet("update", "9.0.0", "--percent=100")
+        # An agent that runs from source cannot update, which would end the rollout.
+        with closing(sqlite3.connect(self.testbed.directory / "node/fleet/fleet.db")) as database, database:
+            database.execute("UPDATE agent_updates SET state = 'failed'")
         visitor = visit(self, self.fleet("console"), dark=True)
         page = visitor.page
         for name in ("Pause", "Resume", "Pause"):
             press(page.get_by_role("button", name=name))
-        expect(page.get_by_label("Rollout")).to_contain_text(re.compile("Updating to 9.0.0.*0 of 2.*Paused"))
+        expect(page.get_by_label("Rollout")).to_contain_text(re.compile("Updating to 9.0.0.*0 of 1.*1 failed.*Paused"))
         check_page(self, visitor, "rollout")
         page.get_by_role("link", name="acme/hq").click()
         expect(page.get_by_role("button", name="Connect db")).to_be_visible()

@@ -39,6 +39,7 @@ class DemoTests(SystemTestCase):
         page.get_by_label("Agent's name").fill("store")
         page.get_by_role("button", name="Create the line").click()
         self.assertIn("pico join pico1_", page.inner_text("pre"))
+        visitor.context.close()
         visitor.problems[:] = [each for each in visitor.problems if "status of 40" not in each]  # of the gateway
 
     def test_pasted_commands_work(self) -> None:
