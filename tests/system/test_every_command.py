@@ -229,6 +229,10 @@ CASES: Mapping[str, Sequence[Use]] = {
         wrong("a/hq --tenant=b --endpoint=e", "'a/hq' and --tenant name different tenants"),
         wrong("--endpoint=e --label=plan", "Invalid value for '--label'"),
     ),
+    "fleet console": (
+        Use(_ADMIN, out=r"^http://\S+/dashboard/sign-in#token=\S+\n$"),
+        wrong("--expires=8d", "--expires: must be from 1s to 7d"),
+    ),
     "fleet invitations": (
         Use(_ADMIN, out="^no open invitations"),
         Use(_ADMIN + " -o json", out=JSON),
