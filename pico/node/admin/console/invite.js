@@ -184,7 +184,7 @@ function Lines({ tenant, install, invitation, targets, explanation }) {
       <div class="line">
         ${system && html`<span role="group" aria-label="System" class="joined">${systems.map((each) =>
           html`<button aria-pressed=${each === system} onClick=${() => setSystem(each)}>${SYSTEMS[each][0]}</button>`)}</span>`}
-        <p class="dim wide">${SYSTEMS[system]?.[1] ?? "For a machine that has Pico. With fleet.releases, the line would install it."}</p>
+        <p class="dim wide">${SYSTEMS[system]?.[1] ?? "For a machine that has Pico. After pico fleet publish, the line would install it."}</p>
         <${Copy} class="main end" find=${() => document.querySelector("pre")}>Copy the line<//>
       </div>
       <pre class="snippet">${start}<mark>${limits}</mark>${end}</pre>
