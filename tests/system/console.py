@@ -97,7 +97,7 @@ class Journey:
         self._press("Expose")
         row = row_of(page, "admin")
         expect(row).to_contain_text("waiting for the customer")
-        expect(row.locator(".copy code")).to_have_text(f"sudo pico service allow {target} --for 1h")
+        expect(row.locator(".copy code")).to_have_text(f"--target {target}")
         self._check("waiting")
         self._agent.kill()
         self._start_agent(self._first, self._second)

@@ -110,6 +110,7 @@ class StaffTests(SharedTestbedTestCase):
             ("events", "ada@example.com"),
             ("connections", "ada@example.com"),
             ("usage", "acme"),
+            ("console", f"{self.cluster.url}/_pico/fleet\n"),
         ):
             self.assertIn(expected, desk.output("fleet", *command.split()), command)
         self.assertIn("ada@example.com", self.agent.log)
@@ -143,6 +144,10 @@ class StaffTests(SharedTestbedTestCase):
         desk, other = self.desk().sign_in(), self.desk().sign_in()
         gateway, connections, kept = desk.gateway(), self.open_connections(desk), self.ssh
         others = self.open_connections(other)
+        # Signing in again cuts nothing, and the logout ends both tokens.
+        connections += self.open_connections(desk.sign_in())
+        connections[0].sendall(b"x")
+        self.assertEqual(connections[0].recv(1), b"x")
         self.assertIn("signed out on all nodes", desk.output("logout"))
         self.assert_closed(connections)
         kept.wait()

@@ -69,16 +69,18 @@ def sign_in(login: AdminURL) -> staff.IssuedToken:
     return _ask(login, "POST", staff.TOKEN, staff.IssuedToken, exchange)
 
 
-def sign_out(login: AdminURL) -> None:
-    """End the token of ``login`` on all nodes, unless they no longer accept it anyway.
+def sign_out(login: AdminURL) -> bool:
+    """End the token of ``login`` on all nodes. Return ``False`` if it is none that they have issued.
 
-    :raises PicoError: no node has confirmed that.
+    :raises PicoError: no node has confirmed either.
     """
     try:
         fetch(login, staff.TOKEN, TIMEOUT, "DELETE")
     except Refused as refusal:
         if refusal.answer.get("error") != "invalid token":
             raise
+        return False
+    return True
 
 
 def _ask(url: AdminURL, method: str, path: str, kind: type[_T], body: object = None, timeout: float = TIMEOUT) -> _T:

@@ -34,6 +34,9 @@ class ProfileFile:
             self.sections: dict[str, dict[str, Any]] = {each: {**(found.get(each) or {})} for each in SECTIONS.values()}
         except (ValueError, OSError) as error:
             raise PicoError(f"cannot use {path}: {error}") from None
+        except yaml.MarkedYAMLError as error:
+            line = f" in line {error.problem_mark.line + 1}" if error.problem_mark else ""
+            raise PicoError(f"cannot use {path}: it has an error of YAML{line}; correct or remove it") from None
         except (yaml.YAMLError, AttributeError, TypeError):
             raise PicoError(f"cannot use {path}: it has no profiles; correct or remove it") from None
 

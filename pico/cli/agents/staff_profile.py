@@ -2,6 +2,9 @@
 
 The sections ``forward`` and ``server`` name one file with the token. A gateway that is running therefore gets the token
 of the next sign-in, and other programs can read it. The section ``connect``, which agents use, never changes.
+
+Signing in again must not cut open connections, so the former token stays valid. A second file lists the tokens that
+have not expired, and ``pico logout`` ends all of them.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ import os
 import re
 import time
 from contextlib import suppress
+from pathlib import Path
 from urllib.parse import quote
 
 import attrs
@@ -25,9 +29,13 @@ from pico.config.load import DEFAULT, Profiles, load
 from pico.errors import PicoError
 from pico.net.blocking_tls import make_context
 from pico.runtime.terminal import printable
+from pico.wire.jwt import lifetime_of
 
 #: Seconds for which plain ``pico login`` waits to learn whether the node has staff.
 _PROBE_TIMEOUT = 3.0
+
+#: Added to the name of the token's file, for the list of all tokens.
+_ISSUED = "s-issued"
 
 
 class StaffProfile:
@@ -56,22 +64,23 @@ class StaffProfile:
             return False
         if "server" in self._file.with_tokens() and not self._token_file("server"):
             raise PicoError(f"the profile {self._file.name!r} has an operator's token; choose another with --profile")
+        if self._token_file("server") and (former := sections["server"].get("url")) != str(login):
+            raise PicoError(f"you are signed in at {former}; run pico logout first, or choose another --profile")
         issued = sign_in(login)
         # Another command may have changed the file meanwhile.
         self._file = file = ProfileFile(self._file.path, self._file.name)
-        former, name = self._token_file("server"), login.host + f"-{file.name}" * (file.name != DEFAULT)
+        name = login.host + f"-{file.name}" * (file.name != DEFAULT)
         path = os.path.join(os.path.dirname(file.path), f"staff-{quote(name, safe='')}.token")
         # The token goes only to the host that has issued it, because any node can name another cluster's login host.
         is_same = login.host == node.host or (is_own_name(login.host) and is_own_name(node.host))
         url = url if is_same else str(attrs.evolve(login, path=""))
         values = {"token_file": path, **tls}
         text = file.with_sections({"forward": {"url": url, **values}, "server": {"url": str(login), **values}})
+        write_file(path + _ISSUED, "".join(f"{each}\n" for each in [*_issued_tokens(path), issued.token]))
         write_file(path, issued.token + "\n")
         write_file(file.path, text)
-        if former and former != path:
-            _delete(former)
-        is_soon = issued.expires - time.time() < 86_400
-        until = time.strftime("%H:%M" if is_soon else "%Y-%m-%d %H:%M", time.localtime(issued.expires))
+        end = time.localtime(issued.expires)
+        until = time.strftime("%H:%M" if end[:3] == time.localtime()[:3] else "%H:%M on %Y-%m-%d", end)
         click.echo(f"signed in as {printable(issued.subject)} until {until}")
         click.echo(f"console: {login}/fleet\ntoken for other programs: {path}", err=True)
         return True
@@ -82,15 +91,20 @@ class StaffProfile:
         if not path:
             return False
         try:
-            if os.path.exists(path):
-                sign_out(self._load(file.sections["server"]))
+            login = self._load({key: value for key, value in file.sections["server"].items() if key != "token_file"})
+            ended = [sign_out(attrs.evolve(login, token=token)) for token in _issued_tokens(path)]
         except PicoError as error:
-            raise PicoError(f"you are still signed in: {error}. To sign out only here, first delete {path}") from None
+            advice = f"To sign out only on this computer, first delete {path}{_ISSUED}"
+            raise PicoError(f"you are still signed in: {error}. {advice}") from None
         names = [name for name in ("forward", "server") if self._token_file(name)]
         file.remove_tokens(names)
-        _delete(path)
+        for each in (path, path + _ISSUED):
+            with suppress(OSError):
+                os.remove(each)
         others = "; run pico logout again to remove the other token too" * (file.with_tokens() != names)
-        click.echo(f"signed out on all nodes{others}")
+        click.echo(
+            ("signed out on all nodes" if ended and all(ended) else f"removed the token from {file.path}") + others
+        )
         return True
 
     def _token_file(self, section: str) -> str:
@@ -107,6 +121,12 @@ class StaffProfile:
         return attrs.evolve(parse_admin_url(settings.url), token=settings.token, tls=tls)
 
 
-def _delete(path: str) -> None:
-    with suppress(OSError):
-        os.remove(path)
+def _issued_tokens(path: str) -> list[str]:
+    """Return the tokens that a file has had, and that have not expired."""
+    try:
+        tokens = Path(path + _ISSUED).read_text("ascii", "replace").split()
+    except FileNotFoundError:
+        return []
+    except OSError as error:
+        raise PicoError(f"cannot read {error.filename}: {error.strerror}") from None
+    return [token for token in tokens if lifetime_of(token, time.time())]

@@ -69,6 +69,11 @@ class AdminURL:
     token: str = attrs.field(default="", repr=False)
     tls: ssl.SSLContext | None = None
 
+    @property
+    def is_for_staff(self) -> bool:
+        """Whether this is the login host instead, which serves only the fleet's API."""
+        return self.path == ROOT
+
     def __str__(self) -> str:
         host = f"[{self.host}]" if ":" in self.host else self.host
         port = f":{self.port}" if self.port is not None else ""
@@ -221,7 +226,9 @@ def fetch(url: AdminURL, path: str, timeout: float, method: str = "GET", content
                 raise http.client.IncompleteRead(body, response.length)
     except (OSError, http.client.HTTPException) as error:
         problem = _tls_problem(error, url.tls) if isinstance(error, ssl.SSLError) else ""
-        advice = "check the address, and that a node is running" if url.path == ROOT else _CHECK_URL
+        if url.is_for_staff:
+            problem = problem.replace("--server.tls.", "pico login --connect.tls.")
+        advice = "check the address, and that a node is running" if url.is_for_staff else _CHECK_URL
         raise PicoError(f"cannot reach {url}: {problem or f'{_reason(error, timeout)}; {advice}'}") from None
     finally:
         connection.close()

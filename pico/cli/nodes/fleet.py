@@ -138,7 +138,9 @@ _agent_argument = argument("agent", explanation="The agent, as NAME or TENANT/NA
     multiple=True,
     help="Public SSH key that signs releases, for the line that installs the agent; the flag can be repeated.",
 )
-@option("--default-update-keys", is_flag=True, help="Also put the keys in the node's fleet.update_keys into that line.")
+@option(
+    "--default-update-keys", is_flag=True, common=False, help="Also put the node's fleet.update_keys into that line."
+)
 @option(
     "--release",
     metavar="VERSION",
@@ -217,6 +219,10 @@ def invite(
             if line:
                 click.echo(printable(f"Or, to install Pico {lines.release} as a service, paste this into {shell}:"))
                 click.echo(f"  {printable(line)}\n")
+    elif private or services:
+        click.echo(
+            "Then start the agent there, with the addresses that you may reach:\n  pico agent managed --target …\n"
+        )
     click.echo(printable(f"The agent connects to {made.url}, and may serve {_scope(made)}."))
     click.echo(printable(made.explanation))
 

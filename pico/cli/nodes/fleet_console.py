@@ -26,6 +26,7 @@ def console(expires: float, url: AdminURL) -> None:
     """Print a link that opens the fleet's console with all actions.
 
     Run this on the node's machine. Anyone who has the link and reaches the admin port can change the whole fleet.
+    After pico login --browser, the command prints the console's address for staff instead.
 
     \b
     Example:
@@ -33,6 +34,9 @@ def console(expires: float, url: AdminURL) -> None:
     """
     if not 1 <= expires <= _MAX_SECONDS:
         raise click.UsageError("--expires: must be from 1s to 7d")
+    if url.is_for_staff:
+        click.echo(f"{url}/fleet")
+        return
     url = attrs.evolve(url, token="")
     try:
         try:

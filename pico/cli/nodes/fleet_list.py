@@ -67,7 +67,8 @@ def list_agents(
     if output == "json":
         print_json({"agents": found})
     elif not found:
-        click.echo("no agent matches" if any(wanted.values()) else "no agents; invite one with 'pico fleet invite'")
+        none = "your rules cover no agents" if url.is_for_staff else "no agents; invite one with 'pico fleet invite'"
+        click.echo("no agent matches" if any(wanted.values()) else none)
     else:
         columns = ("AGENT", "STATE", "VERSION", "SYSTEM", "ADDRESS", "ENDPOINTS")
         click.echo(table(columns, map(_row, found), spare=["SYSTEM", "ADDRESS", "VERSION"]).rstrip())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import sys
 from collections import Counter
 from collections.abc import Sequence
@@ -18,8 +19,10 @@ from pico.cli.command import Decorated, argument, option, output_flag, read_dura
 from pico.cli.nodes.admin import AdminURL, route
 from pico.cli.nodes.fleet_client import FleetCommand, call, print_json, split_name, table
 from pico.cli.nodes.fleet_list import fetch_agents
+from pico.config.addresses import Address, parse_service
 from pico.config.text import format_time
 from pico.errors import PicoError
+from pico.node.fleet.api.service_types import ServiceStatus
 from pico.node.fleet.api.services import ServiceOutcome, ServiceOutcomes
 from pico.node.fleet.history.sentences import describe_terms, duration
 from pico.node.fleet.membership.records import full_name
@@ -257,6 +260,15 @@ def _kind(outcome: ServiceOutcome) -> str:
     return {"applied": "connected" if outcome.online else "offline"}.get(outcome.service.state, outcome.service.state)
 
 
+def _how_to_allow(outcome: ServiceOutcome, service: ServiceStatus) -> str:
+    address = parse_service(service.address.removeprefix("tcp://").removeprefix("udp://"))
+    target = shlex.quote(str(Address(address.host, address.port)))
+    step = (
+        f"runs 'sudo pico service allow {target}'" if outcome.installed else f"restarts it with --target {target} too"
+    )
+    return f"The service opens once the agent's owner {step}."
+
+
 def _sentence(outcome: ServiceOutcome, endpoint: str) -> str:
     agent, service, kind = full_name(outcome.tenant, outcome.name), outcome.service, _kind(outcome)
     if service is None:
@@ -264,6 +276,8 @@ def _sentence(outcome: ServiceOutcome, endpoint: str) -> str:
     terms = describe_terms(service.public, format_time(service.expires) if service.expires else "")
     *others, last = outcome.targets or ["nothing"]
     allows = f" It allows {', '.join(others)}{' and ' * bool(others)}{last}." * ("does not allow" in service.problem)
+    if allows:
+        allows += f" {_how_to_allow(outcome, service)} To withdraw the request, use 'pico fleet unexpose'."
     if service.public and not service.address.startswith("http"):
         terms += "; 'pico status proxy ports' shows its port, if the agent was invited with --ports"
     return printable(

@@ -274,6 +274,8 @@ class SharedPort(Application):
         if head.path.startswith(_FOR_AGENTS) and name_of_host(head.host or b"") == self._domain:
             self._proxy_port.connection_lost(server)
             server.use_application(self._upstream_port)
+            if head.upgrade is None and self._proxy_port.is_from_proxy(server, head):
+                server.close_when_idle()  # A load balancer would use the connection for a client next.
             return self._upstream_port.adopt(server, head)
         server.use_application(self._proxy_port)
         return self._proxy_port.request_received(server, head)

@@ -74,10 +74,13 @@ class StaffSettings:
         from pico.node.server.access import VisitorSecrets
         from pico.node.staff.tokens import StaffTokens
 
+        if any("*" in name for rule in config.login.staff for name in rule.tenants):
+            _log.warn("login.staff: * is no pattern in the name of a tenant; for all tenants, write tenants: all")
         node = self._node
         self._secrets = self._secrets or VisitorSecrets(node.config.state_dir)
         tokens = StaffTokens(
             config.login,
+            str(login_address(config)).removeprefix("https://"),
             self._secrets.find(config),
             config.revoked_tokens,
             facts=node.facts,

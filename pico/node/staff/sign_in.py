@@ -37,6 +37,8 @@ CONFIRM: Final = f"{ROOT}{STAFF}/confirm"
 #: Seconds after a login at the provider in which the command line can get its token.
 CODE_LIFETIME: Final = 600
 
+_SESSION_ENDED: Final = "your session has ended, so sign in again"
+
 #: The arguments of the command line's link, each with its syntax.
 _ARGUMENTS: Final = {"port": "[1-9][0-9]{3,4}", "state": r"[\w-]{16,64}", "challenge": r"[\w-]{43}"}
 
@@ -88,8 +90,12 @@ class SignIn:
         """Identify the person whose session a request carries."""
         session = self._sessions.find(exchange, self.scope)
         if session is None:
-            raise TokenExpired(401, "login required", "your session has ended; reload the page")
-        return self.tokens.identify(self.tokens.claims_of(session.person, session.id, session.began))
+            raise TokenExpired(401, "login required", _SESSION_ENDED)
+        try:
+            return self.tokens.identify(self.tokens.claims_of(session.person, session.id, session.began))
+        except RemoteProtocolError as error:
+            error.detail = _SESSION_ENDED if error.code == 401 else error.detail
+            raise
 
     def admit(self, exchange: Exchange, client: str) -> Response | None:
         """Return ``None`` if a browser may open the console, and otherwise what it gets instead."""
@@ -99,8 +105,7 @@ class SignIn:
             return self._log_in(exchange, exchange.head.path.decode("ascii", "replace"))
         except RemoteProtocolError as error:
             log_refusal("proxy", client, error.reason, error.detail, sender=error.sender)
-            reason = error.detail if error.code == 403 else "your session has ended"
-            text, link = f"{reason[0].upper()}{reason[1:]}.", Link("Sign in again", f"{ROOT}{SIGN_IN}")
+            text, link = f"{error.detail[0].upper()}{error.detail[1:]}.", Link("Sign in again", f"{ROOT}{SIGN_IN}")
             return Response(403, link_page(self.host, "You have no access", text, [link]), (*_LINES, _FORGET))
         return None
 

@@ -35,8 +35,6 @@ from pico.wire.staff import TOKEN_HEADER
 
 _PREFIX: Final = f"Bearer {TOKEN_HEADER}.".encode()
 
-_AGAIN: Final = "sign in again, with 'pico login NODE --browser'"
-
 
 class StaffClaims(msgspec.Struct, frozen=True):
     """Who a member of staff is. Times are in seconds since the epoch.
@@ -76,6 +74,7 @@ class StaffTokens:
     def __init__(
         self,
         login: Login,
+        address: str,
         secrets: Sequence[bytes],
         revoked: Collection[str],
         *,
@@ -85,7 +84,8 @@ class StaffTokens:
         now: Callable[[], float],
         time_of_day: Callable[[], float],
     ) -> None:
-        """:param secrets: the first signs, and all of them verify.
+        """:param address: the login host, for messages.
+        :param secrets: the first signs, and all of them verify.
         :param revoked: the setting ``revoked_tokens``.
         :param now: returns the time of the reactor's clock.
         """
@@ -94,6 +94,8 @@ class StaffTokens:
         # The same address at another provider may be another person.
         label = f"pico staff tokens 1 {login.issuer.rstrip('/')}".encode()
         self._keys = [hmac.digest(secret, label, "sha256") for secret in secrets]
+        self._command = f"'pico login {address} --browser'"
+        self._again = f"sign in again, with {self._command}"
         self._lifetime = int(login.staff_time)
         self._revoked = {*revoked, *map(str.lower, revoked)}
         self._facts = facts
@@ -152,10 +154,10 @@ class StaffTokens:
     def _read(self, authorization: bytes) -> StaffClaims:
         text, _, signature = authorization.removeprefix(b"Bearer ").rpartition(b".")
         if not authorization.startswith(_PREFIX) or len(authorization) > MAX_TOKEN:
-            detail = "sign in as staff, with 'pico login NODE --browser'; other tokens work only on the admin port"
+            detail = f"sign in as staff, with {self._command}; other tokens work only on the admin port"
             raise RemoteProtocolError(401, "invalid token" if authorization else "missing authorization", detail)
         if not any(hmac.compare_digest(_signature(key, text).encode(), signature) for key in self._keys):
-            raise RemoteProtocolError(401, "invalid token", f"no key of this cluster has signed it; {_AGAIN}")
+            raise RemoteProtocolError(401, "invalid token", f"no key of this cluster has signed it; {self._again}")
         return msgspec.json.decode(decode_segment(text.partition(b".")[2]), type=StaffClaims)
 
     def _apply_rules(self, claims: StaffClaims, authorization: bytes) -> Verified:
@@ -176,13 +178,13 @@ class StaffTokens:
         if self._revoked and not self._revoked.isdisjoint((claims.sub, claims.account, claims.jti)):
             raise TokenRevoked(401, "invalid token", "revoked_tokens of the node lists you or this token", sender)
         if self._revocations.covers(Subject(DEFAULT_TENANT, claims.sub), claims.iat):
-            raise TokenRevoked(401, "invalid token", f"an operator has revoked it; {_AGAIN}", sender)
+            raise TokenRevoked(401, "invalid token", f"an operator has revoked it; {self._again}", sender)
         if self._facts.applies(FactKind.ENDED_SESSION, DEFAULT_TENANT, claims.jti, claims.iat):
-            raise TokenRevoked(401, "invalid token", f"you have signed out; {_AGAIN}", sender)
+            raise TokenRevoked(401, "invalid token", f"you have signed out; {self._again}", sender)
         if not sender.grants:
             raise RemoteProtocolError(403, "not permitted", _no_rule_for(claims.sub), sender)
         if now >= self._end_of(claims):
-            raise TokenExpired(401, "expired token", _AGAIN, sender)
+            raise TokenExpired(401, "expired token", self._again, sender)
         if claims.iat > now + LEEWAY:
             raise RemoteProtocolError(401, "invalid token", "it is from the future; correct the nodes' clocks", sender)
         if sender.token is not None:

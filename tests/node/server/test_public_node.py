@@ -20,6 +20,7 @@ from pico.config.server import ServerConfig, Upstream
 from pico.errors import ConfigError
 from pico.node.server.node import make_server
 from pico.node.server.tokens import with_own_keys
+from pico.wire.fleet import CHALLENGE_PATH
 from tests.cli.invoking import Outcome, invoke
 from tests.log_events import keep_log_events
 from tests.net.tls import Authority
@@ -111,6 +112,12 @@ class SharedPortTests(PublicNodeTestCase):
         self.net.send(client, upgrade("example.com"))
         self.assertEqual(client.status, 400)
         self.assertIn("set connect.url to the upstream port", client.error)
+
+    def test_load_balancer_cannot_use_the_connection_of_an_agents_request_for_a_client(self) -> None:
+        request = b"POST %b HTTP/1.1\r\nHost: example.com\r\n%%bContent-Length: 0\r\n\r\n" % CHALLENGE_PATH.encode()
+        for line, is_closed in ((b"X-Forwarded-For: 192.0.2.1\r\n", True), (b"", False)):
+            client = self.net.request(request % line, 443)
+            self.assertEqual((client.error, b"Connection: close" in client.head), ("no fleet", is_closed))
 
     def test_domain_itself_explains_what_it_is(self) -> None:
         events = keep_log_events(self)

@@ -139,6 +139,10 @@ function Service({ agent, service, open, user, checked, port, gateway, reload })
 export function Refusal({ agent, service: { address, expires, problem } }) {
   if (!problem.startsWith("does not allow ")) return html`<p>The agent ${problem}.</p>`;
   const target = hostAndPort(address).join(":");
+  if (!agent.installed) {
+    return html`<div class="line"><p>Outside the customer's targets. It opens once they restart the agent with this flag too:</p>
+      <${Command} text=${command`--target ${target}`} /></div>`;
+  }
   const hours = expires && Math.max(1, Math.ceil(between(Date.now(), expires) / 3600));
   const isTimed = hours && hours <= MAX_TIMED_HOURS;
   const line = isTimed ? command`pico service allow ${target} --for ${`${hours}h`}` : command`pico service allow ${target}`;

@@ -111,7 +111,8 @@ class APICaller:
         if self.tenant:
             detail = f"the token is only for the tenant {self.tenant!r}"
         elif named:
-            detail = f"you do not have the right {' or '.join(sorted(self.needs))} for the tenant {named!r}"
+            right = "status" if self.needs == READING else min(self.needs)
+            detail = f"you do not have the right {right} for the tenant {named!r}"
         else:
             detail = "name the tenant, as in acme/hq, or with --tenant"
         raise RemoteProtocolError(403, "not permitted", detail)

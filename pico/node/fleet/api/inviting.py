@@ -282,7 +282,8 @@ class Inviting:
             return await self._store.release((wanted.install or InstallRequest()).release or __version__), []
         except RemoteProtocolError as error:
             if wanted.install:
-                raise
+                advice = "for a machine that has Pico already, leave out the targets and update keys of the line"
+                raise RemoteProtocolError(error.code, error.reason, f"{error.detail}; {advice}") from None
             return None, [f"There is no line that installs the agent: {error.detail}."] * bool(self._store.location)
 
     async def list_invitations(self, caller: APICaller, wanted: InvitationFilter) -> InvitationPage:

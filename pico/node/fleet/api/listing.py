@@ -13,7 +13,7 @@ from pico.base.names import EndpointKey, TenantId, host_of_key
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.routes import AgentName, Arguments, Limit, PlainText, Route, TenantName
-from pico.node.fleet.api.service_types import ServiceStatus, list_services
+from pico.node.fleet.api.service_types import Installed, ServiceStatus, list_services
 from pico.node.fleet.database.transaction import Row, Transaction
 from pico.node.fleet.history.absences import AgentState
 from pico.node.fleet.history.events import Event, select_events
@@ -160,6 +160,7 @@ class AgentDetails(ListedAgent, kw_only=True):
     )
     targets: list[str] = []
     services: list[ServiceStatus] = []
+    installed: Installed = False
     hostnames: Annotated[
         dict[str, str], msgspec.Meta(description="Each endpoint's name at the gateway and in SSH; empty if too long.")
     ] = {}
@@ -320,6 +321,7 @@ def get_details(transaction: Transaction, agent_id: str) -> AgentDetails:
         managed=bool(listed.targets) or (listed.managed and listed.online),
         targets=listed.targets,
         services=listed.services,
+        installed=listed.installed,
         hostnames={
             each.endpoint: host_of_key(EndpointKey(TenantId(found[0].tenant), each.endpoint)) for each in tunnels
         },

@@ -97,6 +97,11 @@ class ServiceStatus(msgspec.Struct, kw_only=True):
     problem: str
 
 
+Installed = Annotated[
+    bool, msgspec.Meta(description="Whether the line has installed the agent, so that it has `pico service allow`.")
+]
+
+
 class ServiceList(msgspec.Struct, kw_only=True):
     """An agent's limits and managed services."""
 
@@ -104,6 +109,7 @@ class ServiceList(msgspec.Struct, kw_only=True):
     managed: Annotated[bool, msgspec.Meta(description="Also true for an agent that has never connected.")]
     targets: Annotated[list[str], msgspec.Meta(description="The addresses that the agent's owner allows.")]
     services: list[ServiceStatus]
+    installed: Installed = False
 
 
 def check_address(address: str) -> str:
@@ -185,6 +191,7 @@ def list_services(transaction: Transaction, agent: str) -> ServiceList:
         online=bool(tunnels),
         managed=managed,
         targets=list(report.targets) if managed else [],
+        installed=report.takes_requests,
         services=sorted(services, key=lambda each: each.endpoint),
     )
 

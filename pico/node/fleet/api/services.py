@@ -24,6 +24,7 @@ from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.listing import NamedAgent, get_agent
 from pico.node.fleet.api.routes import AgentName, Arguments, Route, TenantName
 from pico.node.fleet.api.service_types import (
+    Installed,
     ServiceAddressText,
     ServiceEndpoint,
     ServiceList,
@@ -94,6 +95,7 @@ class ServiceOutcome(msgspec.Struct):
     online: bool = False
     targets: list[str] = []
     service: Annotated[ServiceStatus | None, msgspec.Meta(description="`null` once the service is closed.")] = None
+    installed: Installed = False
 
     @property
     def is_awaited(self) -> bool:
@@ -331,4 +333,4 @@ def _outcome(transaction: Transaction, changed: _Changed) -> ServiceOutcome:
     agent = changed.agent
     listed = list_services(transaction, agent.id)
     service = next((each for each in listed.services if each.endpoint == changed.endpoint), None)
-    return ServiceOutcome(agent.tenant, agent.name, online=listed.online, targets=listed.targets, service=service)
+    return ServiceOutcome(agent.tenant, agent.name, "", "", listed.online, listed.targets, service, listed.installed)
