@@ -236,10 +236,6 @@ class ProxyPort(Gateway):
     def doStop(self) -> None:
         pass
 
-    def is_from_proxy(self, server: HTTPServerProtocol, head: RequestHead) -> bool:
-        """Return whether a connection seems to be a load balancer's, whether or not the node trusts that."""
-        return server.peer_host in self._settings.trusted or bool(header_value(head.headers, b"x-forwarded-for"))
-
     def make_cache(self) -> HeaderCache:
         """Create the header cache for an HTTP/2 connection."""
         return self._cache.of_connection()

@@ -17,6 +17,7 @@ from pico.config.sections import TLS
 from pico.config.server import Admin, ServerConfig, Upstream
 from pico.errors import ConfigError
 from pico.net.addresses import advertised, format_host_port
+from pico.net.http.headers import header_value
 from pico.net.http.responses import Response
 from pico.net.http.server import Application, HTTPServerProtocol, RequestHandler
 from pico.net.ports import adopt_tcp, listen_tcp
@@ -274,7 +275,7 @@ class SharedPort(Application):
         if head.path.startswith(_FOR_AGENTS) and name_of_host(head.host or b"") == self._domain:
             self._proxy_port.connection_lost(server)
             server.use_application(self._upstream_port)
-            if head.upgrade is None and self._proxy_port.is_from_proxy(server, head):
+            if head.upgrade is None and header_value(head.headers, b"x-forwarded-for"):
                 server.close_when_idle()  # A load balancer would use the connection for a client next.
             return self._upstream_port.adopt(server, head)
         server.use_application(self._proxy_port)

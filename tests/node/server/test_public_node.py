@@ -14,6 +14,7 @@ from pico.agent.options import Observers, Runtime
 from pico.config.agent import AgentConfig, Connect, ListenerConfig
 from pico.config.auth import ClientAuth, TunnelAuth
 from pico.config.cluster import Cluster
+from pico.config.fleet import DatabaseSettings
 from pico.config.proxy import Pages, Proxy
 from pico.config.sections import TLS
 from pico.config.server import ServerConfig, Upstream
@@ -114,10 +115,12 @@ class SharedPortTests(PublicNodeTestCase):
         self.assertIn("set connect.url to the upstream port", client.error)
 
     def test_load_balancer_cannot_use_the_connection_of_an_agents_request_for_a_client(self) -> None:
+        self.start(ServerConfig(database=DatabaseSettings(url=f"sqlite://{Path(self.mktemp()).absolute()}")))
+        self.net.advance(2)
         request = b"POST %b HTTP/1.1\r\nHost: example.com\r\n%%bContent-Length: 0\r\n\r\n" % CHALLENGE_PATH.encode()
         for line, is_closed in ((b"X-Forwarded-For: 192.0.2.1\r\n", True), (b"", False)):
             client = self.net.request(request % line, 443)
-            self.assertEqual((client.error, b"Connection: close" in client.head), ("no fleet", is_closed))
+            self.assertEqual((client.status, b"Connection: close" in client.head), (200, is_closed))
 
     def test_domain_itself_explains_what_it_is(self) -> None:
         events = keep_log_events(self)
