@@ -1,0 +1,4 @@
+default:
+  connect:
+    url: 127.0.0.1:8001
+    token: eyJhbGciOiJFUzI1NiIsInR5cCI6IkpXVCJ9.eyJzdWIiOiJhZ2VudCIsImp0aSI6IjZiNGIxOGYyNGNhODg3MmUiLCJpYXQiOjE3OTg1NjQxOTcsInBpY28iOnsiZW5kcG9pbnRzIjpbIioiXX19.AYU2tkdqjJHS28-h2Gh08Cgj9m4WqqUzV4q1mo8ABorGnKPR2jDLksw0HIolPLl_jf_J-A_nNsBXNMqMr0rAHA

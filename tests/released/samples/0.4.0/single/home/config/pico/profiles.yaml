@@ -1,0 +1,4 @@
+default:
+  connect:
+    url: 127.0.0.1:8001
+    token: eyJhbGciOiJFUzI1NiIsInR5cCI6IkpXVCJ9.eyJzdWIiOiJhZ2VudCIsImp0aSI6IjYxZDhjZTU5NjMxOThkOTciLCJpYXQiOjE3OTg1NjQxOTIsInBpY28iOnsiZW5kcG9pbnRzIjpbIioiXX19.wgVAJsj2_GgiZ6QHrs0La3xSDg2Q5XdYfPQ8smCvSjxdiUU7xeVk4VIa-bs55JkoRKbeeSC_ePIfWdTZyCg9gw
