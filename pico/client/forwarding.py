@@ -131,7 +131,6 @@ class ClientEndpoint:
             except DialError as error:
                 if str(error).startswith(_NO_ENDPOINT):
                     hint = "if the endpoint is private or belongs to a tenant, connect.token must be valid for it"
-                    hint += ", or you have to sign in with pico login"
                     raise DialError(f"{error}; {hint}", error.status, error.retry_after) from None
                 if error.status not in _TRY_ANOTHER or attempt == count - 1:
                     raise

@@ -105,7 +105,7 @@ def write_invitations(directory: Path, url: str, service: int) -> None:
                 expires=transaction.now + 3600,
             )
             add_invitation(transaction, record)
-            services = [ManagedService(endpoint=name, address=f"http://localhost:{service}", by="demo")]
+            services = [ManagedService(endpoint=name, address=f"http://localhost:{service}", own_host=True, by="demo")]
             if number == 2:  # The customer has not allowed this address.
                 services.append(ManagedService(endpoint="ssh", address="tcp://localhost:22", by="demo"))
             with transaction.of_tenant(customer):

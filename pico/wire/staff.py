@@ -30,6 +30,9 @@ SIGNED_IN: Final = f"{ROOT}/signed-in"
 #: The header of every staff token. Nodes of 0.3.0 have no key with this ID.
 TOKEN_HEADER: Final = urlsafe_b64encode(b'{"alg":"HS256","kid":"pico-staff","typ":"JWT"}').decode().rstrip("=")
 
+#: Stands in for the token after a logout, so that nodes can tell its sender to sign in. It has no signature.
+SIGNED_OUT: Final = f"""{TOKEN_HEADER}.{urlsafe_b64encode(b'{"pico":{"tenant":[]}}').decode().rstrip("=")}."""
+
 
 class LoginHost(msgspec.Struct, frozen=True):
     """Where staff sign in."""
@@ -50,11 +53,6 @@ class IssuedToken(msgspec.Struct, frozen=True):
     token: str
     subject: str
     expires: int
-
-
-def is_staff_token(token: str) -> bool:
-    """Return whether a token claims to be one of staff."""
-    return token.startswith(f"{TOKEN_HEADER}.")
 
 
 def challenge_of(verifier: str) -> str:

@@ -151,13 +151,15 @@ class StaffTests(SharedTestbedTestCase):
         self.assertIn("signed out on all nodes", desk.output("logout"))
         self.assert_closed(connections)
         kept.wait()
-        self.assertEqual(status_at(gateway, "web.acme"), 401)
+        gateways = (gateway, desk.gateway())
+        self.assertEqual([status_at(each, "web.acme") for each in gateways], [401, 401])
+        self.assertIn("you have signed out; sign in again", desk.pico("forward", "tcp", "-", "acme/echo").stderr)
         self.assertIn("pico login", desk.pico("fleet", "list").stderr)
         for connection in others:
             connection.sendall(b"x")
             self.assertEqual(connection.recv(1), b"x")
         desk.sign_in()
-        eventually(lambda: status_at(gateway, "web.acme") == 200, "the gateway to read the new token")
+        eventually(lambda: {status_at(each, "web.acme") for each in gateways} == {200}, "the new token to be read")
 
     def test_revocation_and_a_narrower_rule_close_connections_on_all_nodes(self) -> None:
         self.addCleanup(self.cluster.reload, RULES)
@@ -179,6 +181,8 @@ class StaffTests(SharedTestbedTestCase):
         self.assertIn("localhost:8002", desk.pico("drain").stderr)
         self.assertIn("run pico logout again", desk.output("logout"))
         self.assertEqual(yaml.safe_load(desk.profiles.read_text())["connect"], connect)
+        desk.output("logout")
+        self.assertNotIn("token", desk.profiles.read_text())
         desk.profiles.write_text(yaml.safe_dump({"server": {"token": "an-operators"}}))
         done = desk.pico("login", f"localhost:{self.cluster.nodes[0].proxy}", "--browser")
         self.assertIn("choose another with --profile", done.stderr)

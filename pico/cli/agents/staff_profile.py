@@ -30,6 +30,7 @@ from pico.errors import PicoError
 from pico.net.blocking_tls import make_context
 from pico.runtime.terminal import printable
 from pico.wire.jwt import lifetime_of
+from pico.wire.staff import SIGNED_OUT
 
 #: Seconds for which plain ``pico login`` waits to learn whether the node has staff.
 _PROBE_TIMEOUT = 3.0
@@ -64,7 +65,8 @@ class StaffProfile:
             return False
         if "server" in self._file.with_tokens() and not self._token_file("server"):
             raise PicoError(f"the profile {self._file.name!r} has an operator's token; choose another with --profile")
-        if self._token_file("server") and (former := sections["server"].get("url")) != str(login):
+        former, path = sections["server"].get("url"), self._token_file("server")
+        if path and former != str(login) and _issued_tokens(path):
             raise PicoError(f"you are signed in at {former}; run pico logout first, or choose another --profile")
         issued = sign_in(login)
         # Another command may have changed the file meanwhile.
@@ -86,9 +88,9 @@ class StaffProfile:
         return True
 
     def sign_out(self) -> bool:
-        """End the token of staff and remove it from the profile. Return ``False`` if the profile has none."""
+        """End the tokens of staff, and delete them. Return ``False`` if the profile has none."""
         file, path = self._file, self._token_file("server")
-        if not path:
+        if not path or _read(path) == [SIGNED_OUT]:
             return False
         try:
             login = self._load({key: value for key, value in file.sections["server"].items() if key != "token_file"})
@@ -96,15 +98,13 @@ class StaffProfile:
         except PicoError as error:
             advice = f"To sign out only on this computer, first delete {path}{_ISSUED}"
             raise PicoError(f"you are still signed in: {error}. {advice}") from None
+        # The profile keeps naming the file, so that a gateway that starts now gets the next token too.
+        write_file(path, SIGNED_OUT + "\n")
+        with suppress(FileNotFoundError):
+            os.remove(path + _ISSUED)
         names = [name for name in ("forward", "server") if self._token_file(name)]
-        file.remove_tokens(names)
-        for each in (path, path + _ISSUED):
-            with suppress(OSError):
-                os.remove(each)
         others = "; run pico logout again to remove the other token too" * (file.with_tokens() != names)
-        click.echo(
-            ("signed out on all nodes" if ended and all(ended) else f"removed the token from {file.path}") + others
-        )
+        click.echo(("signed out on all nodes" if ended and all(ended) else f"removed the token from {path}") + others)
         return True
 
     def _token_file(self, section: str) -> str:
@@ -123,10 +123,13 @@ class StaffProfile:
 
 def _issued_tokens(path: str) -> list[str]:
     """Return the tokens that a file has had, and that have not expired."""
+    return [token for token in _read(path + _ISSUED) if lifetime_of(token, time.time())]
+
+
+def _read(path: str) -> list[str]:
     try:
-        tokens = Path(path + _ISSUED).read_text("ascii", "replace").split()
+        return Path(path).read_text("ascii", "replace").split()
     except FileNotFoundError:
         return []
     except OSError as error:
-        raise PicoError(f"cannot read {error.filename}: {error.strerror}") from None
-    return [token for token in tokens if lifetime_of(token, time.time())]
+        raise PicoError(f"cannot read {path}: {error.strerror}") from None

@@ -35,6 +35,9 @@ from pico.wire.staff import TOKEN_HEADER
 
 _PREFIX: Final = f"Bearer {TOKEN_HEADER}.".encode()
 
+#: The sender of a token that only looks like one of staff. It covers nothing, but is told why.
+_STRANGER: Final = Identity(DEFAULT_TENANT, endpoints=(), grants=())
+
 
 class StaffClaims(msgspec.Struct, frozen=True):
     """Who a member of staff is. Times are in seconds since the epoch.
@@ -157,7 +160,8 @@ class StaffTokens:
             detail = f"sign in as staff, with {self._command}; other tokens work only on the admin port"
             raise RemoteProtocolError(401, "invalid token" if authorization else "missing authorization", detail)
         if not any(hmac.compare_digest(_signature(key, text).encode(), signature) for key in self._keys):
-            raise RemoteProtocolError(401, "invalid token", f"no key of this cluster has signed it; {self._again}")
+            problem = "no key of this cluster has signed it" if signature else "you have signed out"
+            raise RemoteProtocolError(401, "invalid token", f"{problem}; {self._again}", _STRANGER)
         return msgspec.json.decode(decode_segment(text.partition(b".")[2]), type=StaffClaims)
 
     def _apply_rules(self, claims: StaffClaims, authorization: bytes) -> Verified:

@@ -15,7 +15,7 @@ from pico.errors import ConfigError
 from pico.node.staff.sign_in import CODE_LIFETIME
 from pico.node.staff.site import MAX_PENDING
 from pico.wire.jwt import read_token
-from pico.wire.staff import challenge_of, confirmation_code
+from pico.wire.staff import SIGNED_OUT, challenge_of, confirmation_code
 from tests.node.fleet.support import OPERATOR, json_of
 from tests.node.login.support import Provider, parameters
 from tests.node.server.support import PROXY as PROXY_PORT
@@ -257,6 +257,14 @@ class RuleTests(StaffTestCase):
         self.net.restart("a")
         self.net.advance(15)
         self.assertEqual((self.reached(first), len(self.reached(second))), ([], 3))
+
+    def test_signed_out_person_is_told_so_whether_or_not_the_endpoint_exists(self):
+        desk = self.desk()
+        desk.line = f"x-pico-authorization: Bearer {SIGNED_OUT}"
+        listeners = (ListenerConfig(endpoint_id="shop", addr="4000"),)
+        self.start_agent("shop", self.service, listeners, tenant="", private=False)
+        self.assertEqual({desk.reach(name) for name in (*NAMES, "acme/shop", "other/db", "other")}, {401})
+        self.assertEqual(desk.reach("shop"), 200)
 
     def test_token_never_reaches_a_service(self):
         desk = self.desk(groups=("admins",)).sign_in()

@@ -33,7 +33,7 @@ document.addEventListener("keydown", (event) => {
   }
 });
 
-show();
+show(html`<${Missing} />`);
 try {
   await Promise.all([get("/me"), get("/settings")]).then(([me, found]) => {
     Object.assign(viewer, me);

@@ -26,7 +26,9 @@ export const LoadFailure = ({ data, error }) =>
   html`<${Failure} class="outage" error=${error} prefix=${data ? "this page is out of date: " : ""} />`;
 
 export const Missing = ({ error }) =>
-  error && html`<section class="state"><h1>Nothing to show</h1></section><${LoadFailure} error=${error} />`;
+  error
+    ? html`<section class="state"><h1>Nothing to show</h1></section><${LoadFailure} error=${error} />`
+    : html`<p class="none dim">Loading…</p>`;
 
 export function useTitle(title, needsAttention = false) {
   useEffect(() => {

@@ -282,7 +282,7 @@ class Inviting:
             return await self._store.release((wanted.install or InstallRequest()).release or __version__), []
         except RemoteProtocolError as error:
             if wanted.install:
-                advice = "for a machine that has Pico already, leave out the targets and update keys of the line"
+                advice = "if the machine has Pico already, give --target and --update-key to its agent instead"
                 raise RemoteProtocolError(error.code, error.reason, f"{error.detail}; {advice}") from None
             return None, [f"There is no line that installs the agent: {error.detail}."] * bool(self._store.location)
 
