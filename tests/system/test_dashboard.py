@@ -165,17 +165,15 @@ class LostNodeTests(SystemTestCase):
 
 class ManyEndpointsTests(SystemTestCase):
     def test_3000_endpoints_are_found_and_sorted(self) -> None:
-        node = self.testbed.node({"upstream.keepalive-interval": 0, "upstream.max-handshakes": 5000})
+        node = self.testbed.node({"upstream.keepalive-interval": 0})
         request = (
             "GET /pico/v1/upstream/e{} HTTP/1.1\r\nHost: node\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
             "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
         )
-        agents = [socket.create_connection(("127.0.0.1", node.upstream)) for _ in range(3000)]
-        for number, agent in enumerate(agents):
+        for number in range(3000):  # one at a time, because the node closes a connection that stays silent
+            agent = socket.create_connection(("127.0.0.1", node.upstream), TIMEOUT_MILLISECONDS / 1000)
             self.addCleanup(agent.close)
             agent.sendall(request.format(number).encode())
-        for agent in agents:
-            agent.settimeout(TIMEOUT_MILLISECONDS / 1000)
             self.assertEqual(agent.recv(12), b"HTTP/1.1 101")
         visitor = visit(self, f"http://localhost:{node.admin}/")
         page = visitor.page
