@@ -378,7 +378,8 @@ def _check_format(directory: Path) -> bool:
 
 def _make_directory(path: Path) -> None:
     if not path.is_dir():
-        _make_directory(path.parent)
+        if path.parent != path:
+            _make_directory(path.parent)
         if sys.platform == "win32":
             with suppress(FileExistsError):
                 create_private_directory(path)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from fcntl import LOCK_EX, LOCK_NB, flock
 from pathlib import Path
@@ -10,6 +11,7 @@ from unittest import SkipTest
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.base.state_files import FORMAT, FORMAT_FILE, json_file, locked, record_format, write_private
+from tests.base.faulty_disk import FaultyDisk
 from tests.log_events import keep_log_events
 
 
@@ -27,6 +29,11 @@ class LockTests(SynchronousTestCase):
         with locked(path.parent):
             error = self.assertRaises(OSError, json_file(path, int).update, lambda _: 1)
         self.assertEqual(error.strerror, "another process has locked its directory")
+
+    def test_directory_on_a_missing_disk_is_an_error(self) -> None:
+        directory = Path(self.mktemp()).absolute()
+        with FaultyDisk(self, "").failing(errno.ENOENT, 0):
+            self.assertRaises(FileNotFoundError, locked(directory).__enter__)
 
 
 class FormatTests(SynchronousTestCase):
