@@ -16,6 +16,7 @@ from websockets.sync.client import connect
 from tests.node.fleet.support import Device, admin_token
 from tests.node.server.support import UPGRADE
 from tests.node.tokens.support import SECRET as KEY
+from tests.system.console import expect
 from tests.system.fleets import FleetTestCase, ask
 from tests.system.http_client import Client, request_bytes
 from tests.system.postgres import PostgreSQL
@@ -215,8 +216,8 @@ class ViewTests(HistoryTestCase):
         page = visitor.page
         for link in ("Agents", "odd", "Agents", "@everyone/hq"):
             page.get_by_role("link", name=link, exact=True).first.click()
-            page.wait_for_load_state()
-            self.assertIn("=cmd()<img src=x>@everyone", page.inner_text("main"))
+            expect(page.locator("h1")).to_contain_text("attention" if link == "Agents" else link)
+            expect(page.locator("main")).to_contain_text("=cmd()<img src=x>@everyone")
             self.assertEqual(visitor.inaccessible(), [])
             for width in (320, 800, 1400):
                 page.set_viewport_size({"width": width, "height": 800})
