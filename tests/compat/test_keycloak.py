@@ -112,7 +112,7 @@ class KeycloakTests(InstallingTestCase):
         page.wait_for_selector("text=You are logged out")
         page.goto(url)
         self.assertTrue(page.locator("#username").is_visible())
-        visitor.problems.clear()
+        visitor.expect("status of 401", f"at {issuer.partition('/realms')[0]}")
 
     def test_staff_sign_in_and_work_from_the_console(self) -> None:
         def log_in(page, name):

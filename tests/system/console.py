@@ -7,12 +7,10 @@ import re
 from playwright.sync_api import Locator, Page, expect
 
 from tests.system.case import SystemTestCase, pico
-from tests.system.processes import DEADLINE, PICO, Program
+from tests.system.processes import PICO, Program
 from tests.system.test_dashboard_layout import FAULTS
 from tests.system.test_gateway_browser import Device
 from tests.testing.browser import Visitor
-
-expect.set_options(timeout=DEADLINE * 1000)
 
 
 def row_of(page: Page, service: str) -> Locator:
@@ -106,11 +104,11 @@ class Journey:
     def use(self) -> None:
         page = self._page
         page.get_by_label("Port").fill(str(self._gateway))
-        known = len(self._visitor.problems)
+        # The gateway is another server, and refuses the first request.
+        self._visitor.expect(f"http://admin.{self._tenant}.localhost:{self._gateway}/")
         opened = open_service(page, "admin")
         expect(opened.locator("h1")).to_have_text("second")
         opened.close()
-        del self._visitor.problems[known:]  # The gateway is another server, and has refused the first request.
         self._press("Check admin")
         expect(row_of(page, "admin").get_by_role("status")).to_contain_text("HTTP 200 in")
         self._press("Connect api")

@@ -132,8 +132,8 @@ class Desk:
     def open(self, url: str, **options: object) -> Visitor:
         """Open a page in a new browser, and log in at the provider."""
         visitor = visit(self._test, url, servers=[self.cluster.issuer], **options)
-        # The provider's pages and the ports of other programs are none of the console's problems.
-        self._test.addCleanup(visitor.problems.clear)
+        # The provider's pages and the port of pico login are not the node's.
+        visitor.expect(f"at {self.cluster.issuer}", "pico.min.css", "another server: http://127.0.0.1:")
         self.cluster.log_in(visitor.page, self.name)
         return visitor
 
@@ -167,7 +167,6 @@ def check_journey(test: SystemTestCase, cluster: StaffCluster) -> None:
     visitor, other = ada.open(url), bob.open(url)
     for each in (visitor, other):
         each.page.wait_for_selector("#console h1")
-        each.problems.clear()
     journey = Journey(test, visitor, url, ada.gateway(), "umbrella")
     journey.invite()
     journey.expose()
@@ -177,6 +176,7 @@ def check_journey(test: SystemTestCase, cluster: StaffCluster) -> None:
         other.page.goto(url + query)
         other.page.wait_for_selector("#console h1")
         expect(other.page.locator("main a", has_text="umbrella")).to_have_count(0)
+    other.expect("status of 404 .*/agents-by-id/")
     other.page.goto(visitor.page.url)
     expect(other.page.locator("main")).to_contain_text("removed")
     test.assertNotIn("umbrella", other.page.content())
@@ -184,7 +184,6 @@ def check_journey(test: SystemTestCase, cluster: StaffCluster) -> None:
 
     journey.close()
     journey.remove()
-    test.assertEqual(visitor.problems, [])
     test.assertNotIn("umbrella", bob.output("fleet", "events") + bob.output("fleet", "connections"))
     visitor.page.get_by_role("button", name="Sign out").click()
     expect(visitor.page.locator("h1")).to_have_text("You are signed out")

@@ -118,4 +118,4 @@ class AccessTests(SharedTestbedTestCase):
         self.assertEqual(pico("access", "answer", "demo", number, "yes", environment=state).returncode, 0)
         visitor.page.wait_for_selector("text=s: GET /")
         # The form and the first answer to a browser without permission.
-        visitor.problems = [problem for problem in visitor.problems if "status of 401" not in problem]
+        visitor.expect("status of 401")

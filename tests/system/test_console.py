@@ -61,8 +61,8 @@ class ConsoleTests(SystemTestCase):
         visitor.page.get_by_label("Token").fill(sign({"sub": "ada", "pico": permissions}).decode())
         press(visitor.page.get_by_role("button", name="Sign in"))
         visitor.page.wait_for_selector("#console h1")
-        self.assertEqual((visitor.page.url, len(visitor.problems)), (f"{self.url}?q=", 1))
-        visitor.problems.clear()  # The form has the status 401.
+        self.assertEqual(visitor.page.url, f"{self.url}?q=")
+        visitor.expect("status of 401 .*/dashboard/agents")  # The form has this status.
         return visitor
 
     def test_journey_begins_with_the_link_of_the_command(self) -> None:
@@ -109,7 +109,7 @@ class ConsoleTests(SystemTestCase):
             (["fleet"], ("*",), "Connect db, Connect ssh, Remove acme/hq"),
         ]:
             page = self.sign_in(["acme", "initech"], *rights, endpoints=endpoints).page
-            self.assertEqual(page.locator(".roster a").all_inner_texts(), ["acme/hq"])
+            expect(page.locator(".roster a")).to_have_text(["acme/hq"])
             self.assertEqual(page.get_by_role("link", name="Invite", exact=True).count(), rights == ["fleet"])
             self.assertEqual(page.get_by_role("link", name="Overview").count(), 0)
             page.get_by_role("link", name="acme/hq").click()
@@ -135,6 +135,7 @@ class ConsoleTests(SystemTestCase):
             expect(page.locator("h1")).to_contain_text(name)
             if name != MARKUP:
                 press(page.get_by_role("button", name="Connect db"))
+                expect(page.get_by_role("button", name="Connect db")).to_have_attribute("aria-expanded", "true")
                 commands = row_of(page, "db").locator(".copy code").all_inner_texts()
                 words = [run(["sh", "-c", f"printf '%s\\n' {each}"]).stdout.splitlines() for each in commands]
                 self.assertEqual(words, [["pico", "forward", "tcp", "5432", f"{TRAP}/db"]] * (TRAP in name))
@@ -164,8 +165,8 @@ class ConsoleTests(SystemTestCase):
         expect(row_of(page, "erp")).to_contain_text(re.compile("down: .*refused.*allowed.*Checked at", re.S))
         check_page(self, visitor, "problems")
         page.get_by_role("link", name="Overview").click()
-        expect(page.locator(".todo")).to_contain_text("The service erp of agent acme/hq is down", timeout=60_000)
-        page.get_by_role("link", name="see the list of agents").click(timeout=60_000)
+        expect(page.locator(".todo")).to_contain_text("The service erp of agent acme/hq is down")
+        page.get_by_role("link", name="see the list of agents").click()
         expect(page.locator("h1")).to_have_text("2 agents need attention")
         expect(page.locator(".counts strong")).to_have_text(["3", "1", "1", "1", "0", "1"])
         check_page(self, visitor, "list")
@@ -180,8 +181,7 @@ class ConsoleTests(SystemTestCase):
         check_page(self, visitor, "long")
         self.node.program.kill()
         expect(page.get_by_role("alert")).to_contain_text("This page is out of date: the node does not answer")
-        visitor.context.close()
-        visitor.problems[:] = [each for each in visitor.problems if "net::ERR_" not in each]
+        visitor.expect("net::ERR_")
 
     def test_open_connections_earlier_activity_and_the_rollout_are_shown(self) -> None:
         self.start()

@@ -7,16 +7,16 @@ import socket
 import time
 from typing import Any, ClassVar
 
+from playwright.sync_api import expect
+
 from pico.node.tokens.keys import sign_token
 from tests.system.case import Node, SharedTestbedTestCase, SystemTestCase, Testbed, pico
 from tests.system.http_client import fetch
+from tests.system.processes import DEADLINE
 from tests.system.services import HTTPService
 from tests.testing.browser import Visitor, visit
 
 KEY = "k" * 32
-
-#: Milliseconds. Pages load their state every 5 seconds, and test machines can be slow.
-TIMEOUT_MILLISECONDS = 60_000
 
 
 class DashboardTests(SharedTestbedTestCase):
@@ -41,13 +41,12 @@ class DashboardTests(SharedTestbedTestCase):
             self.nodes[0].fetch("/hooks/x?key=secret", "POST", endpoint="broken")
         wide = self.visit()
         page = wide.page
-        page.locator("#node-n2", has_text="up ").wait_for(timeout=TIMEOUT_MILLISECONDS)
-        self.assertIn("All requests for broken failed", page.locator(".todo").inner_text())
-        self.assertIn(
-            "POST /hooks/x 3 times\nthe agent could not reach its service", page.locator(".errors").inner_text()
-        )
+        page.locator("#node-n2", has_text="up ").wait_for()
+        expect(page.locator(".todo")).to_contain_text("All requests for broken failed")
+        failure = "POST /hooks/x 3 times the agent could not reach its service"
+        expect(page.locator(".errors")).to_contain_text(failure, use_inner_text=True)
         self.assertNotIn("secret", page.content())
-        self.assertEqual(page.locator("#endpoint-shop td").last.inner_text(), "1 agent on n2")
+        expect(page.locator("#endpoint-shop td").last).to_have_text("1 agent on n2", use_inner_text=True)
         link = page.get_by_role("link", name="shop").get_attribute("href")
         self.assertEqual(link, f"http://shop.localhost:{self.nodes[0].proxy}")
         self.assertEqual(wide.inaccessible(), [])
@@ -61,10 +60,10 @@ class DashboardTests(SharedTestbedTestCase):
         page = self.visit().page
         page.keyboard.press("/")
         page.keyboard.type("hop")
-        page.locator("#endpoint-broken").wait_for(state="detached", timeout=TIMEOUT_MILLISECONDS)
+        page.locator("#endpoint-broken").wait_for(state="detached")
         self.assertTrue(page.url.endswith("?q=hop"))
         self.nodes[0].fetch("/new", endpoint="broken")
-        page.get_by_text("GET /new").wait_for(timeout=TIMEOUT_MILLISECONDS)
+        page.get_by_text("GET /new").wait_for()
         self.assertEqual(page.evaluate("[document.activeElement.id, document.activeElement.value]"), ["q", "hop"])
         page.keyboard.press("Tab")
         page.keyboard.press("Tab")
@@ -72,23 +71,24 @@ class DashboardTests(SharedTestbedTestCase):
 
     def test_node_that_fails_is_shown_without_a_reload(self) -> None:
         page = self.visit().page
-        page.locator("#node-n2", has_text="up ").wait_for(timeout=TIMEOUT_MILLISECONDS)
+        page.locator("#node-n2", has_text="up ").wait_for()
         self.nodes[1].program.kill()
-        page.locator(".todo", has_text="Node n2 is unreachable").wait_for(timeout=TIMEOUT_MILLISECONDS)
-        page.locator("#node-n2", has_text="silent for").wait_for(timeout=TIMEOUT_MILLISECONDS)
+        page.locator(".todo", has_text="Node n2 is unreachable").wait_for()
+        page.locator("#node-n2", has_text="silent for").wait_for()
         problems = json.loads(pico("status", "-o", "json", f"--url=localhost:{self.nodes[0].admin}").stdout)["problems"]
         self.assertIn("node n2 is unreachable; check that it runs, and the network between the nodes", problems)
         self.nodes[1].restart()
-        page.locator("#node-n2", has_text="up ").wait_for(timeout=TIMEOUT_MILLISECONDS)
+        page.locator("#node-n2", has_text="up ").wait_for()
 
     def test_page_works_without_scripts(self) -> None:
         page = self.visit(scripts=False).page
         page.get_by_role("link", name="Name").click()
-        self.assertEqual(page.locator(".endpoints tbody td:first-child").all_inner_texts(), ["broken", "shop"])
+        page.wait_for_url("**?sort=name")
+        expect(page.locator(".endpoints tbody td:first-child")).to_have_text(["broken", "shop"], use_inner_text=True)
         page.get_by_role("searchbox").fill("sho")
         page.get_by_role("searchbox").press("Enter")
-        self.assertEqual(page.locator(".endpoints tbody td:first-child").all_inner_texts(), ["shop"])
-        self.assertTrue(page.url.endswith("?sort=name&q=sho"))
+        page.wait_for_url("**?sort=name&q=sho")
+        expect(page.locator(".endpoints tbody td:first-child")).to_have_text(["shop"], use_inner_text=True)
 
     def test_requests_of_other_sites_are_refused(self) -> None:
         port = self.nodes[0].admin
@@ -125,7 +125,7 @@ class AccessTests(SystemTestCase):
         page.get_by_label("Token").fill("wrong")
         page.keyboard.press("Enter")
         page.locator("#help.bad").wait_for()
-        visitor.problems.clear()  # the status was 401
+        visitor.expect("status of 401")
         page.get_by_label("Token").fill(issue(rights=["status"], tenant="acme"))
         page.keyboard.press("Enter")
         page.locator("#endpoint-acme\\/shop").wait_for()
@@ -138,7 +138,6 @@ class AccessTests(SystemTestCase):
         page.get_by_label("Token").fill(issue(rights=["status"]))
         page.keyboard.press("Enter")
         page.locator("#endpoint-other\\/shop").wait_for()
-        visitor.problems.clear()
 
 
 class AgentCountTests(SystemTestCase):
@@ -146,7 +145,7 @@ class AgentCountTests(SystemTestCase):
         node = self.testbed.node()
         self.testbed.agent(node, "shop", self.testbed.run(HTTPService("s")).port, {"connections": 2}, connected=None)
         page = visit(self, f"http://localhost:{node.admin}/").page
-        page.get_by_text("1 agent, 2 tunnels").wait_for(timeout=TIMEOUT_MILLISECONDS)
+        page.get_by_text("1 agent, 2 tunnels").wait_for()
 
 
 class LostNodeTests(SystemTestCase):
@@ -155,12 +154,12 @@ class LostNodeTests(SystemTestCase):
         visitor = visit(self, f"http://localhost:{node.admin}/")
         visitor.page.get_by_text("Nothing needs attention").wait_for()
         node.program.kill()
-        visitor.page.get_by_text("the node does not answer").wait_for(timeout=TIMEOUT_MILLISECONDS)
+        visitor.page.get_by_text("the node does not answer").wait_for()
         self.assertNotIn("Nothing needs attention", visitor.page.inner_text("body"))
         visitor.screenshot("dashboard-stale")
         node.restart()
-        visitor.page.get_by_text("Nothing needs attention").wait_for(timeout=TIMEOUT_MILLISECONDS)
-        visitor.problems.clear()  # the refused connections
+        visitor.page.get_by_text("Nothing needs attention").wait_for()
+        visitor.expect("net::ERR_")
 
 
 class ManyEndpointsTests(SystemTestCase):
@@ -171,18 +170,18 @@ class ManyEndpointsTests(SystemTestCase):
             "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
         )
         for number in range(3000):  # one at a time, because the node closes a connection that stays silent
-            agent = socket.create_connection(("127.0.0.1", node.upstream), TIMEOUT_MILLISECONDS / 1000)
+            agent = socket.create_connection(("127.0.0.1", node.upstream), DEADLINE)
             self.addCleanup(agent.close)
             agent.sendall(request.format(number).encode())
             self.assertEqual(agent.recv(12), b"HTTP/1.1 101")
         visitor = visit(self, f"http://localhost:{node.admin}/")
         page = visitor.page
-        self.assertIn("1 to 100 of 3,000", page.locator(".pages").inner_text())
+        expect(page.locator(".pages")).to_contain_text("1 to 100 of 3,000")
         visitor.screenshot("dashboard-3000")
         page.get_by_role("link", name="Next").click()
+        expect(page.locator(".pages")).to_contain_text("101 to 200 of 3,000")
         page.wait_for_load_state()
-        self.assertEqual(page.locator(".endpoints tbody tr").count(), 100)
-        self.assertIn("101 to 200 of 3,000", page.locator(".pages").inner_text())
+        expect(page.locator(".endpoints tbody tr")).to_have_count(100)
         page.get_by_role("searchbox").fill("e2999")
-        page.locator("#endpoint-e2999").wait_for(timeout=TIMEOUT_MILLISECONDS)
-        self.assertEqual(page.locator(".endpoints tbody tr").count(), 1)
+        page.locator("#endpoint-e2999").wait_for()
+        expect(page.locator(".endpoints tbody tr")).to_have_count(1)

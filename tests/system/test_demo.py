@@ -39,8 +39,8 @@ class DemoTests(SystemTestCase):
         page.get_by_label("Agent's name").fill("store")
         page.get_by_role("button", name="Create the line").click()
         self.assertIn("pico join pico1_", page.inner_text("pre"))
+        visitor.expect("at http://warehouse.acme.localhost")  # The gateway has refused the first request.
         visitor.context.close()
-        visitor.problems[:] = [each for each in visitor.problems if "status of 40" not in each]  # of the gateway
 
     def test_pasted_commands_work(self) -> None:
         demo = self.testbed.start("demo", [*PICO, "demo"])

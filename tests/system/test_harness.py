@@ -167,7 +167,9 @@ class ServiceTests(SharedTestbedTestCase):
         )
         visitor = visit(self, f"http://a.example:{self.service.port}/raw?bytes={quote(page)}")
         self.assertEqual([each.split(":")[0] for each in visitor.inaccessible()], ["image-alt", "region"])
-        found = "\n".join(visitor.problems)
         for problem in ("Applying inline style violates", "uncaught: c", "request to another server: ws://d.example/"):
-            self.assertIn(problem, found)
-        visitor.problems.clear()
+            # The browser's reports arrive only during calls to it.
+            eventually(lambda text=problem: visitor.page.title() and text in "\n".join(visitor.problems), problem)
+            visitor.expect(problem)
+            self.assertNotIn(problem, "\n".join(visitor.problems))
+        visitor.expect("WebSocket connection")

@@ -268,9 +268,7 @@ class InspectorTests(SharedTestbedTestCase):
         page.goto(f"{self.link}requests/{number}/response")
         page.wait_for_selector("text=hello")
         self.assertEqual(page.title(), "")
-        # What the sandbox has stopped.
-        self.assertEqual([each for each in self.visitor.problems if "lock" not in each], [])
-        self.visitor.problems.clear()
+        self.visitor.expect("[Bb]lock")  # What the sandbox has stopped.
 
     def test_pages_of_other_sites_cannot_use_the_inspector(self) -> None:
         self.send()
@@ -283,4 +281,4 @@ class InspectorTests(SharedTestbedTestCase):
             script = f"fetch('{self.link}{path}', {options}).then(() => 'answered', () => 'refused')"
             self.assertEqual(page.evaluate(script), "refused")
         self.assertEqual(len(self.pico("requests").splitlines()), 1)
-        self.visitor.problems.clear()
+        self.visitor.expect("evil.test", "Failed to load resource")

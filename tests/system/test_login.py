@@ -87,17 +87,14 @@ class LoginTests(SharedTestbedTestCase):
 
     def visit(self, endpoint: str, **options: Any) -> Visitor:
         servers = [self.provider, self.url("login", 1), self.url(endpoint, 1), self.url(endpoint, 2)]
-        return visit(self, self.url(endpoint), servers=servers, **options)
+        visitor = visit(self, self.url(endpoint), servers=servers, **options)
+        visitor.expect(*EXPECTED)
+        return visitor
 
     def log_in(self, visitor: Visitor) -> None:
         """Choose an account at the provider."""
         visitor.page.click("button:has-text('ada')")
         visitor.page.wait_for_url("**/_pico/callback*")
-
-    def check_problems(self, visitor: Visitor) -> None:
-        """Check whether our pages have caused any."""
-        self.assertEqual([each for each in visitor.problems if not any(text in each for text in EXPECTED)], [])
-        visitor.problems.clear()
 
     def test_visitor_uses_password_login_and_logout(self) -> None:
         service = self.testbed.run(WebSocketEcho())
@@ -132,7 +129,6 @@ class LoginTests(SharedTestbedTestCase):
         self.assertIn(self.provider, other.url)
         page.wait_for_function("socket.readyState == WebSocket.CLOSED")
         self.assertEqual(page.reload().status, 401)
-        self.check_problems(visitor)
 
     def test_neither_rolling_restarts_nor_a_new_secret_log_anyone_out(self) -> None:
         self.testbed.agent(self.nodes[0], "blog", self.testbed.run(HTTPService("s")).port, {"login": "*@example.com"})
@@ -157,7 +153,6 @@ class LoginTests(SharedTestbedTestCase):
                     node.program.signal(signal.SIGHUP)
             for number in range(3):
                 eventually(lambda number=number: works(number), f"node {number} to know the endpoint and the visitor")
-        self.check_problems(visitor)
 
     def test_hundreds_of_users_on_shared_connections_keep_their_identity(self) -> None:
         service = self.testbed.run(HTTPService("s"))

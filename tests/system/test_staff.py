@@ -207,6 +207,7 @@ class StaffTests(SharedTestbedTestCase):
         login, visitor = desk.begin_sign_in()
         visitor.page.wait_for_selector("text=Cancel")
         page = visitor.context.new_page()
+        visitor.expect("")  # The browser reports each attempt that is refused.
         page.goto(f"http://shop.pico.localhost:{node.proxy}/")
         places = {"url": self.cluster.url, "link": login.wait_for_log(r"http://\S+")[0]}
         for name, script in ATTEMPTS.items():

@@ -9,39 +9,55 @@ from __future__ import annotations
 import atexit
 import functools
 import os
+import re
 from collections.abc import Collection
 from importlib.resources import files
 from urllib.parse import urlsplit
 
-from playwright.sync_api import Browser, ConsoleMessage, Page, sync_playwright
+from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_playwright
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.executables import tool
+from tests.system.processes import DEADLINE
+
+expect.set_options(timeout=DEADLINE * 1000)
 
 _ARGUMENTS = ["--disable-quic", "--host-resolver-rules=MAP * 127.0.0.1, EXCLUDE 127.*.*.*"]
 
 
 class Visitor:
-    """A new browser profile with one page. Pages that it opens are watched, too.
-
-    :ivar problems: errors in the console, which include violations of the content security policy, uncaught exceptions,
-        and requests to other servers. Remove those that the test expects.
-    """
+    """A new browser profile with one page. Pages that it opens are watched, too."""
 
     def __init__(self, servers: Collection[str], *, size: tuple[int, int], dark: bool, scripts: bool) -> None:
         self._servers = {_server(url) for url in servers}
-        self.problems: list[str] = []
+        self._seen: list[str] = []
+        self._expected = [r"/favicon\.ico$"]  # The browser asks for it by itself, when it likes.
         self.context = _browser().new_context(
             viewport={"width": size[0], "height": size[1]},
             color_scheme="dark" if dark else "light",
             java_script_enabled=scripts,
             ignore_https_errors=True,
         )
+        self.context.set_default_timeout(DEADLINE * 1000)
         self.context.on("console", self._console)
-        self.context.on("weberror", lambda error: self.problems.append(f"uncaught: {error.error}"))
+        self.context.on("weberror", lambda error: self._seen.append(f"uncaught: {error.error}"))
         self.context.on("request", lambda request: self._request(request.url))
         self.context.on("page", lambda page: page.on("websocket", lambda socket: self._request(socket.url)))
         self.page: Page = self.context.new_page()
+
+    @property
+    def problems(self) -> list[str]:
+        """Errors in the console, which include violations of the content security policy, uncaught exceptions, and
+        requests to other servers, except those that the test expects.
+        """
+        return [each for each in self._seen if not any(re.search(pattern, each) for pattern in self._expected)]
+
+    def expect(self, *patterns: str) -> None:
+        """Accept the problems that match a regular expression, before and after this call.
+
+        The browser reports a problem some time after its cause, and a page that polls repeats it until it is closed.
+        """
+        self._expected += patterns
 
     def inaccessible(self) -> list[str]:
         """Return what axe-core finds in the page: the rule and the elements. This needs scripts."""
@@ -56,11 +72,11 @@ class Visitor:
 
     def _console(self, message: ConsoleMessage) -> None:
         if message.type in {"error", "warning"}:
-            self.problems.append(f"{message.type}: {message.text}")
+            self._seen.append(f"{message.type}: {message.text} at {message.location['url']}")
 
     def _request(self, url: str) -> None:
         if _server(url) not in self._servers and not url.startswith(("data:", "blob:", "about:")):
-            self.problems.append(f"request to another server: {url}")
+            self._seen.append(f"request to another server: {url}")
 
 
 def visit(
