@@ -225,6 +225,19 @@ def unavailable(path: Path, error: OSError) -> StateUnavailable:
     return StateUnavailable(f"state_dir: cannot read {path}: {reason}; check its disk and permissions, and try again")
 
 
+def is_missing(path: Path | str) -> bool:
+    """Return whether there is certainly nothing at a path, not even a symbolic link.
+
+    Use this before creating, replacing or deleting something. The standard library's ``exists`` functions also report a
+    file as missing if its disk fails.
+    """
+    try:
+        os.lstat(path)
+    except OSError as error:
+        return isinstance(error, _MISSING)
+    return False
+
+
 def _version_of(status: os.stat_result) -> tuple[int, ...]:
     return status.st_ino, status.st_mtime_ns, status.st_size
 

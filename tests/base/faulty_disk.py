@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import builtins
-import fcntl
 import io
 import os
+import sys
 from contextlib import contextmanager
 from math import inf
 
 _CALLS = {
     builtins: ["open"],
     io: ["open"],
-    fcntl: ["flock"],
     os: [
-        "chown",
         "fsync",
         "link",
         "listdir",
@@ -28,6 +26,11 @@ _CALLS = {
         "unlink",
     ],
 }
+if sys.platform != "win32":
+    import fcntl
+
+    _CALLS[fcntl] = ["flock"]
+    _CALLS[os].append("chown")
 
 
 class Killed(BaseException):
@@ -37,13 +40,15 @@ class Killed(BaseException):
 class FaultyDisk:
     """:ivar failures: the number of calls that have failed."""
 
-    def __init__(self, case, directory):
+    def __init__(self, case, directory, only=None):
+        """:param only: the name of the one function that may fail; by default all may."""
         self.failures = 0
         self._directory = str(directory)
         self._calls, self._first, self._last, self._error = 0, inf, inf, None
         for module, names in _CALLS.items():
             for name in names:
-                case.patch(module, name, self._wrap(getattr(module, name)))
+                if only in (None, name):
+                    case.patch(module, name, self._wrap(getattr(module, name)))
 
     @contextmanager
     def failing(self, error, first, count=inf):

@@ -20,7 +20,7 @@ import attrs
 import msgspec
 from msgspec.structs import replace
 
-from pico.base.state_files import StateFile, json_file, write_private
+from pico.base.state_files import StateFile, is_missing, json_file, write_private
 from pico.config.addresses import parse_node_url
 from pico.config.agent import AgentConfig, Connect
 from pico.config.load import Loaded
@@ -130,7 +130,7 @@ def own_copy(credential: str, directory: str) -> str:
     """
     copy = Path(directory, f"identity-{sha256(read_identity(credential).key).hexdigest()[:8]}.json")
     try:
-        if directory and not copy.exists():
+        if directory and is_missing(copy):
             write_private(copy, Path(credential).read_bytes())
     except OSError:
         return credential

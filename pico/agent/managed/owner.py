@@ -28,7 +28,7 @@ from pico.agent.connect.settings import MAX_CONFIG, read_secret, read_text
 from pico.agent.managed.limits import make_targets
 from pico.agent.managed.services import ManagedServices
 from pico.agent.managed.timed import MAX_DURATION, Approval, Approvals, Moment, Progress, advance
-from pico.base.state_files import json_file
+from pico.base.state_files import is_missing, json_file
 from pico.config.agent import AgentConfig
 from pico.config.directories import AGENT_FILE
 from pico.config.load import load
@@ -191,7 +191,7 @@ class OwnerLink:
             _log.error("{problem}; until that is corrected, the file allows nothing", problem="; ".join(problems))
         self._targets, self._approvals, self._problem = targets, approvals, "; ".join(problems)
         self._versions = None if problems else versions
-        if not os.path.lexists(self._folder):
+        if is_missing(self._folder):
             self.on_removed()
 
     def _announce(self, known: set[TimedTarget]) -> bool:

@@ -26,9 +26,12 @@ class ProfileFile:
     """
 
     def __init__(self, path: str, name: str) -> None:
+        from pico.base.state_files import is_missing
+
         self.path, self.name = path, name
         try:
-            self._text = read_text(path, MAX_CONFIG)[0] if os.path.isabs(path) and os.path.exists(path) else ""
+            is_new = not os.path.isabs(path) or is_missing(os.path.realpath(path))
+            self._text = "" if is_new else read_text(path, MAX_CONFIG)[0]
             data = yaml.safe_load(self._text) or {}
             found = data.get(name) or (data if name == DEFAULT else {})
             self.sections: dict[str, dict[str, Any]] = {each: {**(found.get(each) or {})} for each in SECTIONS.values()}

@@ -34,7 +34,7 @@ from msgspec.structs import replace
 from twisted.internet.interfaces import IReactorTCP, IReactorTime
 
 from pico.base.metrics import Metrics
-from pico.base.state_files import FORMAT_FILE, record_format
+from pico.base.state_files import FORMAT_FILE, is_missing, record_format
 from pico.config.exposure import with_addresses
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError
@@ -81,7 +81,7 @@ def with_ssh(config: ServerConfig, is_new: bool = False) -> ServerConfig:
     active = ssh.wanted
     if ssh.enabled is None and not active and config.domain:
         # A replaced node of a cluster has no files, either, but the others may not accept SSH.
-        is_new = is_new and not config.cluster.secret_keys and not os.path.exists(f"{config.state_dir}/{FORMAT_FILE}")
+        is_new = is_new and not config.cluster.secret_keys and is_missing(f"{config.state_dir}/{FORMAT_FILE}")
         active = is_new or os.path.exists(f"{config.state_dir}/{SSH_HOST_KEY}")
     return replace(config, ssh=replace(ssh, active=active))
 

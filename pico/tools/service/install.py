@@ -244,7 +244,10 @@ def explain_failure(plan: ServicePlan, manager: Manager) -> str:
 
 
 def _read(path: Path) -> str:
-    return path.read_text(encoding="utf-8") if path.exists() else ""
+    try:
+        return path.read_text(encoding="utf-8")
+    except FileNotFoundError:
+        return ""
 
 
 def write_unit(unit: str, text: str, private_text: str, manager: Manager) -> None:

@@ -26,6 +26,7 @@ from pico.agent.connect.identity import read_identity
 from pico.agent.connect.settings import identity_path
 from pico.agent.managed.limits import make_targets
 from pico.agent.managed.owner import APPROVALS_FILE, parse_settings, read_approvals, read_settings
+from pico.base.state_files import is_missing
 from pico.config.addresses import parse_node_url
 from pico.config.agent import AgentConfig
 from pico.config.directories import AGENT_FILE
@@ -91,14 +92,8 @@ def prepare(invitation: Invitation, config: AgentConfig, flags: Mapping[str, str
         return shared[0]
     installation, record = _installation_for(invitation, is_system)
     folder, network = installation.folder, network_variables(os.environ, record.environment)
-    is_new, has_settings = not (installation.state.exists() or folder.exists()), (folder / AGENT_FILE).exists()
-    if has_settings:
-        try:
-            kept = read_settings(folder)[1]
-        except ConfigError as error:
-            raise PicoError(f"{error}\ncorrect that file, or delete it to start with the line's limits") from None
-        if kept != parse_settings(text, "the line"):
-            warn(f"your limits in {folder / AGENT_FILE} are kept, instead of those in the line")
+    is_new = is_missing(installation.state) and is_missing(folder)
+    has_settings = keeps_settings(folder, text, warn)
     try:
         for path in (folder.parent, folder):
             with suppress(FileExistsError):
@@ -122,10 +117,26 @@ def prepare(invitation: Invitation, config: AgentConfig, flags: Mapping[str, str
             installation.write(FLEET_FILE, msgspec.json.encode(FleetRecord(invitation.database, network)))
     except PicoError as error:
         # If a node's response was lost, only the stored key can repeat the join.
-        if is_new and (isinstance(error, _Refused) or not os.path.lexists(installation.state / "identity.json")):
+        if is_new and (isinstance(error, _Refused) or is_missing(installation.state / "identity.json")):
             _delete(installation, warn)
         raise
     return folder
+
+
+def keeps_settings(folder: Path, text: str, warn: Warn) -> bool:
+    """Return whether an installation has settings, which then stay in force instead of the line's ``text``.
+
+    :raises PicoError: they cannot be read.
+    """
+    if is_missing(folder / AGENT_FILE):
+        return False
+    try:
+        kept = read_settings(folder)[1]
+    except ConfigError as error:
+        raise PicoError(f"{error}\ncorrect that file, or delete it to start with the line's limits") from None
+    if kept != parse_settings(text, "the line"):
+        warn(f"your limits in {folder / AGENT_FILE} are kept, instead of those in the line")
+    return True
 
 
 class _Refused(PicoError):

@@ -17,7 +17,7 @@ import msgspec
 from pico.agent.connect.identity import read_identity
 from pico.agent.connect.settings import identity_path
 from pico.base.standalone import lasting_command
-from pico.base.state_files import STATUS_FILE, write_private
+from pico.base.state_files import STATUS_FILE, is_missing, write_private
 from pico.config.directories import configuration_directory
 from pico.errors import PicoError
 from pico.tools.service.install import INHERITED, NETWORK, network_variables
@@ -78,7 +78,7 @@ def install(command: ServiceCommand) -> None:
         for path in [*command.read_files, *([os.getcwd()] if command.needs_directory else [])]:
             let_service_read(Path(path))
         files = _files_for(command, directory)
-        former = {path: path.read_bytes() if path.exists() else None for path in files}
+        former = {path: None if is_missing(path) else path.read_bytes() for path in files}
         service, is_new = _register(manager, SERVICE, subprocess.list2cmdline([*program, "service", "host"]))
         _stop(service)
         _store(files)
@@ -150,7 +150,7 @@ def _identity_files(users: Path, services: Path) -> dict[Path, bytes]:
     given = read_identity(str(users))
     if not given.id or given.key == read_identity(str(services), must_be_valid=False).key:
         return {}
-    former = {services.with_name(f"{services.name}.former"): services.read_bytes()} if services.exists() else {}
+    former = {} if is_missing(services) else {services.with_name(f"{services.name}.former"): services.read_bytes()}
     return {**former, services: users.read_bytes()}
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import sys
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from pico.config.agent import AgentConfig
 from pico.errors import ConfigError
 from pico.runtime.sources import gather
 from pico.wire.fleet import Invitation
+from tests.base.faulty_disk import FaultyDisk
 
 FLEET, FORMER, OTHER = "https://fleet.example.com", "https://former.example.com", "https://other.example.com"
 
@@ -100,7 +102,8 @@ class IdentityTests(SynchronousTestCase):
         copy = Path(self.connect().identity)
         self.assertEqual(copy.parent, self.home)
         copy.write_bytes(msgspec.json.encode(msgspec.structs.replace(IDENTITY, url=OTHER)))
-        self.assertEqual(self.connect().url, (OTHER,))
+        with FaultyDisk(self, copy).failing(errno.EIO, 0, 1):
+            self.assertEqual(self.connect().url, (OTHER,))
         credential.write_bytes(msgspec.json.encode(msgspec.structs.replace(IDENTITY, key=b"k" * 32)))
         self.assertEqual(self.connect().url, (FLEET,))
         credential.write_bytes(b"\n")

@@ -1,6 +1,8 @@
 from __future__ import annotations
 
+import errno
 import json
+import shutil
 from pathlib import Path
 
 import msgspec
@@ -9,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.agent.managed.owner import APPROVALS_FILE, OWNER_STATUS_FILE, PROGRESS_FILE, OwnerLink, OwnerStatus
 from pico.agent.managed.timed import MAX_DURATION, Approval, Moment, advance
 from tests.agent.managed.support import START, ManagedTestCase, service
+from tests.base.faulty_disk import FaultyDisk
 
 DB = service("db", "tcp://10.0.0.3:5432")
 SSH = service("ssh", "tcp://10.0.0.3:22", by="ada")
@@ -57,7 +60,8 @@ class OwnerLinkTests(ManagedTestCase):
         self.write("agent.yaml", "targets: ['10.0.0.3:5432']")
         self.instruct(DB, SSH)
         self.agent = self.start("10.0.0.3:5432")
-        OwnerLink(self.folder, self.state, self.agent.managed, self.agent.check_in, self.host, self.time_of_day)
+        parts = (self.agent.managed, self.agent.check_in, self.host, self.time_of_day)
+        self.link = OwnerLink(self.folder, self.state, *parts)
         self.net.advance(2)
 
     def time_of_day(self):
@@ -123,6 +127,17 @@ class OwnerLinkTests(ManagedTestCase):
         self.write("agent.yaml", "targets: ['10.0.0.3:5432']")
         self.write(APPROVALS_FILE, '[{"id": "a"}]')
         self.assertEqual((self.endpoints, APPROVALS_FILE in self.status.problem), (["db"], True))
+
+    def test_failing_disk_is_not_taken_for_a_removal(self):
+        removals = []
+        self.link.on_removed = lambda: removals.append(True)
+        with FaultyDisk(self, self.folder).failing(errno.EIO, 0):
+            self.net.advance(3)
+        self.net.advance(5)
+        self.assertEqual((removals, self.endpoints), ([], ["db"]))
+        shutil.rmtree(self.folder)
+        self.net.advance(3)
+        self.assertIn(True, removals)
 
     def test_agent_without_targets_still_takes_requests(self):
         self.write("agent.yaml", "targets: []")

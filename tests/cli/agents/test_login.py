@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import errno
 import io
 import sys
 from pathlib import Path
@@ -7,7 +8,8 @@ from pathlib import Path
 import yaml
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.cli.agents.profile_file import save
+from pico.cli.agents.profile_file import ProfileFile, save
+from tests.base.faulty_disk import FaultyDisk
 from tests.cli.invoking import invoke
 
 NEW = {"url": "example.com", "token": "new"}
@@ -17,6 +19,13 @@ class SaveTests(SynchronousTestCase):
     def test_first_profile(self) -> None:
         saved = "default:\n  connect:\n    url: example.com\n    token: new\n"
         self.assertEqual(save("", "default", {"connect": NEW}), saved)
+
+    def test_failing_disk_does_not_make_the_file_look_empty(self) -> None:
+        file = Path(self.mktemp()).absolute()
+        file.write_text("home: {connect: {url: d}}\n")
+        with FaultyDisk(self, file).failing(errno.EIO, 0, 2):
+            profile = ProfileFile(str(file), "default")
+        self.assertIn("home:", profile.with_sections({"connect": NEW}))
 
     def test_other_profiles_stay_as_they_are_written(self) -> None:
         text = (

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import re
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from pico.errors import LocalProtocolError
 from pico.node.fleet.database.connection import make_connection
 from pico.node.fleet.database.schema import MIGRATIONS, TABLES, columns_of
 from pico.node.fleet.database.transaction import DatabaseUnavailable, Mode
+from tests.base.faulty_disk import FaultyDisk
 from tests.source import SOURCE
 
 COLUMNS = "agent, joined, tenant, name"
@@ -19,7 +21,8 @@ COLUMNS = "agent, joined, tenant, name"
 
 class TransactionTests(SynchronousTestCase):
     def setUp(self):
-        self.connection = make_connection(DatabaseAddress(path=str(Path(self.mktemp()).absolute())), lambda: 0)
+        self.file = Path(self.mktemp()).absolute()
+        self.connection = make_connection(DatabaseAddress(path=str(self.file)), lambda: 0)
         self.addCleanup(self.connection.close)
         with self.connection.transaction(Mode.RECORD, create=True) as transaction:
             transaction.insert("presence", COLUMNS, [("a", 1, "acme", "x"), ("g", 1, "globex", "x")])
@@ -28,6 +31,13 @@ class TransactionTests(SynchronousTestCase):
     def run_statement(self, sql, *values, mode=Mode.CHANGE, tenant=""):
         with self.connection.transaction(mode) as transaction, transaction.of_tenant(tenant):
             return transaction.execute(sql, *values)
+
+    def test_failing_disk_does_not_make_the_file_look_missing(self):
+        self.connection.close()
+        disk = FaultyDisk(self, self.file, only="lstat")
+        with disk.failing(errno.EIO, 0, 2), self.connection.transaction(Mode.RECORD, create=True):
+            self.assertEqual(disk.failures, 2)
+        self.assertEqual(self.run_statement("SELECT agent FROM presence", tenant="acme"), [("a",)])
 
     def test_tenant_reads_only_its_own_rows_however_the_query_is_written(self):
         for sql, values in [

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import errno
 import os
 import sys
 from pathlib import Path
@@ -11,7 +12,9 @@ from pico.config.targets import overlap
 from pico.errors import PicoError
 from pico.tools.service.fleets import FleetInstallation, find_installations, with_targets
 from pico.tools.service.install import network_variables
+from pico.tools.service.setup import keeps_settings
 from pico.tools.service.units import ServiceCommand, ServicePlan, parse_unit, render, render_private
+from tests.base.faulty_disk import FaultyDisk
 
 
 class TextTests(SynchronousTestCase):
@@ -107,6 +110,15 @@ class InstallationTests(SynchronousTestCase):
         self.installation.write("timed-targets.json", b"x")
         self.assertEqual(self.installation.disallow("db"), [])
         self.assertEqual(read_settings(self.installation.folder)[1].targets, ())
+
+    def test_repeated_line_never_replaces_limits_that_cannot_be_read(self):
+        folder, warnings = self.installation.folder, []
+        self.assertFalse(keeps_settings(folder / "other", "targets: [lan]", warnings.append))
+        with FaultyDisk(self, folder).failing(errno.EIO, 0):
+            error = self.assertRaises(PicoError, keeps_settings, folder, "targets: [lan]", warnings.append)
+        self.assertIn("agent.yaml: input/output error", str(error))
+        self.assertTrue(keeps_settings(folder, "targets: [lan]", warnings.append))
+        self.assertEqual(warnings, [f"your limits in {folder / 'agent.yaml'} are kept, instead of those in the line"])
 
     def test_installation_without_its_record_is_still_found(self):
         self.patch(os, "geteuid", lambda: 1000)

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from pico.base.state_files import locked, write_private
+from pico.base.state_files import is_missing, locked, write_private
 from pico.config.fleet import DatabaseAddress
 from pico.errors import ConfigError
 from pico.net.blocking_tls import system_bundle
@@ -220,11 +220,11 @@ class _SQLite(Connection):
         self._time_of_day = time_of_day
 
     def _open(self, create: bool) -> None:
-        if not os.path.lexists(self._path):
+        if is_missing(self._path):
             if not create:
                 raise NoRecords("its file does not exist")
             with locked(self._path.parent):
-                if not os.path.lexists(self._path):
+                if is_missing(self._path):
                     write_private(self._path, b"")
         is_frozen = self._is_frozen()
         self._inode = 0 if is_frozen else self._path.stat().st_ino  # A frozen file is opened for each transaction.
@@ -243,7 +243,7 @@ class _SQLite(Connection):
     def _is_frozen(self) -> bool:
         """Return whether the file is in a read-only folder, and has no log of further changes beside it."""
         path = self._path.resolve()
-        return not os.access(path.parent, os.W_OK) and not os.path.lexists(f"{path}-wal")
+        return not os.access(path.parent, os.W_OK) and is_missing(f"{path}-wal")
 
     def _is_current(self) -> bool:
         return self._path.exists() and self._path.stat().st_ino == self._inode
