@@ -178,7 +178,7 @@ class StaffTests(SharedTestbedTestCase):
         desk.profiles.touch(0o600)
         desk.profiles.write_text(yaml.safe_dump({"connect": connect}))
         desk.sign_in().start("agent", "http", "laptop", "1").wait_for_log("connected to")
-        self.assertIn("localhost:8002", desk.pico("drain").stderr)
+        self.assertRegex(desk.pico("drain").stderr, "localhost:8002.*run it on a node's machine")
         self.assertIn("run pico logout again", desk.output("logout"))
         self.assertEqual(yaml.safe_load(desk.profiles.read_text())["connect"], connect)
         desk.output("logout")

@@ -51,6 +51,10 @@ _MAX_ERROR = 300
 
 _IS_IT = "is this the admin port of a node?"
 _CHECK_URL = "check that a node is running and that this is its admin port, or choose another with --server.url"
+_NOT_FOR_STAFF = (
+    "this command needs an admin port, which signing in as staff does not open; run it on a node's machine, or choose "
+    "an admin port with --server.url"
+)
 
 
 @attrs.frozen
@@ -60,6 +64,7 @@ class AdminURL:
     :ivar path: prefix for all routes, without a trailing slash.
     :ivar token: the bearer token to send with each request; empty for none.
     :ivar tls: the TLS context for ``https``; ``None`` to trust the system's certificate authorities.
+    :ivar advice: what to do if the admin port cannot be reached.
     """
 
     secure: bool
@@ -68,6 +73,7 @@ class AdminURL:
     path: str
     token: str = attrs.field(default="", repr=False)
     tls: ssl.SSLContext | None = None
+    advice: str = _CHECK_URL
 
     @property
     def is_for_staff(self) -> bool:
@@ -150,14 +156,16 @@ def find_admin_port(flags: Mapping[str, str], *, for_staff: bool = False) -> Adm
         load, OperatorConfig, environment=environment, flags=settings, checks={"server.url": parse_admin_url}
     )
     loaded = read(profiles=read_profiles(profile, os.environ), read_secret=read_secret)
+    advice = _CHECK_URL
     if loaded.config.server.url.endswith(ROOT) and not for_staff:
-        loaded = read(read_secret=read_secret)
+        loaded, advice = read(read_secret=read_secret), _NOT_FOR_STAFF
     server = loaded.config.server
     url = parse_admin_url(server.url)
     warn(loaded.warnings)
     if url.secure and server.tls.insecure_skip_verify:
         warn(["server.tls.insecure_skip_verify: anyone on the network path can alter requests and steal the token"])
-    return attrs.evolve(url, token=server.token, tls=make_context(server.tls, "server.tls") if url.secure else None)
+    tls = make_context(server.tls, "server.tls") if url.secure else None
+    return attrs.evolve(url, token=server.token, tls=tls, advice=advice)
 
 
 def route(*names: str, **arguments: object) -> str:
@@ -228,7 +236,7 @@ def fetch(url: AdminURL, path: str, timeout: float, method: str = "GET", content
         problem = _tls_problem(error, url.tls) if isinstance(error, ssl.SSLError) else ""
         if url.is_for_staff:
             problem = problem.replace("--server.tls.", "pico login --connect.tls.")
-        advice = "check the address, and that a node is running" if url.is_for_staff else _CHECK_URL
+        advice = "check the address, and that a node is running" if url.is_for_staff else url.advice
         raise PicoError(f"cannot reach {url}: {problem or f'{_reason(error, timeout)}; {advice}'}") from None
     finally:
         connection.close()
