@@ -125,6 +125,7 @@ class Journey:
 
     def remove(self) -> None:
         page, name = self._page, f"{self._tenant}/hq"
+        self._visitor.expect("status of 404 .*/agents-by-id/")  # The page may ask once more before it is left.
         press(page.get_by_text("Remove this agent"))
         for typed in ("hq", name):
             page.get_by_label(f"Type {name} to confirm").fill(typed)

@@ -185,5 +185,6 @@ def check_journey(test: SystemTestCase, cluster: StaffCluster) -> None:
     journey.close()
     journey.remove()
     test.assertNotIn("umbrella", bob.output("fleet", "events") + bob.output("fleet", "connections"))
+    visitor.expect("status of 401")  # The page may ask once more before it is left.
     visitor.page.get_by_role("button", name="Sign out").click()
     expect(visitor.page.locator("h1")).to_have_text("You are signed out")

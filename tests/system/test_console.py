@@ -73,6 +73,7 @@ class ConsoleTests(SystemTestCase):
         visitor.page.wait_for_url(self.url)
         Journey(self, visitor, self.url, Gateway(self.testbed, connect).port).run()
         self.assertNotIn(link.rpartition(".")[2], self.node.program.log)
+        visitor.expect("status of 40[13]")  # The page may ask once more before it is left.
         press(visitor.page.get_by_role("button", name="Sign out"))
         visitor.page.wait_for_url("**/dashboard")
         visitor.page.goto(self.url)
