@@ -226,10 +226,10 @@ def unavailable(path: Path, error: OSError) -> StateUnavailable:
 
 
 def is_missing(path: Path | str) -> bool:
-    """Return whether there is certainly nothing at a path, not even a symbolic link.
+    """Return ``True`` only if the system says that a path does not exist. A broken symbolic link exists.
 
-    Use this before creating, replacing or deleting something. The standard library's ``exists`` functions also report a
-    file as missing if its disk fails.
+    Any other error, such as a failing disk or a denied permission, gives ``False``. ``os.path.exists`` reports such a
+    file as missing, so code that relies on it may overwrite the file.
     """
     try:
         os.lstat(path)

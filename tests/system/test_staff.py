@@ -207,7 +207,8 @@ class StaffTests(SharedTestbedTestCase):
         login, visitor = desk.begin_sign_in()
         visitor.page.wait_for_selector("text=Cancel")
         page = visitor.context.new_page()
-        visitor.expect("")  # The browser reports each attempt that is refused.
+        # The browser reports each refused attempt in its console.
+        visitor.expect("^(error|warning):", "another server: http://shop.pico.localhost")
         page.goto(f"http://shop.pico.localhost:{node.proxy}/")
         places = {"url": self.cluster.url, "link": login.wait_for_log(r"http://\S+")[0]}
         for name, script in ATTEMPTS.items():

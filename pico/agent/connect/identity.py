@@ -128,13 +128,16 @@ def own_copy(credential: str, directory: str) -> str:
     Each identity has its own copy, which gets the renewed tokens and is not overwritten at the next start. If there can
     be no copy, the service runs with the credential itself.
     """
+    if not directory:
+        return credential
     copy = Path(directory, f"identity-{sha256(read_identity(credential).key).hexdigest()[:8]}.json")
     try:
-        if directory and is_missing(copy):
+        if is_missing(copy):
             write_private(copy, Path(credential).read_bytes())
+        copy.stat()  # This fails if the service may not enter the directory.
     except OSError:
         return credential
-    return str(copy) if directory else credential
+    return str(copy)
 
 
 def use_identity(loaded: Loaded[AgentConfig], path: str, saved: Collection[str]) -> Loaded[AgentConfig]:

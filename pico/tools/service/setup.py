@@ -124,9 +124,10 @@ def prepare(invitation: Invitation, config: AgentConfig, flags: Mapping[str, str
 
 
 def keeps_settings(folder: Path, text: str, warn: Warn) -> bool:
-    """Return whether an installation has settings, which then stay in force instead of the line's ``text``.
+    """Return whether the folder already has an ``agent.yaml``, which installing again must not replace.
 
-    :raises PicoError: they cannot be read.
+    :param text: the settings that the installation command asks for. If the file differs, the user is warned.
+    :raises PicoError: the file cannot be read, or is invalid.
     """
     if is_missing(folder / AGENT_FILE):
         return False

@@ -104,6 +104,9 @@ class IdentityTests(SynchronousTestCase):
         copy.write_bytes(msgspec.json.encode(msgspec.structs.replace(IDENTITY, url=OTHER)))
         with FaultyDisk(self, copy).failing(errno.EIO, 0, 1):
             self.assertEqual(self.connect().url, (OTHER,))
+        with FaultyDisk(self, copy).failing(errno.EACCES, 0):
+            self.assertEqual(self.connect().identity, str(credential))
+        self.assertEqual(self.connect().url, (OTHER,))
         credential.write_bytes(msgspec.json.encode(msgspec.structs.replace(IDENTITY, key=b"k" * 32)))
         self.assertEqual(self.connect().url, (FLEET,))
         credential.write_bytes(b"\n")
