@@ -27,6 +27,7 @@ jobs:
             3.12
             3.13
             3.14
+            3.15
       - name: Install Kubernetes and Helm
         uses: mamba-org/setup-micromamba@v3
         with:

@@ -230,7 +230,7 @@ class _SQLite(Connection):
         self._inode = 0 if is_frozen else self._path.stat().st_ino  # A frozen file is opened for each transaction.
         # To read a file in WAL mode, SQLite creates two files beside it, unless it is told that nothing writes.
         uri = f"{self._path.as_uri()}?{'immutable=1' if is_frozen else 'mode=rw'}"
-        self._driver = sqlite3.connect(uri, _TIMEOUT, isolation_level=None, check_same_thread=False, uri=True)
+        self._driver = sqlite3.connect(uri, timeout=_TIMEOUT, isolation_level=None, check_same_thread=False, uri=True)
         self._driver.text_factory = partial(str, encoding="utf-8", errors="replace")
         if create:
             # Two processes that switch the mode at the same time do not wait for each other.
