@@ -97,6 +97,20 @@ place_program() {
     remove_unused_versions
 }
 
+# The parent process of a node of 0.4.0 or earlier cannot replace itself; see pico/runtime/former_parent.py.
+mention_former_parents() {
+    for process in /proc/[0-9]*; do
+        program=$(readlink "$process/exe" 2>/dev/null) || continue
+        case $program in "$home"/runtime-*) ;; *) continue ;; esac
+        grep -qs '^ *number = os.memfd_create' "${program%/bin/*}/pico-packages/pico/node/parent/run.py" || continue
+        tr '\0' '\n' <"$process/environ" | grep -q '^_PICO_PARENT=' || continue
+        echo "The node with the process ID ${process#/proc/} was started with version 0.4.0 or earlier."
+        echo "'pico reload' upgrades it without losing a request, but closes its long connections after a minute."
+        echo "Afterwards, restart it once at a time that suits you, and before you ever go back to 0.4.0:"
+        echo "  sudo systemctl restart pico-server"
+    done
+}
+
 install_program() {
     [ -n "${2-default}" ] || fail "the second argument is empty; name a directory, or leave the argument out"
     if [ "$(id -u)" = 0 ]; then prefix=${2:-/usr/local}; else prefix=${2:-$HOME/.local}; fi
@@ -111,6 +125,7 @@ install_program() {
     place_program
     ln -sfn "$home/pico" "$prefix/bin/pico"
     echo "installed $version as $prefix/bin/pico; running agents use it after their next restart"
+    mention_former_parents
     case :$PATH: in
         *":$prefix/bin:"*) ;;
         *) echo "add $prefix/bin to your PATH, or log in again if your system does that for you" ;;

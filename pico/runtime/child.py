@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from pico.base.log.start import Log
@@ -19,7 +20,7 @@ from pico.config.server import ServerConfig, why_alone
 from pico.errors import ConfigError, NeedsRestart, PicoError
 from pico.net.kept_ports import KeptPorts
 from pico.net.waiters import background
-from pico.node.parent.messages import FAILURE, GOSSIP, PROTECTION, RELOADED, TEXT, Briefing
+from pico.node.parent.messages import AFTER_0_4, FAILURE, GOSSIP, PROTECTION, RELOADED, TEXT, Briefing
 from pico.node.parent.plan import Reloaded
 from pico.node.parent.reloads import Outcome
 from pico.runtime.foreground import Reactor, announce_stop
@@ -27,6 +28,7 @@ from pico.runtime.foreground import Reactor, announce_stop
 if sys.platform == "linux":
     from pico.net.reactor import ShortEPollReactor
     from pico.node.parent.processes import LATE_SIGNALS
+    from pico.runtime.former_parent import FormerParent, would_crash
     from pico.runtime.node_reload import make_reload, protection_of
 
 assert sys.platform == "linux"  # see pico.cli.nodes.server
@@ -60,6 +62,9 @@ class Child:
             raise PicoError("the parent of this process has ended")
         if briefing.notice:
             _log.warn("{notice}", notice=briefing.notice)
+        self._former_parent: FormerParent | None = None
+        if would_crash(os.environ) and briefing.replaces:
+            self._former_parent = FormerParent(briefing.pid, cast(IReactorTime, reactor))
 
     def watch(self, node: NodeService) -> None:
         """Arrange for this process to take over from the previous node process once ``node`` is ready, and to report it
@@ -72,8 +77,16 @@ class Child:
         node.when_ready().addCallback(self._take_over)
         node.when_failed().addCallback(self._fail)
 
+    def when_ready(self) -> Deferred[None]:
+        """Return a Deferred that fires when the parent should be told that this process is ready."""
+        ready = self._node.when_ready()
+        former_parent = self._former_parent
+        if former_parent is not None:
+            ready.addCallback(lambda _: Deferred.fromCoroutine(former_parent.retire_previous_process()))
+        return ready
+
     def _take_over(self, _: None) -> None:
-        self._briefing.tell({GOSSIP: str(self._node.process_port), PROTECTION: self._protection()})
+        self._briefing.tell({GOSSIP: str(self._node.process_port), PROTECTION: self._protection(), AFTER_0_4: "1"})
         self._node.take_over()
         self._ports.accept()
 

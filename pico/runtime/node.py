@@ -52,9 +52,11 @@ def run_node(config: ServerConfig, flags: Mapping[str, str], briefing: Briefing 
             config, tcp, clock=clock, metrics=metrics, inherited=supervisor.sockets(PORTS), briefing=briefing
         )
         import_all()
+        when_ready = node.when_ready
         if child is not None:
             child.watch(node)
-        service = supervisor.watch(node, lambda: node.status, node.when_ready)
+            when_ready = child.when_ready
+        service = supervisor.watch(node, lambda: node.status, when_ready)
         hints = [next_step(node.reloader.config, node.agent_command), dashboard_hint(config)]
         if any(hints) and not (briefing is not None and briefing.join):
             node.when_ready().addCallback(lambda _: _show("\n".join(filter(None, hints)), log))

@@ -207,4 +207,10 @@ if sys.platform == "linux":
         with socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(_TIMEOUT)
             connection.connect(f"\0{name}{process}")
-            return _read_all(connection) if peer_of(connection)[0] == process else None
+            peer_process, peer_user = peer_of(connection)
+            if peer_process != process:
+                return None
+            answer = _read_all(connection)
+        if not answer and os.geteuid() in (0, peer_user):
+            raise OSError("it has ended during the reload; see its log")
+        return answer

@@ -21,6 +21,10 @@ _PROCESS = "_PICO_PROCESS"
 #: of :class:`Briefing`, because a process of an earlier version would reject the unknown field after a downgrade.
 FORMER_PROTECTION = "_PICO_PROTECTION"
 
+#: Versions after 0.4.0 announce themselves with this name: a parent as an environment variable of its children, and a
+#: child as a notification field. The parents of earlier versions cannot be relied on to execute themselves again.
+AFTER_0_4 = "X_PICO_AFTER_0_4"
+
 #: Additional notification fields: the port through which the next process joins, the reason for exiting, the result of
 #: a reload, the reload's message for the operator, and the names of the settings that protect ports and endpoints.
 GOSSIP = "X_PICO_GOSSIP"

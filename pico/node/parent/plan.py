@@ -22,6 +22,9 @@ _LONGEST_PAUSE = 30.0
 #: The maximum number of replaced processes that may drain at the same time. Each of them uses memory.
 MAX_RETIRED = 3
 
+#: What the operator is told after a reload that has replaced the process.
+REPLACED = "a new process serves, with the present configuration and program"
+
 #: Exit status for an error in the configuration.
 _BAD_CONFIG = 2
 
@@ -38,7 +41,7 @@ class Do(enum.Enum):
     CONFIRM = "report that the reload has succeeded"
     REFUSE = "report that the reload has failed"
     SAY = "write the text to the log"
-    EXECUTE = "execute the parent's program again"
+    EXECUTE = "execute the parent's program again, which then reports the result of the reload"
     EXIT = "exit with the number as status"
 
 
@@ -134,14 +137,17 @@ class Plan:
         """Handle a process becoming ready: it starts to serve, and the previous process is retired."""
         if self._state is not _State.STARTING or number != self._starting:
             return []
-        previous, self.serving, self._starting = self.serving, number, 0
-        self._is_proven, self._since = True, now
-        steps = self._serve(Do.CONFIRM, "a new process serves, with the present configuration and program")
+        previous = self.serving
+        self.serving = number
+        self._starting = 0
+        self._is_proven = True
+        self._since = now
+        confirmation = self._serve(Do.CONFIRM, REPLACED)
         if not previous:
-            return steps
+            return confirmation
         self._retired.append(previous)
         surplus = self._retired[:-MAX_RETIRED]
-        return [Step(Do.RETIRE, previous), *(Step(Do.STOP, each) for each in surplus), *steps, Step(Do.EXECUTE)]
+        return [Step(Do.RETIRE, previous), *(Step(Do.STOP, each) for each in surplus), Step(Do.EXECUTE)]
 
     def ended(self, number: int, status: int, reason: str, now: float) -> Sequence[Step]:
         """Handle the exit of a process.

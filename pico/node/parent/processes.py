@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import fcntl
 import os
 import resource
@@ -19,6 +20,9 @@ assert sys.platform == "linux"  # see pico.cli.nodes.server
 
 #: The signals that a node can handle only after startup. They stay blocked until then.
 LATE_SIGNALS = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
+
+#: The flag of memfd_create(2) that closes the file when another program is executed.
+_MFD_CLOEXEC = 1
 
 
 @attrs.frozen
@@ -90,6 +94,21 @@ def execute(environment: Mapping[str, str], inherited: Iterable[int]) -> None:
             os.set_inheritable(number, False)
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
         raise
+
+
+def create_memory_file() -> int:
+    """Create a file that needs no writable directory, and return its file descriptor.
+
+    conda-forge's Python, which the standalone program contains, is built for a glibc without ``memfd_create``, and so
+    lacks the function in ``os``.
+
+    :raises OSError: if the file cannot be created.
+    """
+    libc = ctypes.CDLL(None, use_errno=True)
+    number: int = libc.memfd_create(b"pico-parent", _MFD_CLOEXEC)
+    if number < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return number
 
 
 def let_others_bind(sockets: Iterable[Kept], allowed: bool) -> None:

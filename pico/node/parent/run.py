@@ -27,8 +27,18 @@ from pico.base.systemd import (
     take_variables,
 )
 from pico.node.parent import processes
-from pico.node.parent.messages import FAILURE, FORMER_PROTECTION, GOSSIP, PARENT, PROTECTION, RELOADED, TEXT, Briefing
-from pico.node.parent.plan import Do, Plan, Reloaded, Step
+from pico.node.parent.messages import (
+    AFTER_0_4,
+    FAILURE,
+    FORMER_PROTECTION,
+    GOSSIP,
+    PARENT,
+    PROTECTION,
+    RELOADED,
+    TEXT,
+    Briefing,
+)
+from pico.node.parent.plan import REPLACED, Do, Plan, Reloaded, Step
 from pico.node.parent.reloads import Outcome, has_terminal, may_ask, socket_of
 
 if sys.platform == "linux":
@@ -61,6 +71,7 @@ class _Process:
     :ivar failure: the reason why the process is exiting.
     :ivar silent_at: when the process's watchdog expires.
     :ivar reads: whether the process was just retired, and therefore reloads the configuration without a SIGHUP.
+    :ivar is_after_0_4: whether the process has announced :data:`~pico.node.parent.messages.AFTER_0_4`.
     """
 
     number: int
@@ -71,6 +82,7 @@ class _Process:
     failure: str = ""
     silent_at: float = inf
     reads: bool = False
+    is_after_0_4: bool = False
 
 
 @attrs.frozen
@@ -82,6 +94,7 @@ class _State:
     :ivar notifications: the file descriptor of the socket on which child processes send notifications.
     :ivar reloads: the file descriptor of the socket for ``pico reload``.
     :ivar is_asked: whether a reload has been requested and not started yet.
+    :ivar waiting: the file descriptors of the connections that wait for the result of the replacement.
     """
 
     secret: str
@@ -94,6 +107,7 @@ class _State:
     processes: Sequence[tuple[int, int, str]]
     sockets: Sequence[tuple[str, int]]
     is_asked: bool
+    waiting: Sequence[int] = ()
 
 
 def become_parent() -> None:
@@ -129,6 +143,16 @@ def _first_state() -> _State:
         sockets=[(each.name, each.number) for each in parse_descriptors(variables, os.getpid())],
         is_asked=False,
     )
+
+
+def _execute_with(state: _State) -> None:
+    """Execute the parent's program again, and pass the state and all of its file descriptors on."""
+    with open(processes.create_memory_file(), "w", encoding="ascii") as file:
+        json.dump(attrs.asdict(state), file)
+        file.flush()
+        listening = [number for _, number in state.sockets]
+        inherited = [file.fileno(), state.notifications, state.reloads, *state.waiting, *listening]
+        processes.execute({**os.environ, PARENT: str(file.fileno())}, inherited)
 
 
 def _read_state(number: int) -> _State:
@@ -173,13 +197,13 @@ class Parent:
         self._plan = Plan(state.serving, [number for number in self._processes if number != state.serving])
         self._notifications = socket.socket(fileno=state.notifications)
         self._reloads = socket.socket(fileno=state.reloads)
-        for each in (self._notifications, self._reloads):
+        self._waiting = [socket.socket(fileno=number) for number in state.waiting]
+        for each in (self._notifications, self._reloads, *self._waiting):
             each.set_inheritable(False)
             each.setblocking(False)
         for kept in self._sockets:
             os.set_inheritable(kept.number, False)
         self._notifications.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
-        self._waiting: list[socket.socket] = []
         supervision = parse_supervision(state.variables, os.getpid())
         self._supervisor = supervision.address
         self._watchdog = supervision.watchdog
@@ -201,6 +225,7 @@ class Parent:
         if not self._state.serving:
             self._do(self._plan.start())
         self._reap()
+        self._answer_replacement()
         while self._status is None:
             self._wait([wake, self._notifications.fileno(), *([self._reloads.fileno()] if self._plan.is_idle else [])])
             self._receive()
@@ -262,14 +287,24 @@ class Parent:
     def _report(self, applied: bool, text: str) -> None:
         """Report the result of a reload to its requesters. After a success, make the draining processes reload too."""
         if applied:
-            # Tokens that are revoked now may have connections to earlier processes.
-            for each in self._processes.values():
-                if each.number != self._plan.serving and not each.reads:
-                    os.kill(each.pid, signal.SIGHUP)
-                each.reads = False
+            self._reload_retired()
         elif not self._waiting:
             _say(f"reload failed: {text}")
         self._answer(Outcome(applied, text))
+
+    def _reload_retired(self) -> None:
+        """Make the draining processes reload, because they may have connections of tokens that are revoked now."""
+        for each in self._processes.values():
+            if each.number != self._plan.serving and not each.reads:
+                os.kill(each.pid, signal.SIGHUP)
+            each.reads = False
+
+    def _answer_replacement(self) -> None:
+        """Answer the requests that have waited while the parent was executed again."""
+        if self._plan.serving:
+            self._answer(Outcome(True, REPLACED))
+        else:
+            self._answer(Outcome(False, "the new process has ended right after it took over; see the node's log"))
 
     def _answer(self, outcome: Outcome) -> None:
         for connection in self._waiting:
@@ -308,6 +343,7 @@ class Parent:
         Briefing(address, os.getpid(), self._state.secret, join, self._notice, replaces).add_to(environment)
         self._notice = ""
         environment["NOTIFY_SOCKET"] = address
+        environment[AFTER_0_4] = "1"
         if self._watchdog:
             environment["WATCHDOG_USEC"] = str(round(self._watchdog * 1e6))
         processes.let_others_bind(self._sockets, True)
@@ -342,23 +378,28 @@ class Parent:
         self._do(self._plan.stop())
 
     def _execute(self) -> None:
+        """Complete a replacement by becoming the parent of the version that now serves."""
+        self._reload_retired()
+        serving = self._processes[self._plan.serving]
+        if not serving.is_after_0_4:
+            # After a downgrade, this parent stays, because it is the more reliable one.
+            self._answer_replacement()
+            return
         state = attrs.evolve(
             self._state,
-            program=self._processes[self._plan.serving].program,
-            serving=self._plan.serving,
+            program=serving.program,
+            serving=serving.number,
             processes=[(each.number, each.pid, each.gossip) for each in self._processes.values()],
             sockets=[(each.name, each.number) for each in self._sockets],
             is_asked=self._is_asked,
+            waiting=[each.fileno() for each in self._waiting],
         )
         try:
-            number = os.memfd_create("pico-parent")
-            with open(number, "w", encoding="ascii") as file:
-                json.dump(attrs.asdict(state), file)
-                file.flush()
-                kept = [number, state.notifications, state.reloads, *(each.number for each in self._sockets)]
-                processes.execute({**os.environ, PARENT: str(number)}, kept)
-        except OSError as error:
-            _say(f"the parent continues with its previous program: {error}")
+            _execute_with(state)
+        except Exception as error:  # Whatever the reason is, ending the parent would end the node.
+            text = f"a new process serves, but its parent keeps the previous program until the next restart: {error}"
+            _say(text)
+            self._answer(Outcome(False, text))
 
     # Processes
 
@@ -414,6 +455,8 @@ class Parent:
         now = time.monotonic()
         process.gossip = fields.get(GOSSIP, process.gossip)
         process.failure = fields.get(FAILURE, process.failure)
+        if AFTER_0_4 in fields:
+            process.is_after_0_4 = True
         if PROTECTION in fields:
             os.environ[FORMER_PROTECTION] = fields[PROTECTION]  # which also survives the parent's re-execution
         if "WATCHDOG" in fields and self._watchdog:

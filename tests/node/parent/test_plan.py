@@ -16,7 +16,7 @@ Case = tuple[Callable[[Plan], Sequence[Step]], list[Step]]
 
 def _takes_over(number: int) -> list[Case]:
     """A process replaces the one before it, because another program is installed."""
-    retired = [Step(Do.RETIRE, number - 1), Step(Do.CONFIRM, text=_REPLACED), Step(Do.EXECUTE)]
+    retired = [Step(Do.RETIRE, number - 1), Step(Do.EXECUTE)]
     return [
         (lambda plan: plan.reload(True, 0.0), [Step(Do.START, number)]),
         (lambda plan: plan.ready(number, 1.0), retired),
