@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import socket
+import sys
 from collections.abc import Callable, Iterable
 from errno import EACCES, EADDRINUSE
 from functools import partial
@@ -139,6 +140,9 @@ _MAX_ACCEPTS = 256
 #: The largest value of a socket option.
 _MAX_INT = 2**31 - 1
 
+#: The Python of the standalone program is built for a glibc that has no name for this option of Linux.
+_TCP_NOTSENT_LOWAT: int | None = getattr(socket, "TCP_NOTSENT_LOWAT", 25 if sys.platform == "linux" else None)
+
 #: The placeholder address of both ends of a socket pair.
 _NO_ADDRESS = UNIXAddress(None)
 
@@ -230,9 +234,8 @@ def limit_unsent(made: socket.socket, size: int) -> None:
 
     :param size: bytes; 0 removes the limit.
     """
-    option: int | None = getattr(socket, "TCP_NOTSENT_LOWAT", None)
-    if option is not None:
-        made.setsockopt(socket.IPPROTO_TCP, option, min(size, _MAX_INT))
+    if _TCP_NOTSENT_LOWAT is not None:
+        made.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, min(size, _MAX_INT))
 
 
 def make_client_endpoint(
