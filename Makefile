@@ -20,7 +20,7 @@ SYSTEM_OUTSIDE := $(addprefix system-test_,former_release manual)
 SYSTEM_JOBS := $(filter-out $(SYSTEM_ALONE),$(patsubst tests/system/%.py,system-%,$(wildcard tests/system/test_*.py)))
 # Tests before a release, which need large programs or much time. Those in LATE_JOBS are not part of CI: other tests
 # check nearly the same faster, and only developers need the benchmark.
-LATE_JOBS := $(addprefix system-test_,agent_ready agent_upgrade benchmark former_release scaling sdk security_rolling)
+LATE_JOBS := $(addprefix system-test_,agent_ready agent_upgrade benchmark former_launchers former_release scaling sdk security_rolling)
 COMPAT_JOBS := test-lowest test-pythons test-programs interop test-install test-package test-systemd \
   test-containers test-kubernetes test-standalone test-updates test-readme test-arm test-windows $(LATE_JOBS) $(addprefix system-test_,fleet_api replace rolling sharing)
 COMPILED_JOBS := compiled-units $(addprefix compiled-test_,bodies endings failures nginx sharing streaming upgrade)
@@ -87,7 +87,7 @@ help:
 	@printf "\nTest a release:\n"
 	@printf "make %-17s%s\n" compat "run the tests for a release (the following targets, and rolling upgrades with 100,000 requests each)"
 	@printf "make %-17s%s\n" test-lowest "run the unit tests with the lowest allowed versions of all dependencies"
-	@printf "make %-17s%s\n" test-pythons "run the unit tests and serve a request with Python 3.11 to 3.14 (on PATH, or PYTHONS=...)"
+	@printf "make %-17s%s\n" test-pythons "run the unit tests and serve a request with Python 3.11 to 3.15 (on PATH, or PYTHONS=...)"
 	@printf "make %-17s%s\n" test-programs "run Jupyter, Django, Vite and others behind Pico, and testssl.sh (needs npm, busybox)"
 	@printf "make %-17s%s\n" interop "run against Go's yamux and WebSocket libraries (needs go)"
 	@printf "make %-17s%s\n" test-install "install Pico with pip, pipx and uv in a clean root (needs root, mmdebstrap)"
@@ -327,7 +327,7 @@ test-kubernetes: $(SYSTEM_STAMP) $(KUBERNETES_IMAGE)
 	  --reporter=timing tests.kubernetes$(if $(ONLY),.$(ONLY))
 
 # The interpreters to test with and to build compiled wheels for, as commands or paths.
-PYTHONS ?= python3.11 python3.12 python3.13 python3.14
+PYTHONS ?= python3.11 python3.12 python3.13 python3.14 python3.15
 
 .PHONY: test-pythons soak record release
 test-pythons: $(STAMP)

@@ -10,13 +10,15 @@ import shutil
 import signal
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from datetime import date
 from pathlib import Path
 from unittest import SkipTest
 
 from dev.release import checks, install
 from dev.release.build import Builder
 from dev.release.checksums import write_checksums
+from dev.release.contents import require_support, summarize
 from dev.release.steps import Interpreter, ReleaseError, announce, find_interpreters, run
 from pico import __version__
 from tests.system.processes import ROOT
@@ -24,8 +26,13 @@ from tests.system.processes import ROOT
 DIST = ROOT / "dist"
 
 
-def release(interpreters: Sequence[Interpreter], clean_root: Path, helm: str, pull: bool, scratch: Path) -> None:
-    """Build and try each file. Cheap steps come first, so that a mistake shows early."""
+def release(
+    interpreters: Sequence[Interpreter], clean_root: Path, helm: str, pull: bool, scratch: Path
+) -> Mapping[str, Mapping[str, str]]:
+    """Build and try each file. Cheap steps come first, so that a mistake shows early.
+
+    :return: see :attr:`.Builder.contents`.
+    """
     announce("installing the tools for building")
     builder = Builder(scratch, DIST, interpreters[0])
     announce("building the source archive")
@@ -52,6 +59,8 @@ def release(interpreters: Sequence[Interpreter], clean_root: Path, helm: str, pu
 
     announce("building the standalone programs")
     install.try_standalone(builder.standalone_programs())
+    for name, versions in builder.contents.items():
+        require_support(name, versions, date.today())
 
     announce("building the image")
     image = builder.image(None if pull else clean_root)
@@ -62,6 +71,8 @@ def release(interpreters: Sequence[Interpreter], clean_root: Path, helm: str, pu
 
     checks.require_clean_tree(ROOT)
     write_checksums(DIST)
+    # The image installs the same locked packages as the Debian package.
+    return {**builder.contents, image.name: builder.contents[package.name]}
 
 
 def main() -> None:
@@ -85,12 +96,14 @@ def main() -> None:
         shutil.rmtree(DIST, ignore_errors=True)
         DIST.mkdir()
         with tempfile.TemporaryDirectory(prefix="pico-release-") as scratch:
-            release(interpreters, options.clean_root.absolute(), options.helm, options.pull, Path(scratch))
+            contents = release(interpreters, options.clean_root.absolute(), options.helm, options.pull, Path(scratch))
     except (ReleaseError, AssertionError, SkipTest) as error:
         sys.exit(f"the release has failed: {error}")
     announce(f"Pico {__version__} is in {DIST}:")
     for path in sorted(DIST.iterdir()):
         print(f"{path.stat().st_size / 1e6:7.1f} MB  {path.name}")
+        if path.name in contents:
+            print(f"{'':12}{summarize(contents[path.name])}")
     if not options.pull:
         print("The image has a substitute for its base image. To build an image for publishing: make release PULL=1")
 

@@ -9,10 +9,11 @@ from __future__ import annotations
 import json
 import os
 import shutil
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from dev.release.standalone import PLATFORMS, build_all
+from dev.release.contents import find_packages
+from dev.release.standalone import PLATFORMS, build_all, read_versions
 from dev.release.steps import Interpreter, ReleaseError, run
 from pico import __version__
 from tests.containers.image import build_image
@@ -29,9 +30,13 @@ _INDEX_VARIABLES = ("PIP_CERT", "PIP_INDEX_URL", "http_proxy", "https_proxy", "n
 
 
 class Builder:
-    """Writes files to ``dist``. Call :meth:`source_archive` first."""
+    """Writes files to ``dist``. Call :meth:`source_archive` first.
+
+    :ivar contents: for each built file that bundles libraries, by its name, the versions of those libraries.
+    """
 
     def __init__(self, scratch: Path, dist: Path, interpreter: Interpreter) -> None:
+        self.contents: dict[str, Mapping[str, str]] = {}
         self._scratch = scratch
         self._dist = dist
         self._interpreter = interpreter
@@ -74,7 +79,8 @@ class Builder:
 
     def standalone_programs(self) -> Path:
         """Build the archives for all platforms, and return the one that runs on this machine."""
-        build_all(self._source, self._dist)
+        for archive in build_all(self._source, self._dist):
+            self.contents[archive.name] = read_versions(archive)
         return self._built(PLATFORMS["linux-amd64"].archive)
 
     def bill_of_materials(self, package: Path) -> Path:
@@ -83,6 +89,7 @@ class Builder:
         run("dpkg-deb", "--extract", package, unpacked)
         run(self._interpreter.path, "-m", "venv", "--without-pip", environment)
         (packages,) = unpacked.glob("opt/pico/lib/*/site-packages")
+        self.contents[package.name] = find_packages(packages)
         (empty,) = environment.glob("lib/*/site-packages")
         empty.rmdir()
         empty.symlink_to(packages)

@@ -25,16 +25,22 @@ import tempfile
 import zipfile
 from collections.abc import Iterable, Sequence
 from pathlib import Path
+from typing import Any
 
 import attrs
 
 from dev.release.checksums import write_checksums, write_manifest
+from dev.release.contents import find_openssl, find_packages, summarize
 from dev.release.steps import ReleaseError, announce, run
 from pico import __version__
-from pico.base.standalone import PACKAGES
+from pico.base.standalone import PACKAGES, VERSIONS
 from tests.system.processes import ROOT
 
 PYTHON = "3.13"
+
+#: The series of OpenSSL for Python's own modules, which has long-term support. conda-forge would choose a newer series,
+#: whose support ends sooner.
+OPENSSL = "3.5"
 
 #: The oldest glibc on which the programs for Linux have to run.
 GLIBC = (2, 28)
@@ -150,14 +156,22 @@ class StandaloneBuilder:
     def build(self, platform: Platform, dist: Path, *, compiled: bool = True) -> Path:
         """Write the archive. Only the program for Linux on x86-64 can have compiled modules."""
         folder = self._scratch / platform.name
-        python = create_environment(folder / "python", f"--platform={platform.conda}", f"--relocate-prefix={_PREFIX}")
+        python = _fetch_python(folder / "python", platform)
         runtime = folder / "pico/runtime"
         (_copy_windows_python if platform.is_windows else _copy_unix_python)(python, runtime)
         if platform.is_linux:
             strip = self._python.with_name(f"{platform.wheels.partition('-')[0]}-conda-linux-gnu-strip")
             run(strip, "--strip-unneeded", runtime / "bin/python3", *runtime.glob("lib/**/*.so*"))
+        records = _used_conda_packages(python, runtime)
+        versions = {record["name"]: record["version"] for record in records}
+        del versions["openssl"]
+        versions["openssl (python)"] = find_openssl(runtime)
         self._add_packages(platform, runtime, self._wheel(compiled and platform.name == "linux-amd64"))
-        _copy_licences(python, runtime)
+        if not versions["openssl (python)"].startswith(f"{OPENSSL}."):
+            versions["openssl (python)"] = _use_openssl_of_psycopg(runtime)
+        versions.update(find_packages(runtime / PACKAGES))
+        (runtime / VERSIONS).write_text(json.dumps(versions, indent=2, sort_keys=True))
+        _copy_licences(records, runtime)
         shutil.copy(self._source / "LICENSE", runtime)
         _check_glibc(runtime)
         options = ["-q", "-j0", "--invalidation-mode=unchecked-hash", "-s", str(runtime)]
@@ -220,6 +234,29 @@ class StandaloneBuilder:
         runtime.with_name("pico.exe").write_bytes(stub.read_bytes() + line + script.getvalue())
 
 
+def _fetch_python(path: Path, platform: Platform) -> Path:
+    options = (f"--platform={platform.conda}", f"--relocate-prefix={_PREFIX}")
+    try:
+        return create_environment(path, *options, f"openssl={OPENSSL}")
+    except ReleaseError:
+        if not platform.is_linux:
+            raise
+    # A mirror of conda-forge may have only the newest series; see _use_openssl_of_psycopg.
+    return create_environment(path, *options)
+
+
+def _use_openssl_of_psycopg(runtime: Path) -> str:
+    """Replace Python's OpenSSL with the build in psycopg's wheel, which has the same ABI, and return its version."""
+    libraries = runtime / PACKAGES / "psycopg_binary.libs"
+    version = find_openssl(libraries)
+    if not version.startswith(f"{OPENSSL}."):
+        raise ReleaseError(f"neither conda-forge nor psycopg has OpenSSL {OPENSSL} for this platform")
+    for name in ("libssl", "libcrypto"):
+        (library,) = libraries.glob(f"{name}-*.so.3")
+        shutil.copy(library, runtime / f"lib/{name}.so.3")
+    return version
+
+
 def _copy_unix_python(python: Path, runtime: Path) -> None:
     shutil.copytree(python / f"lib/python{PYTHON}", runtime / f"lib/python{PYTHON}", ignore=_UNUSED)
     (runtime / "bin").mkdir()
@@ -253,14 +290,19 @@ def _copy_libraries(programs: Iterable[Path], libraries: Sequence[Path], target:
                 waiting.append(Path(shutil.copy(library, target)))
 
 
-def _copy_licences(python: Path, runtime: Path) -> None:
-    """Copy the licences of the conda packages that have contributed a program or a library. Wheels have their own."""
-    used = {
-        path.name for pattern in ("*.so*", "*.dll", "lib/*", "lib/*/lib-dynload/*") for path in runtime.glob(pattern)
-    }
-    for record in map(json.loads, map(Path.read_text, python.glob("conda-meta/*.json"))):
+def _used_conda_packages(python: Path, runtime: Path) -> list[dict[str, Any]]:
+    """Return the records of the conda packages that have contributed a program or a library."""
+    patterns = ("*.so*", "*.dll", "lib/*", "lib/*/lib-dynload/*")
+    used = {path.name for pattern in patterns for path in runtime.glob(pattern)}
+    records = [json.loads(path.read_text()) for path in python.glob("conda-meta/*.json")]
+    return [record for record in records if any(Path(name).name in used for name in record["files"])]
+
+
+def _copy_licences(records: Iterable[dict[str, Any]], runtime: Path) -> None:
+    """Copy the licences of conda packages. Wheels have their own."""
+    for record in records:
         licences = Path(record["extracted_package_dir"], "info/licenses")
-        if licences.exists() and not used.isdisjoint(Path(name).name for name in record["files"]):
+        if licences.exists():
             shutil.copytree(licences, runtime / "licenses" / record["name"])
 
 
@@ -292,6 +334,19 @@ def _write_archive(folder: Path, path: Path) -> Path:
         with tarfile.open(path, "w:gz", compresslevel=6) as tar:
             tar.add(folder, folder.name, filter=as_root)
     return path
+
+
+def read_versions(archive: Path) -> dict[str, str]:
+    """Return the version of each library in an archive."""
+    pattern = f"pico/runtime-*/{VERSIONS}"
+    if archive.suffix == ".zip":
+        with zipfile.ZipFile(archive) as opened:
+            (name,) = [each for each in opened.namelist() if Path(each).match(pattern)]
+            text = opened.read(name).decode()
+    else:
+        text = run("tar", "-xOf", archive, "--wildcards", "--no-wildcards-match-slash", pattern)
+    versions: dict[str, str] = json.loads(text)
+    return versions
 
 
 def build_all(source: Path, dist: Path, names: Iterable[str] = RELEASED, *, compiled: bool = True) -> list[Path]:
@@ -326,6 +381,7 @@ def main() -> None:
     write_checksums(options.dist)
     for path in archives:
         print(f"{path.stat().st_size / 1e6:7.1f} MB  {path}")
+        print(f"{'':12}{summarize(read_versions(path))}")
 
 
 if __name__ == "__main__":

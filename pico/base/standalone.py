@@ -11,6 +11,9 @@ from typing import Final
 #: The name of the directory in which the standalone program has Pico and its dependencies.
 PACKAGES: Final = "pico-packages"
 
+#: The name of the JSON file beside that directory with the version of each library that the program contains.
+VERSIONS: Final = "versions.json"
+
 #: The variable with the pipes to the launcher; see :mod:`pico.agent.update.contract`.
 PIPES: Final = "_PICO_LAUNCHER"
 

@@ -21,6 +21,7 @@ from pico.cli.command import (
     argument,
     brief_errors,
     exit_status,
+    option,
     output_flag,
     unknown_command,
 )
@@ -139,8 +140,9 @@ class Root(Group):
     invoke_without_command=True,
     context_settings={"help_option_names": HELP_FLAGS, "max_content_width": WIDTH},
 )
-@click.version_option(__version__, prog_name="pico", message="%(prog)s %(version)s", help="Show the version.")
-def pico() -> None:
+@click.option("--version", "shows_version", is_flag=True, help="Show the version.")
+@click.option("--verbose", is_flag=True, help="With --version, also show the versions of the libraries.")
+def pico(shows_version: bool, verbose: bool) -> None:
     """A self-hosted tunnelling reverse proxy.
 
     "pico COMMAND --help" and "pico help COMMAND" explain a command.
@@ -151,13 +153,22 @@ def pico() -> None:
       pico agent http 3000
     """
     ctx = click.get_current_context()
+    if shows_version:
+        if verbose:
+            ctx.invoke(version, verbose=True)
+        else:
+            click.echo(f"pico {__version__}")
+        ctx.exit()
+    if verbose:
+        raise UsageError("--verbose needs --version; to log more, put --log.level debug after the command.", ctx)
     if ctx.invoked_subcommand is None:
         click.echo(ctx.get_help(), color=ctx.color)
 
 
 @click.command("version", cls=Command)
+@option("--verbose", is_flag=True, help="Also print the versions of OpenSSL and other libraries.")
 @output_flag(["text", "json"], "Output format.")
-def version(output: str) -> None:
+def version(verbose: bool, output: str) -> None:
     """Print the versions of Pico, Python and Twisted, and the platform.
 
     The output also says whether the modules that handle requests are compiled.
@@ -178,12 +189,36 @@ def version(output: str) -> None:
         "twisted": version_of("twisted"),
         "platform": f"{sys.platform}-{platform.machine()}",
     }
+    if verbose:
+        versions.update(_library_versions())
     if output == "json":
         click.echo(json.dumps({**versions, "compiled": COMPILED}, indent=2))
         return
     versions["version"] += " (compiled)" if COMPILED else " (not compiled)"
     for name, value in versions.items():
         click.echo(f"{'pico' if name == 'version' else name} {value}")
+
+
+def _library_versions() -> dict[str, str]:
+    """Return the versions of all libraries in the standalone program, or else of those that handle keys and data."""
+    import json
+    import sqlite3
+    import ssl
+
+    import cryptography
+    from cryptography.hazmat.backends.openssl import backend
+
+    from pico.base.standalone import RUNTIME, VERSIONS
+
+    if RUNTIME is not None and (RUNTIME / VERSIONS).exists():
+        bundled: dict[str, str] = json.loads((RUNTIME / VERSIONS).read_bytes())
+        return bundled
+    return {
+        "cryptography": cryptography.__version__,
+        "libsqlite": sqlite3.sqlite_version,
+        "openssl (cryptography)": backend.openssl_version_text().split()[1],
+        "openssl (python)": ssl.OPENSSL_VERSION.split()[1],
+    }
 
 
 @click.command("help", cls=Command)

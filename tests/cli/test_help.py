@@ -1,7 +1,9 @@
 from __future__ import annotations
 
 import json
+import ssl
 
+import cryptography
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico import __version__
@@ -36,6 +38,20 @@ class VersionTests(SynchronousTestCase):
         lines = invoke("version").stdout.splitlines()
         self.assertIn(lines[0].removeprefix(f"pico {__version__} "), ("(compiled)", "(not compiled)"))
         self.assertEqual([line.split()[0] for line in lines], ["pico", "python", "twisted", "platform"])
+
+    def test_verbose_adds_the_libraries_to_the_flag_and_to_the_command(self) -> None:
+        output = invoke("--version", "--verbose").stdout
+        self.assertEqual(invoke("version", "--verbose").stdout, output)
+        self.assertIn(f"\ncryptography {cryptography.__version__}\n", output)
+        self.assertIn(f"\nopenssl (python) {ssl.OPENSSL_VERSION.split()[1]}\n", output)
+
+    def test_verbose_before_another_command_is_an_error(self) -> None:
+        result = invoke("--verbose", "version")
+        self.assertEqual(result.status, 2)
+        self.assertIn("--verbose needs --version", result.stderr)
+
+    def test_version_flag_runs_no_command(self) -> None:
+        self.assertEqual(invoke("--version", "help").stdout, f"pico {__version__}\n")
 
     def test_version_as_json(self) -> None:
         found = json.loads(invoke("version", "-o", "json").stdout)
