@@ -110,10 +110,10 @@ class Interleaving:
                         if "locked" not in str(error):
                             raise
 
-        connect = sqlite3.dbapi2.connect
-        case.patch(
-            sqlite3, "connect", lambda path, timeout=0, **options: connect(path, 0, factory=Connection, **options)
-        )
+        def connect(path, *, timeout=0, **options):
+            return sqlite3.dbapi2.connect(path, timeout=0, factory=Connection, **options)
+
+        case.patch(sqlite3, "connect", connect)
         case.patch(machines, "Process", ThreadedProcess)
         case.patch(runner, "Thread", Thread)
         case.patch(runner, "SimpleQueue", Queue)
