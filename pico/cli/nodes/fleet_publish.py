@@ -43,7 +43,8 @@ def publish(folder: str, key: str, url: AdminURL, output: str) -> None:
     checksum = hashlib.sha256(release.manifest).hexdigest()
     path = route("fleet", "releases", release.version, "check")
     before = call(url, "POST", path, ReleaseStatus, timeout=_TIMEOUT)
-    if before.checksum not in ("", checksum):
+    # A manifest in a directory may differ because it is damaged, which only the files beside it can show.
+    if before.checksum not in ("", checksum) and (before.is_remote or before.signed_by):
         raise release.conflict()
     if not before.is_remote and not (before.directory and is_local(url.host)):
         raise PicoError(

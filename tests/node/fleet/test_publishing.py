@@ -3,7 +3,7 @@ from __future__ import annotations
 import errno
 import os
 import shutil
-from itertools import count
+from itertools import count, product
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -79,6 +79,73 @@ class PublishingTests(SynchronousTestCase):
         self.publish()
         self.assert_refused("1.0.0 is already published", publish(self.home / "again", "1.0.0", OTHER_BUILD))
         self.assertEqual(contents(self.published), contents(self.dist))
+
+    def damaged_manifests(self, dist):
+        """Return damaged forms of a build's manifest. Only the last form still describes the files."""
+        manifest = (dist / MANIFEST).read_bytes()
+        start = manifest.index(b'"sha256": "') + len('"sha256": "')
+        digit = b"1" if manifest[start:].startswith(b"0") else b"0"
+        return [
+            b"",
+            manifest[:40],
+            manifest.replace(b'"1.0.0"', b'"10.0.0"'),
+            manifest[:start] + digit + manifest[start + 1 :],
+            manifest.replace(b"install.sh", b"install.si"),
+            manifest.replace(b" ", b"\t", 1),
+        ]
+
+    def assert_unchanged(self, message, dist=None):
+        before = contents(self.published)
+        self.assert_refused(message, dist)
+        self.assertEqual(contents(self.published), before)
+
+    def test_damaged_manifest_is_repaired_if_the_signature_identifies_the_build(self):
+        self.publish()
+        for manifest in self.damaged_manifests(self.dist):
+            (self.published / MANIFEST).write_bytes(manifest)
+            (self.published / ARCHIVE).write_bytes(b"damaged")
+            self.assertTrue(self.publish())
+            self.assertEqual(contents(self.published), contents(self.dist))
+
+    def test_damaged_manifest_is_repaired_if_the_files_identify_the_build(self):
+        (self.dist / SIGNATURE).unlink()
+        self.publish()
+        for manifest in self.damaged_manifests(self.dist):
+            (self.published / MANIFEST).write_bytes(manifest)
+            (self.published / ".partial").write_bytes(b"of an interrupted repair")
+            self.assertTrue(self.publish())
+            self.assertEqual(contents(self.published), contents(self.dist))
+
+    def test_damaged_manifest_does_not_let_another_build_take_the_version(self):
+        larger = {ARCHIVE: b"program", "install.sh": b"script", "pico-linux-arm64.tar.gz": b"program"}
+        builds = [OTHER_BUILD, {ARCHIVE: b"program"}, larger]
+        others = [publish(self.home / f"other{number}", "1.0.0", files) for number, files in enumerate(builds)]
+        self.publish()
+        for _ in ("signed", "unsigned"):
+            for manifest, other in product(self.damaged_manifests(self.dist)[:-1], others):
+                (self.published / MANIFEST).write_bytes(manifest)
+                self.assert_unchanged(f"delete the folder {self.published} and", other)
+            (self.published / SIGNATURE).unlink(missing_ok=True)
+
+    def test_damaged_manifest_stays_beside_the_signature_of_another_build(self):
+        self.publish()
+        shutil.copy(publish(self.home / "again", "1.0.0", OTHER_BUILD) / SIGNATURE, self.published)
+        (self.published / MANIFEST).write_bytes(b"")
+        self.assert_unchanged(f"{self.published / MANIFEST} or a file beside it is damaged")
+
+    def test_intact_manifest_stays_even_if_its_files_were_replaced_with_another_build(self):
+        other = publish(self.home / "again", "1.0.0", {ARCHIVE: b"PROGRAM", "install.sh": b"script"})
+        self.publish()
+        shutil.copy(other / ARCHIVE, self.published)
+        self.assert_unchanged("1.0.0 is already published", other)
+        (self.published / SIGNATURE).unlink()
+        self.assert_unchanged("delete the folder", other)
+
+    def test_unsigned_manifest_stays_even_if_only_its_format_differs(self):
+        (self.dist / SIGNATURE).unlink()
+        self.publish()
+        (self.dist / MANIFEST).write_bytes((self.dist / MANIFEST).read_bytes() + b"\n")
+        self.assert_unchanged("1.0.0 is already published")
 
     def test_signatures_are_added_later_and_never_lost(self):
         manifest, signatures = (self.dist / MANIFEST).read_bytes(), [Signer(self.home / name) for name in "ab"]
