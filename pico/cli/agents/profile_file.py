@@ -18,6 +18,8 @@ from pico.errors import PicoError
 #: The settings that supply a token. A new login removes all of them from the profile.
 _TOKENS = ("token", "token_file", "token_command")
 
+_NO_PROFILES = "it has no profiles; correct or remove it"
+
 
 class ProfileFile:
     """One profile, as its file has it now. All methods raise :class:`PicoError` if the file cannot be used.
@@ -32,16 +34,16 @@ class ProfileFile:
         try:
             is_new = not os.path.isabs(path) or is_missing(os.path.realpath(path))
             self._text = "" if is_new else read_text(path, MAX_CONFIG)[0]
-            data = yaml.safe_load(self._text) or {}
-            found = data.get(name) or (data if name == DEFAULT else {})
-            self.sections: dict[str, dict[str, Any]] = {each: {**(found.get(each) or {})} for each in SECTIONS.values()}
+            data = _mapping(yaml.safe_load(self._text))
+            found = _mapping(data.get(name)) or (data if name == DEFAULT else {})
+            self.sections = {each: _mapping(found.get(each)) for each in SECTIONS.values()}
         except (ValueError, OSError) as error:
             raise PicoError(f"cannot use {path}: {error}") from None
         except yaml.MarkedYAMLError as error:
             line = f" in line {error.problem_mark.line + 1}" if error.problem_mark else ""
             raise PicoError(f"cannot use {path}: it has an error of YAML{line}; correct or remove it") from None
-        except (yaml.YAMLError, AttributeError, TypeError):
-            raise PicoError(f"cannot use {path}: it has no profiles; correct or remove it") from None
+        except yaml.YAMLError:
+            raise PicoError(f"cannot use {path}: {_NO_PROFILES}") from None
 
     def with_tokens(self) -> list[str]:
         """Return the names of the sections that have a token."""
@@ -58,6 +60,15 @@ class ProfileFile:
         """Remove the tokens of some sections from the file. Their addresses stay."""
         urls = {name: {key: value for key, value in self.sections[name].items() if key == "url"} for name in names}
         write_file(self.path, self.with_sections(urls))
+
+
+def _mapping(value: object) -> dict[str, Any]:
+    """Return a copy of a part of the file that has to be a mapping, or empty."""
+    if not value:
+        return {}
+    if not isinstance(value, dict):
+        raise ValueError(_NO_PROFILES)
+    return dict(value)
 
 
 def write_file(path: str, text: str) -> None:
@@ -79,21 +90,21 @@ def save(text: str, profile: str, sections: Mapping[str, Mapping[str, object]]) 
     :raises ValueError: the text is not a valid profiles file.
     """
     try:
-        data = yaml.safe_load(text) or {}
-        # The default profile needs no name.
-        alone = profile == DEFAULT and DEFAULT not in data and not data.keys().isdisjoint(SECTIONS.values())
-        former = data if alone else data.get(profile) or {}
-        new = {}
-        for name, values in sections.items():
-            section = former.get(name) or {}
-            kept = section if section.get("url") == values.get("url") else {}
-            new[name] = {**{key: kept[key] for key in kept if key not in _TOKENS}, **values}
-            if isinstance(tls := values.get("tls"), dict):
-                # A CA replaces pinned keys, but not a client certificate.
-                others = {key: value for key, value in (kept.get("tls") or {}).items() if key != "pinned_keys"}
-                new[name]["tls"] = {**others, **tls}
-    except (yaml.YAMLError, AttributeError):
-        raise ValueError("it has no profiles; correct or remove it") from None
+        data = _mapping(yaml.safe_load(text))
+    except yaml.YAMLError:
+        raise ValueError(_NO_PROFILES) from None
+    # The default profile needs no name.
+    alone = profile == DEFAULT and DEFAULT not in data and not data.keys().isdisjoint(SECTIONS.values())
+    former = data if alone else _mapping(data.get(profile))
+    new = {}
+    for name, values in sections.items():
+        section = _mapping(former.get(name))
+        kept = section if section.get("url") == values.get("url") else {}
+        new[name] = {**{key: kept[key] for key in kept if key not in _TOKENS}, **values}
+        if isinstance(tls := values.get("tls"), dict):
+            # A CA replaces pinned keys, but not a client certificate.
+            others = {key: value for key, value in _mapping(kept.get("tls")).items() if key != "pinned_keys"}
+            new[name]["tls"] = {**others, **tls}
     for key, value in new.items() if alone else [(profile, {**former, **new})]:
         text = _put(text, key, value)
     return text

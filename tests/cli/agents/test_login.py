@@ -70,6 +70,13 @@ class SaveTests(SynchronousTestCase):
         for text in ("a: [", "- a", "text", "default: text", "default: {connect: text}"):
             self.assertRaises(ValueError, save, text, "default", {"connect": NEW})
 
+    def test_tls_settings_that_are_no_mapping_are_not_valid(self) -> None:
+        section = {"url": "https://a", "tls": {"root_cas": "ca.pem"}}
+        self.assertRaises(ValueError, save, "connect: {url: 'https://a', tls: text}", "default", {"connect": section})
+
+    def test_mistake_of_the_caller_is_not_blamed_on_the_file(self) -> None:
+        self.assertRaises(AttributeError, save, "", "default", {"connect": None})
+
 
 class LoginTests(SynchronousTestCase):
     def test_nothing_is_saved_if_the_file_or_the_address_is_not_valid(self) -> None:
