@@ -16,12 +16,12 @@ import msgspec
 from pico.config.addresses import parse_address
 from pico.config.fleet import DatabaseAddress, parse_database
 from pico.config.server import ServerConfig
-from pico.errors import PicoError
+from pico.errors import ConfigError
 from pico.node.fleet.api.callers import OPERATOR_KEY, operator_token
 from pico.node.fleet.api.management import DatabaseStatus
 from pico.node.fleet.api.routes import Problem
 from pico.node.fleet.database.connection import make_connection
-from pico.node.fleet.database.transaction import Mode, NoRecords
+from pico.node.fleet.database.transaction import DatabaseUnavailable, Mode, NoRecords
 from pico.node.fleet.membership.records import select_agents
 from pico.tools.doctor.finding import Check, Finding, fail, ok
 
@@ -48,7 +48,7 @@ def _check(address: DatabaseAddress) -> list[Finding]:
                 agents = len(select_agents(transaction, "removed IS NULL"))
     except NoRecords:
         return [ok(_SUBJECT, f"{address!r} has no records yet; a node creates its tables")]
-    except PicoError as error:
+    except (ConfigError, DatabaseUnavailable) as error:
         advice = "check the database and database.url; until then, agents cannot join or renew their tokens"
         return [fail(_SUBJECT, f"cannot use {address!r}: {error}", advice)]
     if transaction.problems:

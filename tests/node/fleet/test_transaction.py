@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import re
+from functools import partial
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -12,7 +13,7 @@ from pico.config.fleet import DatabaseAddress
 from pico.errors import LocalProtocolError
 from pico.node.fleet.database.connection import make_connection
 from pico.node.fleet.database.schema import MIGRATIONS, TABLES, columns_of
-from pico.node.fleet.database.transaction import DatabaseUnavailable, Mode
+from pico.node.fleet.database.transaction import DamagedRecord, DatabaseUnavailable, Mode
 from tests.base.faulty_disk import FaultyDisk
 from tests.source import SOURCE
 
@@ -85,6 +86,51 @@ class TransactionTests(SynchronousTestCase):
             transaction.execute("DELETE FROM agents")
             transaction.execute("DELETE FROM invitations")
         self.assertEqual(self.run_statement("SELECT changes FROM fleet"), [(1,)])
+
+    def test_statement_that_the_driver_refuses_is_a_bug(self):
+        self.assertRaises(LocalProtocolError, self.run_statement, "SELECT 1 FROM presence WHERE agent = ?")
+        with self.assertRaises(LocalProtocolError), self.connection.transaction(Mode.RECORD) as transaction:
+            transaction.execute_many("DELETE FROM presence WHERE agent = ?", [[object()]])
+
+    def test_value_of_the_wrong_type_is_reported_with_its_place(self):
+        self.run_statement(
+            "UPDATE presence SET online = 1.5, since = 'x', host = x'00', state = x'00' WHERE agent = 'g'"
+        )
+        for result, column, kind in [
+            ("online", "online", "real"),
+            ("presence.since", "since", "text"),
+            ("coalesce(max(since), 0)", "since", "text"),
+            ("host", "host", "blob"),
+        ]:
+            query = f"SELECT 1, {result} FROM presence"
+            error = self.assertRaises(DamagedRecord, self.run_statement, query)
+            place = f"the column {column} of the table presence is damaged where typeof({column}) = '{kind}'"
+            self.assertEqual(str(error), place)
+            self.assertEqual(len(self.run_statement(query, tenant="acme")), 1)
+        self.assertEqual(self.run_statement("SELECT count(host), max(state) FROM presence"), [(2, b"\0")])
+
+    def test_only_invalid_json_counts_as_damaged(self):
+        with self.connection.transaction(Mode.READ) as transaction:
+            for text in (None, 1, "[", "[1]", b'["\xff"]', "[" * 100_000):
+                self.assertEqual(transaction.decode(text, list[str], "it"), [])
+                self.assertEqual(transaction.problems.pop(), "it is damaged")
+            self.assertRaises(TypeError, transaction.decode, "[]", list[int] | set[int], "it")
+            self.assertEqual(transaction.problems, [])
+
+    def test_attempt_returns_its_error_unless_the_transaction_is_lost(self):
+        def work(transaction, last):
+            transaction.execute("DELETE FROM visits")
+            self.connection.execute(last)
+            raise KeyError
+
+        with self.connection.transaction(Mode.RECORD) as transaction:
+            self.assertIsInstance(transaction.attempt(partial(work, transaction, "SELECT 1")), KeyError)
+        self.assertEqual(self.run_statement("SELECT count(*) FROM visits"), [(2,)])
+        for last, reason in [("ROLLBACK", "savepoint"), ("UPDATE OR ROLLBACK presence SET name = NULL", "NOT NULL")]:
+            losing = self.connection.transaction(Mode.RECORD)
+            with self.assertRaises(DatabaseUnavailable) as caught, losing as transaction:
+                transaction.attempt(partial(work, transaction, last))
+            self.assertIn(reason, str(caught.exception))
 
     def test_columns_are_known_and_those_that_earlier_nodes_write_by_position_never_change(self):
         for table, columns in TABLES.items():

@@ -83,14 +83,16 @@ def select_connections(transaction: Transaction, wanted: ConnectionFilter) -> Co
     )
     rows = [ConnectionRow(*row) for row in found[: wanted.limit]]
     after = f"{rows[-1].started!r}/{rows[-1].id}" if len(found) > len(rows) else None
-    return ConnectionPage([_describe(row, row.reporter in running) for row in rows], after, int(dropped))
+    described = [_describe(transaction, row, row.reporter in running) for row in rows]
+    return ConnectionPage(described, after, int(dropped))
 
 
-def _describe(row: ConnectionRow, is_open: bool) -> ClientConnection:
+def _describe(transaction: Transaction, row: ConnectionRow, is_open: bool) -> ClientConnection:
     shared = set(ClientConnection.__struct_fields__) & set(ConnectionRow.__struct_fields__) - {"started"}
+    where = f"the row {row.id} of the table client_connections"
     return ClientConnection(
-        started=time_of(row.started),
-        ended=None if is_open else time_of(row.seen),
+        started=time_of(transaction.time(row.started, where)),
+        ended=None if is_open else time_of(transaction.time(row.seen, where)),
         state="open" if is_open else "interrupted" if row.reporter else "closed",
         **{name: getattr(row, name) for name in shared},
     )

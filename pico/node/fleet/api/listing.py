@@ -292,7 +292,7 @@ def select_page(transaction: Transaction, wanted: AgentFilter, hides_endpoints: 
     if wanted.state not in ("refused", "updating"):  # These are few, and so are faster to sort.
         transaction.prefer_index_order()
     query = f"SELECT * FROM {_LISTED} WHERE {condition} ORDER BY online, tenant, name, id LIMIT ?"
-    rows = transaction.execute(query, *values, wanted.limit + 1)
+    rows = transaction.select_unchecked(query, *values, wanted.limit + 1)
     page = [_listed(transaction, row) for row in rows[: wanted.limit]]
     if len(rows) == len(page):
         return AgentPage(page, None)
@@ -302,7 +302,8 @@ def select_page(transaction: Transaction, wanted: AgentFilter, hides_endpoints: 
 
 def select_listed(transaction: Transaction, ids: Sequence[str]) -> list[ListedAgent]:
     """Return those of a few agents that are listed, in the order of their IDs."""
-    rows = (row for each in ids for row in transaction.execute(f"SELECT * FROM {_LISTED} WHERE id = ?", each))
+    query = f"SELECT * FROM {_LISTED} WHERE id = ?"
+    rows = (row for each in ids for row in transaction.select_unchecked(query, each))
     return [_listed(transaction, row) for row in rows]
 
 

@@ -15,8 +15,9 @@ from typing import Any, Final
 
 from pico.base.state_files import is_missing, locked, write_private
 from pico.config.fleet import DatabaseAddress
-from pico.errors import ConfigError
+from pico.errors import ConfigError, LocalProtocolError
 from pico.net.blocking_tls import system_bundle
+from pico.node.fleet.database.column_types import check_types
 from pico.node.fleet.database.schema import MIGRATIONS, TABLES, OnlyPostgreSQL
 from pico.node.fleet.database.transaction import DatabaseUnavailable, Mode, NoRecords, Row, Transaction
 
@@ -45,8 +46,10 @@ class Connection:
     :ivar max_seconds: how long the server may work on one statement; 0 for no limit.
     """
 
-    def __init__(self, errors: tuple[type[Exception], ...]) -> None:
-        self.errors: tuple[type[Exception], ...] = (*errors, OSError)
+    def __init__(self, error: type[Exception], misuse: type[Exception]) -> None:
+        """:param error: the base class of the driver's exceptions, and ``misuse`` its ``ProgrammingError``."""
+        self.errors: tuple[type[Exception], ...] = (error, OSError)
+        self._misuse = misuse
         self.max_seconds = 0.0
         self._driver: Any = None
         self._mode = Mode.READ
@@ -138,12 +141,30 @@ class Connection:
             self.execute("INSERT INTO fleet (id, version, changes, replaces) VALUES (?, 0, 0, '')", row)
         self.execute("UPDATE fleet SET version = ? WHERE version < ?", [len(MIGRATIONS)] * 2)
 
-    def execute(self, sql: str, values: Sequence[object] = ()) -> list[Row]:
-        cursor = self._driver.execute(self._translate(sql), self._storable(values))
-        return list(cursor.fetchall()) if cursor.description else [(cursor.rowcount,)]
+    def execute(self, sql: str, values: Sequence[object] = (), *, checked: bool = False) -> list[Row]:
+        """:param checked: whether a value of the wrong type raises :class:`.DamagedRecord`."""
+        with self._noticing_misuse():
+            cursor = self._driver.execute(self._translate(sql), self._storable(values))
+        if not cursor.description:
+            return [(cursor.rowcount,)]
+        rows = list(cursor.fetchall())
+        if checked and isinstance(self, _SQLite):
+            check_types(sql, [column[0] for column in cursor.description], rows)
+        return rows
 
     def execute_many(self, sql: str, rows: Iterable[Sequence[object]]) -> None:
-        self._driver.cursor().executemany(self._translate(sql), map(self._storable, rows))
+        with self._noticing_misuse():
+            self._driver.cursor().executemany(self._translate(sql), map(self._storable, rows))
+
+    @contextmanager
+    def _noticing_misuse(self) -> Iterator[None]:
+        """Do not blame the database if the driver itself refuses a statement, for example for a missing value."""
+        try:
+            yield
+        except self._misuse as error:
+            if getattr(error, "sqlstate", None):
+                raise  # PostgreSQL has refused it, for example for a missing table.
+            raise LocalProtocolError(str(error)) from error
 
     def _storable(self, values: Sequence[object]) -> list[object]:
         """Escape the characters that the database cannot store, so that one odd hostname fails no statement. A name
@@ -214,7 +235,7 @@ class Connection:
 
 class _SQLite(Connection):
     def __init__(self, path: Path, time_of_day: Callable[[], float]) -> None:
-        super().__init__((sqlite3.Error,))
+        super().__init__(sqlite3.Error, sqlite3.ProgrammingError)
         self._path = path.absolute()
         self._inode = 0
         self._time_of_day = time_of_day
@@ -278,7 +299,7 @@ class _PostgreSQL(Connection):
                 "database.url: PostgreSQL needs the package psycopg; install Pico with the extra postgres, as in "
                 "pip install 'pico-proxy[postgres]'"
             ) from None
-        super().__init__((psycopg.Error,))
+        super().__init__(psycopg.Error, psycopg.ProgrammingError)
         try:
             given = psycopg.conninfo.conninfo_to_dict(url)
         except (psycopg.Error, UnicodeError):

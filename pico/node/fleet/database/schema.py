@@ -109,14 +109,28 @@ _ROLLOUTS: Final = (
 MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (_RECORDS, HISTORY, _RESTORES, _CONNECTIONS, _REMOTE, _ROLLOUTS)
 
 
-def columns_of(version: int) -> dict[str, list[str]]:
-    """Return the names of the columns of each table that a database of some version has, in the order of creation."""
+def types_of(version: int) -> dict[str, dict[str, str]]:
+    """Return the type of each column of each table that a database of some version has, in the order of creation."""
     statements = [statement for migration in MIGRATIONS[:version] for statement in migration]
     tables = [re.match(r"CREATE TABLE (?:IF NOT EXISTS )?(\w+)(.*)", each, re.DOTALL) for each in statements]
-    return {each[1]: re.findall(r"(\w+) (?:TEXT|BIGINT|DOUBLE)\b", each[2]) for each in tables if each}
+    return {each[1]: dict(re.findall(r"(\w+) (TEXT|BIGINT|DOUBLE)\b", each[2])) for each in tables if each}
+
+
+def columns_of(version: int) -> dict[str, list[str]]:
+    """Return the names of the columns of each table that a database of some version has, in the order of creation."""
+    return {table: list(types) for table, types in types_of(version).items()}
 
 
 TABLES: Final = columns_of(len(MIGRATIONS))
+
+#: The columns that hold JSON, which :meth:`.Transaction.decode` checks.
+JSON_COLUMNS: Final = frozenset(
+    {
+        *("agents.endpoints", "agents.labels", "invitations.endpoints", "invitations.labels", "rollouts.scope"),
+        *("presence.serves", "presence.state", "visits.tunnels", "events.data"),
+        *("agent_instructions.data", "agent_reports.data", "invitation_services.data"),
+    }
+)
 
 #: The tables that grant no access, and so may be written while a restored backup waits to be accepted.
 HISTORY_TABLES: Final = frozenset(

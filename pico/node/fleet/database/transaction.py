@@ -14,8 +14,8 @@ from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import lru_cache
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
@@ -53,6 +53,10 @@ class NoRecords(DatabaseUnavailable):
     """The database has none of Pico's tables, or its file does not exist."""
 
 
+class DamagedRecord(DatabaseUnavailable):
+    """A stored value was examined, and is invalid. The message says where it is."""
+
+
 class Mode(enum.Enum):
     """What a transaction may do."""
 
@@ -69,7 +73,7 @@ class Driver(Protocol):
 
     errors: tuple[type[Exception], ...]
 
-    def execute(self, sql: str, values: Sequence[object] = ()) -> list[Row]: ...
+    def execute(self, sql: str, values: Sequence[object] = (), *, checked: bool = False) -> list[Row]: ...
     def execute_many(self, sql: str, rows: Iterable[Sequence[object]]) -> None: ...
     def prefer_index_order(self) -> None: ...
     def describe(self, error: Exception) -> str: ...
@@ -84,7 +88,8 @@ class Transaction:
     :ivar changes: the number of joins, changes, removals and withdrawals so far.
     :ivar replaces: the ID of a lost database that this one has replaced; may be empty.
     :ivar tenant: the only tenant whose rows the statements reach; empty if there is no single such tenant.
-    :ivar problems: describe the rows that could not be read or written, although the transaction went on.
+    :ivar problems: describe the damaged values that the transaction has found, and has gone on without.
+    :ivar failures: the errors of parts that the transaction has gone on without, by the name of their work.
     """
 
     def __init__(self, driver: Driver, mode: Mode, now: float) -> None:
@@ -95,6 +100,7 @@ class Transaction:
         self.tenant = ALL_TENANTS
         self._filter = _Filter()
         self.problems: list[str] = []
+        self.failures: dict[str, Exception] = {}
         rows = driver.execute("SELECT id, version, changes, replaces FROM fleet")
         if [tuple(map(type, row)) for row in rows] != [(str, int, int, str)]:
             raise DatabaseUnavailable("its table fleet is malformed, so restore a backup into a new, empty database")
@@ -106,7 +112,14 @@ class Transaction:
     def execute(self, sql: str, *values: object) -> list[Row]:
         """Run a statement in which each ``?`` stands for a value, and return its rows. After ``INSERT``, ``UPDATE`` and
         ``DELETE``, the only row has the number of rows that were written.
+
+        :raises DamagedRecord: a value does not have the type of its column.
         """
+        statement = self._prepare(sql)
+        return self._driver.execute(statement.sql, statement.values(values, self._filter.values), checked=True)
+
+    def select_unchecked(self, sql: str, *values: object) -> list[Row]:
+        """Run a query for a caller that checks each value itself, so that a damaged row does not hide the others."""
         statement = self._prepare(sql)
         return self._driver.execute(statement.sql, statement.values(values, self._filter.values))
 
@@ -183,7 +196,9 @@ class Transaction:
             try:
                 self._driver.execute("ROLLBACK TO part")
             except self._driver.errors:
-                raise error from None  # The whole transaction is lost, and the first error says why.
+                if isinstance(error, self._driver.errors):
+                    raise error from None  # The whole transaction is lost, and the first error says why.
+                raise
             self.changes, self._is_counted = before
             self._driver.execute("RELEASE part")
             if isinstance(error, self._driver.errors):
@@ -191,16 +206,26 @@ class Transaction:
             raise
         self._driver.execute("RELEASE part")
 
-    def decode(self, text: str, kind: type[_T], where: str) -> _T:
+    def attempt(self, work: Callable[[], _T]) -> _T | Exception:
+        """Call a function within a savepoint, and return its result or its error, unless the transaction is lost."""
+        try:
+            with self.savepoint():
+                return work()
+        except self._driver.errors:
+            raise
+        except Exception as error:
+            return error
+
+    def decode(self, text: object, kind: type[_T], where: str) -> _T:
         """Decode the JSON in a column. A damaged value is noted in ``problems``, and counts as empty.
 
         :param where: names the column and the row for an operator.
         """
-        try:
-            return msgspec.json.decode(text, type=kind)
-        except (ValueError, TypeError, RecursionError):
-            self.problems.append(f"{where} is damaged")
-            return kind()
+        if isinstance(text, str | bytes):
+            with suppress(msgspec.DecodeError, UnicodeError, RecursionError):
+                return msgspec.json.decode(text, type=kind)
+        self.problems.append(f"{where} is damaged")
+        return kind()
 
     def time(self, value: object, where: str) -> float:
         """Check a time from a column, which in SQLite can hold anything. A damaged time counts as 0, like in

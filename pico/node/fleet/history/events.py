@@ -13,7 +13,7 @@ from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
-from pico.node.fleet.database.transaction import Transaction
+from pico.node.fleet.database.transaction import DamagedRecord, Transaction
 from pico.node.fleet.history.absences import Change
 from pico.node.fleet.membership.records import AgentRecord, Time, time_of
 
@@ -138,7 +138,8 @@ def record_failed_renewal(transaction: Transaction, name: str, expires: str, pro
 
 def select_events(transaction: Transaction, condition: str, *values: object) -> list[Event]:
     """Return the events that an SQL condition selects."""
-    rows = transaction.execute(f"SELECT id, number, type, happened, data FROM events WHERE {condition}", *values)
+    query = f"SELECT id, number, type, happened, data FROM events WHERE {condition}"
+    rows = transaction.select_unchecked(query, *values)
     events = []
     for event_id, number, kind, happened, data in rows:
         where = f"the event {event_id}"
@@ -149,7 +150,16 @@ def select_events(transaction: Transaction, condition: str, *values: object) -> 
 
 def last_event(transaction: Transaction) -> int:
     """Return the number of the newest event; 0 if there has been none."""
-    return int(transaction.execute("SELECT last_event FROM history")[0][0])
+    return int(read_history(transaction, "last_event"))
+
+
+def read_history(transaction: Transaction, column: str) -> float:
+    """Return a value from the only row of the table ``history``."""
+    rows = transaction.execute(f"SELECT {column} FROM history")
+    if len(rows) != 1:
+        raise DamagedRecord(f"the table history has {len(rows)} rows instead of 1")
+    value: float = rows[0][0]
+    return value
 
 
 def forget_old_events(transaction: Transaction) -> bool:

@@ -22,7 +22,7 @@ from twisted.internet.interfaces import IReactorTime
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.absences import AgentState, Change, ConnectedPeriod, Times
-from pico.node.fleet.history.events import agent_event, record_events
+from pico.node.fleet.history.events import agent_event, read_history, record_events
 from pico.node.fleet.history.sightings import Sighting, Sightings, TunnelDetails
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import AgentRecord, select_agents, to_column
@@ -201,7 +201,7 @@ def _store_visits(transaction: Transaction, report: _Report, offset: float) -> N
 def _check_reporters(transaction: Transaction, report: _Report, offset: float) -> Times:
     """Delete the processes that have died, and find out up to when all others have reported."""
     now = transaction.now
-    ((stored,),) = transaction.execute("SELECT resumed FROM history")
+    stored = read_history(transaction, "resumed")
     resumed = stored if report.unobserved is None else max(stored, report.unobserved + offset)
     rows = transaction.execute("SELECT id, node, heartbeat FROM reporters ORDER BY heartbeat")
     latest = {node: reporter for reporter, node, _ in rows}

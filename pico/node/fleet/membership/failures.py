@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from traceback import extract_tb
 from typing import Final, NamedTuple
 
 from twisted.logger import Logger
+from twisted.python.failure import Failure
 
 _log: Final = Logger(namespace="fleet")
 
@@ -26,20 +28,29 @@ class Failures:
 
     def __init__(self) -> None:
         self._failures: dict[str, _Failure] = {}
+        #: The type of each internal error that was logged, and the line that has raised it.
+        self._bugs: set[tuple[type[Exception], str, int | None]] = set()
 
-    def failed(self, work: str, problem: str, now: float, *, is_lasting: bool = False) -> bool:
-        """Note a failure, and return whether it was logged. Neither a problem nor some work is logged twice.
+    def log_bug(self, work: str, error: Exception) -> None:
+        """Log an internal error with its traceback, unless it was logged before."""
+        origin = extract_tb(error.__traceback__)[-1]
+        bug = (type(error), origin.filename, origin.lineno)
+        if bug not in self._bugs:
+            self._bugs.add(bug)
+            _log.failure("internal error in {work}; please report this bug", Failure(error), work=work)
+
+    def failed(self, work: str, problem: str, now: float, *, is_lasting: bool = False) -> None:
+        """Note and log a failure. Neither a problem nor some work is logged twice.
 
         :param is_lasting: whether the problem is known to stay. Otherwise, that is assumed after the second failure.
         """
         self._forget_old(now)
         if work not in self._failures and len(self._failures) >= _MAX_FAILURES:
-            return False
+            return
         is_new = work not in self._failures and all(each.problem != problem for each in self._failures.values())
         self._failures[work] = _Failure(problem, now, is_lasting or work in self._failures)
         if is_new:
             _log.warn("{problem}", problem=problem)
-        return is_new
 
     def succeeded(self, work: str) -> None:
         self._failures.pop(work, None)

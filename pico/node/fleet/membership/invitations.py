@@ -111,7 +111,7 @@ def check_pattern(pattern: str) -> None:
 def select_invitations(transaction: Transaction, condition: str, *values: object) -> list[InvitationRecord]:
     """Return the invitations that an SQL condition selects."""
     names = InvitationRecord.__struct_fields__
-    rows = transaction.execute(f"SELECT {', '.join(names)} FROM invitations WHERE {condition}", *values)
+    rows = transaction.select_unchecked(f"SELECT {', '.join(names)} FROM invitations WHERE {condition}", *values)
     return [InvitationRecord(**from_columns(transaction, "invitation", names, row)) for row in rows]
 
 

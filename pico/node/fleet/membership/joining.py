@@ -224,22 +224,18 @@ class Joining:
             await deferLater(self._clock, PAUSE)
 
     def _look_up(self, proofs: Sequence[Proof], transaction: Transaction) -> list[_Outcome]:
-        def outcome(proof: Proof) -> _Outcome:
-            problems = len(transaction.problems)
-            try:
-                with transaction.savepoint():
-                    agent, is_new = (
-                        join(transaction, proof, self._removals.generation_of, self._headcount, self._ledger.notify)
-                        if proof.secret
-                        else (_renew(transaction, proof), False)
-                    )
-                    if len(transaction.problems) > problems:
-                        raise RemoteProtocolError(503, "database unavailable", _SEE_LOG)
-                    return _Found(agent, is_new, self._instructions(transaction, agent, proof, is_new))
-            except (RemoteProtocolError, DatabaseUnavailable, TypeError, ValueError) as error:
-                return error  # SQLite's columns can have values of any type.
+        return [transaction.attempt(partial(self._find, transaction, proof)) for proof in proofs]
 
-        return list(map(outcome, proofs))
+    def _find(self, transaction: Transaction, proof: Proof) -> _Found:
+        problems = len(transaction.problems)
+        if proof.secret:
+            agent, is_new = join(transaction, proof, self._removals.generation_of, self._headcount, self._ledger.notify)
+        else:
+            agent = _renew(transaction, proof)
+            is_new = False
+        if len(transaction.problems) > problems:
+            raise RemoteProtocolError(503, "database unavailable", _SEE_LOG)
+        return _Found(agent, is_new, self._instructions(transaction, agent, proof, is_new))
 
     def _instructions(
         self, transaction: Transaction, agent: AgentRecord, proof: Proof, is_new: bool
@@ -248,19 +244,20 @@ class Joining:
         if agent.removed is not None or proof.report is None:
             return None
         problems = len(transaction.problems)
-        try:
-            with transaction.savepoint():
-                instructions = self.check_in(transaction, agent, proof.report, is_new)
-        except (DatabaseUnavailable, TypeError, ValueError) as error:
-            transaction.problems.append(f"the check-in of the agent {agent.full_name} has failed ({error})")
-        return instructions if len(transaction.problems) == problems else None
+        outcome = transaction.attempt(partial(self.check_in, transaction, agent, proof.report, is_new))
+        if isinstance(outcome, Exception):
+            transaction.failures["the check-in of an agent"] = outcome
+            return None
+        return outcome if len(transaction.problems) == problems else None
 
     def _deliver(self, request: _Request, outcome: _Outcome) -> None:
         if not isinstance(outcome, RemoteProtocolError):
             error = outcome if isinstance(outcome, Exception) else None
             self._ledger.note_outcome("joining" if request.proof.secret else "renewing", error)
-            if isinstance(outcome, Exception):
+            if isinstance(outcome, DatabaseUnavailable):
                 outcome = RemoteProtocolError(503, "database unavailable", _SEE_LOG)
+            elif isinstance(outcome, Exception):
+                outcome = RemoteProtocolError(503, "internal error", _SEE_LOG)
         if isinstance(outcome, RemoteProtocolError):
             if outcome.reason == "unknown invitation" and self._guess_rate.begin(request.client, self._clock.seconds()):
                 outcome = RemoteProtocolError(429, "too many attempts", outcome.detail)

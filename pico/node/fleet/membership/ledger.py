@@ -21,7 +21,6 @@ from typing import Final, NamedTuple, TypeVar
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
-from twisted.python.failure import Failure
 
 from pico.config.fleet import DatabaseAddress
 from pico.config.text import format_duration
@@ -32,6 +31,7 @@ from pico.node.fleet.database.connection import make_connection
 from pico.node.fleet.database.runner import TIMEOUT, Database
 from pico.node.fleet.database.transaction import (
     ALL_TENANTS,
+    DamagedRecord,
     DatabaseUnavailable,
     Mode,
     NoRecords,
@@ -294,8 +294,10 @@ class Ledger:
                 return work(transaction)
             finally:
                 problems.extend(transaction.problems)
+                failures.update(transaction.failures)
 
         problems: list[str] = []
+        failures: dict[str, Exception] = {}
         try:
             result = await self._database.run(run, mode, timeout=timeout, create=create)
         except (RemoteProtocolError, CancelledError):
@@ -304,8 +306,9 @@ class Ledger:
             raise self._failed(name, error) from None
         finally:
             for problem in problems:
-                detail = f"in the database {self.address!r}, {problem}; correct or remove that record"
-                self._failures.failed(problem, detail, self._clock.seconds(), is_lasting=True)
+                self._note_lasting(problem, DamagedRecord(problem))
+            for part, failure in failures.items():
+                self._note_lasting(part, failure)
             self._publish()
         self._failures.succeeded(name)
         return result
@@ -318,16 +321,28 @@ class Ledger:
             self._reached = NOTHING if self._is_default or self.mark.changes else _UNKNOWN
             if self.mark.changes:
                 return Distrusted(self._lost(f"cannot be used: {error}"))
-        is_expected = isinstance(error, DatabaseUnavailable)
-        reason = error if is_expected else f"a record has a value that Pico cannot use ({type(error).__name__})"
-        advice = "check state_dir" if self._is_default else "check the database and database.url"
-        advice = advice if is_expected else "correct the record, or restore a backup"
-        detail = f"cannot use the database {self.address!r}: {reason}; {advice}"
         # While the periodic check fails, its message stands for all other failures.
         is_own = self._is_running and self.health is not DatabaseHealth.UNREACHABLE and name != _name_of(_probe)
-        if is_own and self._failures.failed(name, detail, self._clock.seconds()) and not is_expected:
-            _log.failure("{work} failed", Failure(error), work=name)
-        return DatabaseProblem(503, "database unavailable", detail)
+        problem = self._diagnose(name, error)
+        if is_own:
+            self._failures.failed(name, problem.detail, self._clock.seconds())
+        return problem
+
+    def _note_lasting(self, name: str, error: Exception) -> None:
+        self._failures.failed(name, self._diagnose(name, error).detail, self._clock.seconds(), is_lasting=True)
+
+    def _diagnose(self, name: str, error: Exception) -> DatabaseProblem:
+        """Blame a record, the database or Pico for an error, and log the traceback if it is a bug in Pico."""
+        if isinstance(error, DamagedRecord):
+            detail = f"in the database {self.address!r}, {error}; correct or remove that record"
+            return DatabaseProblem(503, "database unavailable", detail)
+        if isinstance(error, DatabaseUnavailable):
+            advice = "check state_dir" if self._is_default else "check the database and database.url"
+            detail = f"cannot use the database {self.address!r}: {error}; {advice}"
+            return DatabaseProblem(503, "database unavailable", detail)
+        self._failures.log_bug(name, error)
+        detail = f"a bug in Pico has raised {type(error).__name__}; please report it, with the node's log"
+        return DatabaseProblem(503, "internal error", detail)
 
     def _lost(self, reason: str) -> str:
         advice = f"copy the fleet's records into it with 'pico database copy', or start again with {ACCEPT}"
@@ -438,8 +453,6 @@ def _probe(must_write: bool, chores: Sequence[Callable[[Transaction], object]], 
             # SQLite would skip a write that changes nothing.
             transaction.execute_many("UPDATE fleet SET changes = changes + ?", [(1,), (-1,)])
     for chore in chores:
-        try:
-            with transaction.savepoint():
-                chore(transaction)
-        except (DatabaseUnavailable, TypeError, ValueError) as error:
-            transaction.problems.append(f"{_name_of(chore)} has failed ({error})")
+        outcome = transaction.attempt(partial(chore, transaction))
+        if isinstance(outcome, Exception):
+            transaction.failures[_name_of(chore)] = outcome

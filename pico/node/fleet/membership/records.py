@@ -29,7 +29,10 @@ _PRIVATE: Final = "private:"
 
 #: The columns of agents and invitations that have times, and those that have whole numbers.
 _TIMES: Final = frozenset({"joined", "renewed", "restricted", "removed", "created", "expires", "withdrawn"})
-_COUNTS: Final = frozenset({"generation", "revision", "uses", "used"})
+_COUNTS: Final = frozenset({"generation", "revision", "uses", "used", "ports", "ephemeral"})
+
+#: Stands in for damaged text. An empty ID or name would stand for all agents in a fact.
+_DAMAGED: Final = "\N{REPLACEMENT CHARACTER}"
 
 Time = Annotated[datetime, msgspec.Meta(tz=True)]
 
@@ -128,7 +131,7 @@ def from_columns(transaction: Transaction, what: str, names: Sequence[str], row:
     for name, value in fields.items():
         if isinstance(value, bytes) or (name in _COUNTS and not isinstance(value, int)):
             transaction.problems.append(f"the column {name} {where} is damaged")
-            fields[name] = 0 if name in _COUNTS else ""
+            fields[name] = 0 if name in _COUNTS else _DAMAGED
     for name, kind in (("endpoints", list[str]), ("labels", dict[str, str])):
         fields[name] = transaction.decode(fields[name], kind, f"the column {name} {where}")
     return fields | {name: bool(fields[name]) for name in ("ports", "ephemeral")}
@@ -142,7 +145,7 @@ def insert(transaction: Transaction, table: str, record: msgspec.Struct) -> None
 def select_agents(transaction: Transaction, condition: str, *values: object) -> list[AgentRecord]:
     """Return the agents that an SQL condition selects, including removed agents."""
     names = AgentRecord.__struct_fields__
-    rows = transaction.execute(f"SELECT {', '.join(names)} FROM agents WHERE {condition}", *values)
+    rows = transaction.select_unchecked(f"SELECT {', '.join(names)} FROM agents WHERE {condition}", *values)
     return [AgentRecord(**from_columns(transaction, "agent", names, row)) for row in rows]
 
 
