@@ -112,17 +112,7 @@ def create_environment(path: Path, *arguments: str) -> Path:
     if not shutil.which("micromamba"):
         raise ReleaseError("micromamba is missing, which fetches Python for each platform; see mamba.readthedocs.io")
     channel = ("--override-channels", "--channel=conda-forge")
-    run(
-        "micromamba",
-        "create",
-        "--yes",
-        "--quiet",
-        "--no-pyc",
-        *channel,
-        f"--prefix={path}",
-        f"python={PYTHON}",
-        *arguments,
-    )
+    run("micromamba", "create", "--yes", "--no-pyc", *channel, f"--prefix={path}", f"python={PYTHON}", *arguments)
     return path
 
 
@@ -242,6 +232,7 @@ def _fetch_python(path: Path, platform: Platform) -> Path:
         if not platform.is_linux:
             raise
     # A mirror of conda-forge may have only the newest series; see _use_openssl_of_psycopg.
+    shutil.rmtree(path, ignore_errors=True)
     return create_environment(path, *options)
 
 
