@@ -65,6 +65,11 @@ class FleetClient(NodeClient):
         self._member.plan.renew_now(time.monotonic())
         self._planned.set()
 
+    def tunnel_connected(self) -> None:
+        """Repeat a refused renewal soon."""
+        self._member.plan.tunnel_connected(time.monotonic())
+        self._planned.set()
+
     async def watch(self, renewed: Callable[[], None]) -> None:
         """Make all renewals. Tunnels only wait for this task, so a cancelled attempt does not cancel a renewal."""
         member, told = self._member, self._member.identity.token
@@ -142,4 +147,5 @@ class FleetListener(Listener):
     def _open(self, accepted: Accepted, url: NodeURL) -> Tunnel:
         tunnel = super()._open(accepted, url)
         tunnel.handlers[RENEW_NOW] = self._fleet.renew_now
+        self._fleet.tunnel_connected()
         return tunnel

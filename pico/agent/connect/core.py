@@ -64,9 +64,7 @@ _RENEWAL_GAP = 1.0
 #: Seconds to wait after a node has asked for a renewal, because the agent's other tunnels bring the same request.
 _GATHER = 0.1
 
-#: Seconds after which an agent that a node has refused for good asks again. The operator may have restored a backup.
-_AFTER_FINAL = 3600.0
-
+_HOUR = 3600.0
 _DAY = 86_400.0
 
 
@@ -84,7 +82,7 @@ def refusal_delays(keepalive_interval: float, *, joined: bool) -> RefusalDelays:
     takes four connections, because the agent also renews its token.
     """
     interval = max(keepalive_interval, USUAL_KEEPALIVE)
-    return RefusalDelays(min(12 * interval, _AFTER_FINAL), min((180 if joined else 60) * interval, _DAY))
+    return RefusalDelays(min(12 * interval, _HOUR), min((180 if joined else 60) * interval, _DAY))
 
 
 class State(enum.Enum):
@@ -317,18 +315,23 @@ class RenewalPlan:
     refused too, it is renewed only at the next attempt to connect. An agent with an endpoint that it may not serve
     therefore asks as rarely as :class:`TunnelPlan` dials.
 
+    A refused renewal is repeated after a long delay, because the operator may correct a mistake or restore a backup. A
+    tunnel that connects ends that delay, but not the backoff.
+
     :ivar deadline: when the next renewal is due; infinite during a renewal, unless another has to follow.
     """
 
-    def __init__(self, now: float, jitter: float, after_final: float = 0.0) -> None:
-        """:param after_final: prolongs the delay after a node has refused a renewal for good."""
-        self._after_final = max(after_final, _AFTER_FINAL)
+    def __init__(self, now: float, jitter: float, after_refusal: float) -> None:
+        """:param after_refusal: the seconds to wait after a node has refused a renewal."""
+        self._after_refusal = after_refusal
         self._backoff = Backoff(_RENEWAL_GAP, _MAX_RETRY)
         self._began = -inf
         #: Whether a refusal is the reason for the next renewal, and whether one was the reason for the last renewal.
         self._is_refused = self._follows_refusal = False
         #: The time before which a refused token causes no renewal.
         self._not_before = -inf
+        #: When the backoff after a refused renewal ends; infinite if the latest renewal was not refused.
+        self._backoff_end = inf
         self.deadline = now + _RENEWAL_GAP * jitter
 
     def token_refused(self, now: float) -> bool:
@@ -343,13 +346,19 @@ class RenewalPlan:
         self._backoff.reset()
         self.deadline = min(self.deadline, max(now + _GATHER, self._began + _RENEWAL_GAP))
 
+    def tunnel_connected(self, now: float) -> None:
+        """Record that a node has accepted a tunnel, so the reason for a refused renewal is probably gone."""
+        retry = max(now, self._backoff_end)
+        self._not_before = min(self._not_before, retry)
+        self.deadline = min(self.deadline, retry)
+
     def begin(self, now: float) -> None:
         """Record that a renewal begins."""
         if now > self._not_before + _MAX_RETRY:
             self._backoff.reset()
         self._began = now
         self._is_refused, self._follows_refusal = False, self._is_refused
-        self._not_before = self.deadline = inf
+        self._not_before = self._backoff_end = self.deadline = inf
 
     def renewed(self, renew_after: float, now: float, jitter: float) -> None:
         """Record that the renewal has succeeded; see :attr:`pico.wire.fleet.Grant.renew_after`."""
@@ -360,8 +369,12 @@ class RenewalPlan:
 
     def failed(self, status: int | None, retry_after: float, now: float, jitter: float) -> None:
         """Record that the renewal has failed; see :meth:`TunnelPlan.failed`."""
-        least = self._after_final if is_permanent(status) else retry_after
-        self._not_before = now + max(self._backoff.next_delay(jitter), least * (1 + jitter / 4))
+        delay = self._backoff.next_delay(jitter)
+        least = retry_after
+        if is_permanent(status):
+            least = self._after_refusal
+            self._backoff_end = now + delay
+        self._not_before = now + max(delay, least * (1 + jitter / 4))
         self.deadline = min(self.deadline, self._not_before)
 
 

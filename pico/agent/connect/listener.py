@@ -461,6 +461,8 @@ class Listener:
 
     def _connected(self, tunnel: Tunnel) -> None:
         self._refusal = ""
+        if self._fleet is not None:
+            self._fleet.tunnel_connected()
         self._notify(self._watcher.connected, tunnel)
 
     def _bar(self) -> None:

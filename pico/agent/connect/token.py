@@ -259,6 +259,11 @@ class FleetToken(RenewingToken):
         self.member.plan.renew_now(self._clock.seconds())
         self._schedule()
 
+    def tunnel_connected(self) -> None:
+        """Repeat a refused renewal soon."""
+        self.member.plan.tunnel_connected(self._clock.seconds())
+        self._schedule()
+
     def reschedule(self) -> None:
         """Ask the follower again when to check in."""
         self._schedule()

@@ -19,6 +19,7 @@ from pico.testing import MemoryNetwork, RecordingProtocol
 from pico.wire.check_in import CheckRequest, Instructions, ManagedService
 from pico.wire.fleet import CHALLENGE_PATH, Grant, Proof
 from pico.wire.link_streams import EndpointKey, Kind, Preamble, encode_preamble
+from pico.wire.releases import RELEASES_PATH
 from tests.agent.connect.support import PORT, Node, _Connection
 from tests.log_events import keep_log_events
 
@@ -40,6 +41,8 @@ class PlayedNode(Node):
     :ivar held: the responses to check-ins that are held back; ``None`` while they are sent at once.
     """
 
+    refuses_renewals = False
+
     def __init__(self, host, clock):
         super().__init__(host, clock, wrap=lambda _: ServerFactory.forProtocol(lambda: _NodeConnection(self)))
         self.agent, self.instructions, self.is_database_up, self.held = "id", Instructions(revision=0), True, None
@@ -59,6 +62,8 @@ class PlayedNode(Node):
     def respond(self, path, body):
         if path == CHALLENGE_PATH:
             return 200, b'{"challenge":"c"}'
+        if self.refuses_renewals:
+            return 400, b'{"error":"unknown host"}'
         if not self.is_database_up:
             return 503, b'{"error":"no database"}'
         assert len(body) <= 16_384
@@ -67,6 +72,10 @@ class PlayedNode(Node):
         instructions = self.instructions and msgspec.structs.replace(self.instructions, now=now)
         names = {"id": self.agent, "tenant": "", "name": "a", "token": f"token{len(self.reports)}"}
         return 200, msgspec.json.encode(Grant(**names, endpoints=["*"], renew_after=DAY, instructions=instructions))
+
+    def download(self, request):
+        """Return the response to a request for a file of a release."""
+        return b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"
 
     def announce(self, revision):
         for tunnel in self.live:
@@ -82,6 +91,10 @@ class _NodeConnection(_Connection):
 
     def dataReceived(self, data):
         self._received += data
+        if self._received.startswith(b"GET " + RELEASES_PATH.encode()):
+            self.transport.write(self._node.download(self._received))
+            self.transport.loseConnection()
+            return
         if not self._received.startswith(b"POST"):
             super().dataReceived(data)
             return

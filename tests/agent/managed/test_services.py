@@ -58,6 +58,27 @@ class CheckInTests(ManagedTestCase):
         self.net.advance(600)
         self.assertEqual((self.endpoints, len(self.node.reports), len(self.node.tunnels)), (["db"], before, 3))
 
+    def refuse_one_check_in(self):
+        self.instruct(DB)
+        agent = self.start()
+        self.node.refuses_renewals = True
+        prepare_targets(agent, ["10.0.0.0/24"])()
+        self.net.advance(60)
+        self.node.refuses_renewals = False
+        self.net.advance(60)
+        self.assertEqual(self.report.targets, ("10.0.0.3",))
+
+    def test_refused_check_in_is_repeated_when_a_tunnel_connects(self):
+        self.refuse_one_check_in()
+        self.tunnel("db").session.abort()
+        self.net.advance(5)
+        self.assertEqual(self.report.targets, ("10.0.0.0/24",))
+
+    def test_refused_check_in_is_repeated_after_the_longest_delay(self):
+        self.refuse_one_check_in()
+        self.net.advance(1.25 * 900 - 110)
+        self.assertEqual(self.report.targets, ("10.0.0.0/24",))
+
     def test_notice_during_a_check_in_is_not_lost(self):
         self.start()
         self.node.held = []
