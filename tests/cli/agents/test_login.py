@@ -74,6 +74,20 @@ class SaveTests(SynchronousTestCase):
         section = {"url": "https://a", "tls": {"root_cas": "ca.pem"}}
         self.assertRaises(ValueError, save, "connect: {url: 'https://a', tls: text}", "default", {"connect": section})
 
+    def test_only_the_default_profile_may_lack_its_name(self) -> None:
+        path = Path(self.mktemp()).absolute()
+        for text, name, former in [
+            ("connect: {url: a}", "default", {"url": "a"}),
+            ("connect: {url: a}", "work", {}),
+            ("connect: {url: a}\nwork: {connect: {url: b}}", "work", {"url": "b"}),
+            ("connect: {url: a}\ndefault: {connect: {url: b}}", "default", {"url": "b"}),
+        ]:
+            path.write_text(text)
+            profile = ProfileFile(str(path), name)
+            self.assertEqual(profile.sections["connect"], former)
+            path.write_text(profile.with_sections({"connect": NEW}))
+            self.assertEqual(ProfileFile(str(path), name).sections["connect"], NEW)
+
     def test_mistake_of_the_caller_is_not_blamed_on_the_file(self) -> None:
         self.assertRaises(AttributeError, save, "", "default", {"connect": None})
 

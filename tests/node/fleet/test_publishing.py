@@ -112,8 +112,10 @@ class PublishingTests(SynchronousTestCase):
         self.publish()
         for manifest in self.damaged_manifests(self.dist):
             (self.published / MANIFEST).write_bytes(manifest)
+            (self.published / "notes").mkdir()
             (self.published / ".partial").write_bytes(b"of an interrupted repair")
             self.assertTrue(self.publish())
+            (self.published / "notes").rmdir()
             self.assertEqual(contents(self.published), contents(self.dist))
 
     def test_damaged_manifest_does_not_let_another_build_take_the_version(self):
