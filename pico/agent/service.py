@@ -51,6 +51,28 @@ class AgentService(Service):
         return not self._stopped and all(endpoint.status.ready for endpoint in self.endpoints.current)
 
     @property
+    def ready_endpoints(self) -> frozenset[str]:
+        """The endpoints that are reachable through all nodes, including the managed services."""
+        return frozenset(each.config.endpoint_id for each in self.endpoints.serving if each.status.ready)
+
+    @property
+    def unresolved_endpoints(self) -> frozenset[str]:
+        """The managed services that are closed because their names have no permitted address."""
+        if self.managed is None:
+            return frozenset()
+        return self.managed.unresolved
+
+    async def find_stale_endpoints(self) -> frozenset[str]:
+        """Return the open managed services whose names would keep a new process from opening them."""
+        if self.managed is None:
+            return frozenset()
+        return await self.managed.find_stale()
+
+    def has_dead_service(self) -> Deferred[bool]:
+        """Test the services that were last seen to work, and return whether any of them fails now."""
+        return gatherResults([each.state.has_died() for each in self.endpoints.serving]).addCallback(any)
+
+    @property
     def requests(self) -> int:
         """Requests in flight, and upgraded connections."""
         return sum(each.status.requests for each in self.endpoints.all if each.backend is not None)

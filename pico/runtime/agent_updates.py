@@ -186,7 +186,7 @@ class Launched(Service):
             return deferToThreadPool(cast(IReactorFromThreads, reactor), threads.getThreadPool(), function)
 
         downloader = Downloader(check_in.token, reactor, clock)
-        tools = Tools(clock=clock, downloader=downloader, in_thread=in_thread, ask_for_trial=self._pulse)
+        tools = Tools(clock=clock, downloader=downloader, in_thread=in_thread, ask_for_trial=self._pulse, agent=agent)
         limits = UpdateLimits(keys=_keys_of(config), window=config.update_window)
         self._updater = Updater(__version__, limits, briefing, check_in, tools)
         check_in.add(self._updater)
@@ -224,7 +224,7 @@ class Launched(Service):
             status=self._status(),
             started=self._has_started,
             online=self._updater.is_online,
-            endpoints=frozenset(each.config.endpoint_id for each in self._agent.endpoints.serving if each.status.ready),
+            endpoints=self._updater.endpoints,
             ports=tuple(self._agent.own_ports),
             trial=trial,
         )

@@ -37,12 +37,15 @@ ARCHIVE = archive_name(system_name())
 INSTALLED = "5.0.0"
 
 
-def standalone_program(directory, version, before=""):
-    """Return a script that runs Pico as the standalone program of a version."""
+def standalone_program(directory, version, before="", source=ROOT):
+    """Return a script that runs Pico as the standalone program of a version.
+
+    :param source: the folder that contains the package.
+    """
     package = directory / f"runtime-{version}" / PACKAGES / "pico"
     if not package.exists():
         package.mkdir(parents=True)
-        for each in (ROOT / "pico").iterdir():
+        for each in (source / "pico").iterdir():
             if each.name == "__init__.py":
                 (package / each.name).write_text(each.read_text().replace(__version__, version))
             elif each.name != "__pycache__":

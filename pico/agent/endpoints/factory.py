@@ -372,6 +372,7 @@ class EndpointFactory:
             permit=reach.permit,
         )
         listener.on_result = partial(reach.state.seen, "")
+        reach.state.tests[""] = listener.test
         return listener
 
     def _make_check(
@@ -434,7 +435,9 @@ class EndpointFactory:
                 self._config, config, route, reactor, deadlines, may_be_missing=self._wait_for_folders
             )
         connector = ServiceConnector(config, service, self._runtime.reactor, self._runtime.clock, reach.permit)
-        connector.on_result = partial(reach.state.seen, route.config.path if route is not None else "")
+        path = route.config.path if route is not None else ""
+        connector.on_result = partial(reach.state.seen, path)
+        reach.state.tests[path] = connector.test
         return connector
 
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from math import inf
-from typing import Final
+from typing import Any, Final
 
+from twisted.internet.defer import Deferred, DeferredList, succeed
 from twisted.internet.error import ConnectionRefusedError as ConnectRefused
 from twisted.internet.error import DNSLookupError
 from twisted.internet.error import TimeoutError as ConnectTimeout
@@ -19,6 +20,9 @@ from pico.wire.check_in import SERVICE_FAILS, SERVICE_STATE, SERVICE_WORKS
 
 #: The least time between two notices about changes, in seconds.
 DAMPING: Final = 3.0
+
+#: Seconds after which the test of a service is abandoned.
+_TEST_TIMEOUT: Final = 30.0
 
 #: An endpoint counts as failing after this many internal errors, until it has had none for this many seconds.
 _MAX_ERRORS: Final = 3
@@ -49,11 +53,13 @@ class ServiceState:
 
     :ivar tunnels: returns the endpoint's connected tunnels.
     :ivar worked_at: when each service last accepted a connection, by its route's path; empty for the main service.
+    :ivar tests: by the same paths, functions that try a service and pass the result to :meth:`seen`.
     """
 
     def __init__(self, clock: IReactorTime) -> None:
         self.tunnels: Callable[[], Sequence[Tunnel]] = tuple
         self.worked_at: dict[str, float] = {}
+        self.tests: dict[str, Callable[[], Deferred[Any]]] = {}
         self._clock = clock
         self._problems: dict[str, str] = {}
         self._errors = 0
@@ -71,6 +77,13 @@ class ServiceState:
         if self._problems.get(route) != problem:
             self._problems[route] = problem
             self._changed()
+
+    def has_died(self) -> Deferred[bool]:
+        """If the nodes were last told that the endpoint works, test its services and return whether one fails."""
+        if self._notice != SERVICE_WORKS:
+            return succeed(False)
+        tests = [test().addTimeout(_TEST_TIMEOUT, self._clock) for test in self.tests.values()]
+        return DeferredList(tests, consumeErrors=True).addCallback(lambda _: any(self._problems.values()))
 
     def watch(self, tunnel: Tunnel) -> None:
         """Send the state over a new tunnel, and count the internal errors on its streams."""
@@ -103,6 +116,7 @@ class ServiceState:
     def close(self) -> None:
         """Send no more notices."""
         self.tunnels, self._is_closed = tuple, True
+        self.tests.clear()
         for timer in filter(None, (self._timer, self._error_timer)):
             timer.cancel()
         self._timer = self._error_timer = None

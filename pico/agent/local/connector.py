@@ -16,7 +16,9 @@ from twisted.internet.interfaces import (
     IReactorTCP,
     IReactorTime,
     IStreamClientEndpoint,
+    ITransport,
 )
+from twisted.internet.protocol import Factory, Protocol
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
@@ -53,6 +55,11 @@ def make_service_endpoint(
     if service.socket:
         return UnixEndpoint(cast(IReactorSocket, reactor), clock, service.socket, timeout)
     return make_client_endpoint(reactor, service.host, service.port, timeout, permit=permit)
+
+
+class _HangUp(Protocol):
+    def connectionMade(self) -> None:
+        cast(ITransport, self.transport).loseConnection()
 
 
 @implementer(IStreamClientEndpoint)
@@ -97,6 +104,10 @@ class ServiceConnector:
         for endpoint in others:
             connecting.addErrback(self._try_next, endpoint, protocolFactory)
         return connecting.addCallbacks(self._connected, self._failed)
+
+    def test(self) -> Deferred[IProtocol]:
+        """Connect and disconnect at once, to give :attr:`on_result` a result."""
+        return self.connect(cast(IProtocolFactory, Factory.forProtocol(_HangUp)))
 
     def _try_next(
         self, reason: Failure, endpoint: IStreamClientEndpoint, factory: IProtocolFactory

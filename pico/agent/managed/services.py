@@ -9,7 +9,7 @@ from typing import Final, cast
 
 import attrs
 from msgspec.structs import replace
-from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.defer import CancelledError, Deferred, DeferredList
 from twisted.internet.error import DNSLookupError
 from twisted.internet.interfaces import IDelayedCall, IReactorPluggableNameResolver, IReactorTCP, IReactorTime
 from twisted.logger import Logger
@@ -47,6 +47,7 @@ class _Entry:
 
     :ivar state: as in a report; empty until the first result.
     :ivar guard: is set while the service's name is looked up, and while the service is open.
+    :ivar is_unresolved: whether the service stayed closed because its name had no permitted address.
     :ivar trouble: the last logged reason for a reconnect.
     :ivar not_before: when the service may be opened again, after a ``pause``.
     """
@@ -57,6 +58,7 @@ class _Entry:
     guard: Guard | None = None
     lookup: Deferred[None] | None = None
     endpoint: Endpoint | None = None
+    is_unresolved: bool = False
     trouble: str = ""
     pause: float = 0.0
     not_before: float = -inf
@@ -107,6 +109,31 @@ class ManagedServices:
             listed = "this process does not follow the fleet's instructions"
         targets = ", ".join(self._limits.targets.written) or "none"
         return f"{self._check_in.connection}; targets: {targets}; managed services: {listed}"
+
+    @property
+    def unresolved(self) -> frozenset[str]:
+        """The endpoints that are closed because their service's name has no permitted address."""
+        return frozenset(each.service.endpoint for each in self._entries if each.is_unresolved)
+
+    async def find_stale(self) -> frozenset[str]:
+        """Return the open endpoints whose names would keep a new process from opening them now. They stay open."""
+        stale: set[str] = set()
+
+        def failed(reason: Failure, endpoint: str, address: ServiceAddress) -> None:
+            # A timeout counts too, because version 0.3.0 does not open the service then.
+            if isinstance(reason.value, NotAllowed) or not self._limits.targets.names(address.host, address.port):
+                stale.add(endpoint)
+
+        lookups = []
+        for entry in self._entries:
+            if entry.endpoint is None:
+                continue
+            _, address = listener_for(entry.service)
+            if not is_ip(address.host):
+                lookup = self._look_up(address, Guard(self._limits, address))
+                lookups.append(lookup.addErrback(failed, entry.service.endpoint, address))
+        await DeferredList(lookups)
+        return frozenset(stale)
 
     def use_targets(self, targets: Targets) -> None:
         """Close the connections that new targets do not cover, and open the services that they now permit."""
@@ -192,10 +219,13 @@ class ManagedServices:
             self._open(entry, config, guard)
             return
         # This lookup only gives the operator an early answer. The guard decides again for each connection.
+        entry.lookup = self._look_up(address, guard)
+        entry.lookup.addBoth(self._looked_up, entry, config, address, guard)
+
+    def _look_up(self, address: ServiceAddress, guard: Guard) -> Deferred[None]:
         resolver = IReactorPluggableNameResolver(self._reactor).nameResolver
         found = look_up(resolver, address.host, address.port).addTimeout(_LOOKUP_TIMEOUT, self._clock)
-        entry.lookup = cast("Deferred[None]", found.addCallback(guard.permit))
-        entry.lookup.addBoth(self._looked_up, entry, config, address, guard)
+        return cast("Deferred[None]", found.addCallback(guard.permit))
 
     def _looked_up(
         self, result: object, entry: _Entry, config: ListenerConfig, address: ServiceAddress, guard: Guard
@@ -204,11 +234,13 @@ class ManagedServices:
         error = result.value if isinstance(result, Failure) else None
         if isinstance(error, CancelledError):
             return
+        entry.is_unresolved = True
         if isinstance(error, NotAllowed):
             self._give_up(entry, REFUSED, str(error))
         elif isinstance(error, DNSLookupError) and not self._limits.targets.names(address.host, address.port):
             self._give_up(entry, FAILED, f"there is no address for the name {address.host}")
         else:
+            entry.is_unresolved = False
             self._open(entry, config, guard)
 
     def _open(self, entry: _Entry, config: ListenerConfig, guard: Guard) -> None:

@@ -106,6 +106,10 @@ class UDPListener(RawListener):
 
         return look_up(resolver, self._service.host, self._service.port, "UDP").addCallback(found)
 
+    def test(self) -> Deferred[object]:
+        """Tell :attr:`on_result` if the service has no address. Only the service's own protocol could test more."""
+        return self.find_service().addErrback(lambda reason: self.on_result(reason.value))
+
     def open_socket(self, preamble: Preamble, address: IPAddress) -> ServiceSocket:
         """Return the socket of a client, and create it if necessary.
 

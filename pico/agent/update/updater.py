@@ -7,6 +7,7 @@ Invariants:
 - Only one step runs at a time, and a trial is never interrupted, so no folder is removed while the launcher needs it.
 - A request that was refused or has failed is not tried again. A problem of the network or the nodes is neither.
 - A download stays until its update has ended or another download begins, so a withdrawn request loses nothing.
+- A service that was down before a trial counts against no version; ``docs/internals/updates.md`` explains how.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 import attrs
 import msgspec
@@ -68,6 +69,9 @@ _LONGEST_DELAY: Final = 1800.0
 #: Seconds between the check-ins that show, during a trial, that the nodes can be reached.
 PROBE_INTERVAL: Final = 10.0
 
+#: Seconds within which the nodes have recorded that a service fails.
+_NOTICE_TIME: Final = 10.0
+
 #: An update needs this many times the size of its archive on the disk.
 _ROOM: Final = 5
 
@@ -75,10 +79,14 @@ _ROOM: Final = 5
 _MAX_INTERRUPTIONS: Final = 3
 
 
-class _Interruptions(msgspec.Struct):
-    """What :data:`ATTEMPT_FILE` holds besides the report."""
+class _Extras(msgspec.Struct):
+    """What :data:`ATTEMPT_FILE` holds besides the report.
+
+    :ivar omits_stale: whether the writer leaves stale endpoints out of its pulses. Versions up to 0.4.0 do not.
+    """
 
     interruptions: int = 0
+    omits_stale: bool = False
 
 
 class _TrialFailed(Exception):
@@ -102,6 +110,17 @@ class UpdateLimits:
         return (now.tm_hour * 60 + now.tm_min - start) % 1440 < (end - start) % 1440
 
 
+class Served(Protocol):
+    """The part of :class:`pico.agent.service.AgentService` that an updater uses."""
+
+    @property
+    def ready_endpoints(self) -> frozenset[str]: ...
+    @property
+    def unresolved_endpoints(self) -> frozenset[str]: ...
+    async def find_stale_endpoints(self) -> frozenset[str]: ...
+    def has_dead_service(self) -> Deferred[bool]: ...
+
+
 @attrs.frozen(kw_only=True)
 class Tools:
     """What an updater uses of its process.
@@ -114,6 +133,7 @@ class Tools:
     downloader: Downloader
     in_thread: Callable[[Callable[[], Any]], Deferred[Any]]
     ask_for_trial: Callable[[str], object]
+    agent: Served
     local_time: Callable[[], time.struct_time] = time.localtime
 
 
@@ -142,11 +162,16 @@ class Updater:
         self._delay = _FIRST_DELAY
         #: The briefing that has ended a trial, until :meth:`_try` takes it.
         self._verdicts: list[LauncherBriefing] = []
-        self._attempt, self._interruptions = UpdateReport(), 0
+        #: The open endpoints that the latest trial need not connect, because their names no longer resolve.
+        self._stale: frozenset[str] = frozenset()
+        self._attempt = UpdateReport()
+        extras = _Extras()
         with suppress(OSError, ValueError):
             stored = (self._directory / ATTEMPT_FILE).read_bytes()
             self._attempt = msgspec.json.decode(stored, type=UpdateReport)
-            self._interruptions = msgspec.json.decode(stored, type=_Interruptions).interruptions
+            extras = msgspec.json.decode(stored, type=_Extras)
+        self._interruptions = extras.interruptions
+        self._serving_omits_stale = extras.omits_stale
         if briefing.role == SERVING:
             self._begin_serving()
 
@@ -154,6 +179,15 @@ class Updater:
     def is_online(self) -> bool:
         """Whether this process has checked in, and has a tunnel."""
         return self._check_in.has_checked_in and any(each.tunnels for each in self._check_in.token.listeners)
+
+    @property
+    def endpoints(self) -> frozenset[str]:
+        """The endpoints for a pulse. A trial succeeds when it has all the endpoints of the serving process."""
+        agent = self._tools.agent
+        # Without a connection, any endpoint would make the launcher count the process as connected.
+        if self._briefing.role == TRIAL and self.is_online and not self._serving_omits_stale:
+            return agent.ready_endpoints | agent.unresolved_endpoints
+        return agent.ready_endpoints - self._stale
 
     def briefed(self, briefing: LauncherBriefing) -> None:
         former, self._briefing = self._briefing, briefing
@@ -186,7 +220,7 @@ class Updater:
 
     def follow(self, instructions: Instructions) -> None:
         # Stored instructions may have been withdrawn long ago.
-        if self._briefing.role != SERVING or self._is_stopped or not self._check_in.has_checked_in:
+        if self._briefing.role != SERVING or not self._check_in.has_checked_in:
             return
         former, self._request = self._request, instructions.update and replace(instructions.update, by="")
         if self._work is None:
@@ -218,7 +252,8 @@ class Updater:
         log("update to {version!r}: {state}", version=request.version, state=f"{state}: {problem}".removesuffix(": "))
         self._check_in.changed()
         if state not in (WAITING, DOWNLOADING):
-            stored = {**msgspec.to_builtins(attempt), "interruptions": self._interruptions}
+            extras = _Extras(self._interruptions, omits_stale=True)
+            stored = msgspec.to_builtins(attempt) | msgspec.to_builtins(extras)
             with suppress(OSError):  # After a restart, the agent then tries once more.
                 write_private(self._directory / ATTEMPT_FILE, msgspec.json.encode(stored))
 
@@ -246,7 +281,7 @@ class Updater:
             result = await waiting
         finally:
             self._step = None
-        if request != self._request:
+        if request != self._request or self._is_stopped:
             raise CancelledError
         return result
 
@@ -304,8 +339,6 @@ class Updater:
         while request.version != self._briefing.previous and not self._limits.is_open(self._tools.local_time()):
             self._report(request, WAITING, f"{OUTSIDE_WINDOW} {self._limits.window}")
             await self._interruptible(request, deferLater(self._tools.clock, 30.0))
-        if request != self._request:
-            raise CancelledError
 
     def _tidy(self, *others: str, downloads: bool) -> Deferred[None]:
         if self._is_stopped:
@@ -353,18 +386,26 @@ class Updater:
 
         :raises PicoError: the trial has failed while the nodes were busy, or this process could not reach them either.
         """
+        if await self._interruptible(request, self._tools.agent.has_dead_service()):
+            # The nodes would otherwise blame the version for it.
+            await self._interruptible(request, deferLater(self._tools.clock, _NOTICE_TIME))
         if not self.is_online:
             raise PicoError("the agent is not connected")
         self._report(request, ON_TRIAL)
-        self._verdicts, was_online = [], True
+        self._verdicts = []
+        self._stale = frozenset()
+        was_online = True
         turned_away = self._directory / TURNED_AWAY_FILE
         turned_away.unlink(missing_ok=True)
         self._tools.ask_for_trial(request.version)
         while not self._verdicts:
+            if self._is_stopped:  # The lookups do not pass a cancellation on.
+                raise CancelledError
             with suppress(DeferredTimeout):
                 await self._briefed.wait().addTimeout(PROBE_INTERVAL, self._tools.clock)
             if all(each.unconnected for each in self._verdicts):
                 was_online = was_online and await self._can_check_in()
+            self._stale = await self._tools.agent.find_stale_endpoints()
         verdict = self._verdicts.pop()
         if verdict.unconnected and not was_online:
             raise PicoError("the nodes could not be reached during the trial")

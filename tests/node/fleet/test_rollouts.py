@@ -11,6 +11,7 @@ from pico.config.tenants import TenantDefaults
 from pico.node.fleet.api import updating
 from pico.node.fleet.membership.ledger import CHECK_INTERVAL
 from pico.node.fleet.releases.progress import ANSWER_TIMEOUT, MAX_ABSENCE, SECOND_LOOK, UPDATE_TIMEOUT
+from pico.wire.check_in import CHECK_LIFETIME
 from pico.wire.websocket.connection import ByteStream, Side
 from tests.node.fleet.releases import ARCHIVE, publish
 from tests.node.fleet.support import Device, FleetTestCase, admin_token, json_of
@@ -55,6 +56,7 @@ class Plant:
 
     def check_in(self):
         grant = json_of(self.fleet.renew(self.device, node=self.node, version=self.version, report=self.report))
+        self.check = grant["instructions"].get("check")
         self.report["revision"], self.request = grant["instructions"]["revision"], grant["instructions"].get("update")
         if self.request is not None and self.request not in self.asked:
             self.asked.append(self.request)
@@ -237,6 +239,100 @@ class RolloutTests(RolloutTestCase):
         broken.outcome = "applied"
         self.go_back()
         self.assertEqual(broken.version, OLD)
+
+    def test_service_that_works_at_one_tunnel_is_not_broken(self):
+        plant = self.begin_trial("service works")
+        plant.say("applied")
+        plant.notify("service fails: refused")
+        plant.connect()
+        plant.notify("service works")
+        self.wait(50 + SECOND_LOOK)
+        self.assert_progress("running", updated=1)
+
+    def test_service_that_is_not_used_after_the_update_is_not_broken(self):
+        self.begin_trial("service works").say("applied")
+        self.wait(50 + SECOND_LOOK)
+        self.assert_progress("running", updated=1)
+
+    def test_closed_udp_port_is_not_blamed_on_the_version(self):
+        plant = self.begin_trial("service works")
+        plant.say("applied")
+        plant.notify("service fails: nothing listens on its port")
+        self.wait(50 + SECOND_LOOK)
+        self.assert_progress("running", updated=1)
+
+    def begin_trial(self, notice):
+        self.start(1, outcome="on trial")
+        self.plants[0].notify(notice)
+        self.wait()
+        self.update()
+        return self.plants[0]
+
+    def ask_managed_agent(self, notice="service works"):
+        self.start(1, outcome="downloading")
+        [plant] = self.plants
+        plant.report["targets"] = ["10.0.0.0/24"]
+        plant.check_in()
+        plant.notify(notice)
+        self.wait()
+        self.update()
+        self.assertEqual(plant.asked, [])
+        return plant
+
+    def answer_check(self, plant, **problems):
+        results = [
+            {"endpoint": name, "address": "a", "step": "name", "problem": each} for name, each in problems.items()
+        ]
+        plant.report["diagnosis"] = {"id": plant.check["id"], "results": results}
+        plant.check_in()
+
+    def apply_without_opening(self, plant, problem):
+        del plant.report["diagnosis"]
+        service = {"endpoint": "db", "address": "tcp://db:5432"}
+        plant.report["services"] = [{"service": service, "state": "failed", "problem": problem}]
+        plant.say("applied")
+        self.assertIsNotNone(plant.request)
+        self.wait(50 + SECOND_LOOK)
+
+    def test_service_that_has_died_since_its_last_use_is_not_blamed_on_the_version(self):
+        plant = self.ask_managed_agent()
+        self.answer_check(plant, e="refused", db="no address for its name")
+        plant.say("applied")
+        plant.notify("service fails: refused")
+        self.apply_without_opening(plant, "there is no address for the name db")
+        self.assert_progress("running", updated=1)
+
+    def test_service_that_dies_between_the_check_and_the_trial_is_not_blamed_on_the_version(self):
+        plant = self.ask_managed_agent()
+        self.answer_check(plant, e="")
+        plant.notify("service fails: refused")
+        self.wait()
+        plant.say("on trial")
+        plant.say("applied")
+        plant.notify("service fails: refused")
+        self.wait(50 + SECOND_LOOK)
+        self.assert_progress("running", updated=1)
+
+    def test_version_that_cannot_resolve_the_name_of_a_working_service_fails(self):
+        plant = self.ask_managed_agent()
+        self.answer_check(plant, db="")
+        self.apply_without_opening(plant, "there is no address for the name db")
+        self.assert_progress("stopped", failed=1)
+
+    def test_service_that_expires_after_the_update_is_not_blamed_on_the_version(self):
+        plant = self.ask_managed_agent()
+        self.answer_check(plant, db="")
+        self.apply_without_opening(plant, "it has expired")
+        self.assert_progress("running", updated=1)
+
+    def test_agent_that_does_not_answer_the_check_gets_its_request_later_and_an_old_answer_proves_nothing(self):
+        plant = self.ask_managed_agent()
+        plant.check = {"id": "earlier"}
+        self.answer_check(plant, db="")
+        self.assertEqual(plant.asked, [])
+        self.wait(CHECK_LIFETIME + 10)
+        self.apply_without_opening(plant, "there is no address for the name db")
+        self.assert_progress("running", updated=1)
 
     def test_agent_is_not_updated_while_a_process_without_a_key_reports_the_installed_version(self):
         self.start(1)

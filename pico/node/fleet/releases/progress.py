@@ -304,6 +304,7 @@ def _effects(old: UpdateRecord, state: UpdateState) -> tuple[Effect, ...]:
         Effect.ASK: state is UpdateState.REQUESTED,
         Effect.WITHDRAW: state is UpdateState.OFFLINE or (has_request and is_resting),
         Effect.NOTE_SERVICES: state in _IN_PROGRESS,
+        Effect.CHECK_SERVICES: state is UpdateState.DOWNLOADING and old.problem.startswith(OUTSIDE_WINDOW),
         Effect.SUCCEED: (old.state, state) == (UpdateState.APPLIED, UpdateState.UPDATED),
         Effect.RECORD_FAILURE: state in (*_FINAL, UpdateState.LOST),
         Effect.BLAME: state in (UpdateState.FAILED, UpdateState.LOST),  # An agent that refuses has run none of it.

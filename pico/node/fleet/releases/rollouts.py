@@ -43,6 +43,7 @@ from pico.node.fleet.releases.progress import (
 )
 from pico.node.fleet.remote.instructions import (
     Stored,
+    check_before,
     instruct,
     last_restore,
     read_instructions,
@@ -51,7 +52,7 @@ from pico.node.fleet.remote.instructions import (
     write_stored,
 )
 from pico.node.tokens.verify import Endpoints
-from pico.wire.check_in import CheckRequest, Report, UpdateReport, UpdateRequest
+from pico.wire.check_in import CHECK_LIFETIME, CheckRequest, Report, UpdateReport, UpdateRequest
 
 FIRST_GROUP: Final = 3
 MAX_GROUP: Final = 1000
@@ -68,6 +69,11 @@ _MAX_STEPS: Final = 200
 #: The value of ``back`` for a rollout that also takes the agents that only later report running its version, for
 #: example because they were offline while a backup was restored.
 ALL_GO_BACK: Final = 2
+
+#: How agents report a managed service that they cannot open for its name, and a UDP port that is closed. Nothing can
+#: test such a port before an update, so it counts against no version.
+_NO_ADDRESS: Final = "there is no address for the name"
+_CLOSED_UDP_PORT: Final = "nothing listens on its port"
 
 RolloutState = Literal["choosing", "running", "paused", "stopped", "undone"]
 
@@ -304,6 +310,15 @@ class _Step:
             has_settled = update.state is UpdateState.APPLIED and since is None and update.due <= self._transaction.now
             if self.budget > 0:
                 self.apply(update, self._look_at_tunnels(update) if has_settled else TimePassed(self.is_running, since))
+            if update.state is UpdateState.REQUESTED:
+                self._end_overdue_check(update)
+
+    def _end_overdue_check(self, update: UpdateRecord) -> None:
+        """Let an agent have its request although it has not answered the check before it."""
+        instructions = read_instructions(self._transaction, update.agent)
+        is_overdue = instructions.check is not None and self._transaction.now >= instructions.now + CHECK_LIFETIME
+        if is_overdue and (agent := self._find(update)):
+            instruct(self._transaction, agent)
 
     def ask(self) -> None:
         """Ask as many pending agents as there is room for. Agents that wait for their window leave room in a group."""
@@ -331,10 +346,14 @@ class _Step:
         worked = set((read_stored(self._transaction, update.agent) or Stored()).worked)
         own = [each for each in tunnels if each.version == update.version]
         worked -= {each.endpoint for each in own if each.seen == "success"}
+        problems = {each.endpoint: each.problem for each in own if each.problem and each.problem != _CLOSED_UDP_PORT}
+        for each in read_report(self._transaction, update.agent).services:
+            if each.problem.startswith(_NO_ADDRESS):
+                problems[each.service.endpoint] = each.problem
         broken = [
-            f"the service {each.endpoint} has been failing since the update: {each.problem}"
-            for each in own
-            if each.problem and each.endpoint in worked
+            f"the service {endpoint} has been failing since the update: {problem}"
+            for endpoint, problem in problems.items()
+            if endpoint in worked
         ]
         return Settled({each.version for each in tunnels}, next(iter(broken), ""))
 
@@ -363,12 +382,11 @@ class _Step:
             rollout = self._rollout
             match effect:
                 case Effect.ASK:
-                    request = UpdateRequest(version=update.version, attempt=update.attempt, by=rollout.subject)
-                    instruct(transaction, agent, update=request)
+                    self._request(agent, update)
                 case Effect.WITHDRAW:
                     instruct(transaction, agent, update=None)
                 case Effect.NOTE_SERVICES:
-                    self._note_services(agent, update.version)
+                    self._note_services(agent, update)
                 case Effect.CHECK_SERVICES:
                     instruct(transaction, agent, check=CheckRequest(id=make_id()))
                 case Effect.SUCCEED:
@@ -383,9 +401,22 @@ class _Step:
                 case Effect.PARDON:
                     self._pardon()
 
-    def _note_services(self, agent: AgentRecord, version: str) -> None:
-        tunnels = [each for each in open_tunnels(self._transaction, agent.id) if each.version != version]
-        worked = tuple(sorted({each.endpoint for each in tunnels if each.seen == "success"}))
+    def _request(self, agent: AgentRecord, update: UpdateRecord) -> None:
+        request = UpdateRequest(version=update.version, attempt=update.attempt, by=self._rollout.subject)
+        check = None
+        if read_report(self._transaction, agent.id).targets:  # Other agents ignore checks.
+            check = check_before(update.attempt)
+        instruct(self._transaction, agent, update=request, check=check)
+
+    def _note_services(self, agent: AgentRecord, update: UpdateRecord) -> None:
+        tunnels = [each for each in open_tunnels(self._transaction, agent.id) if each.version != update.version]
+        working = {each.endpoint for each in tunnels if each.seen == "success"}
+        diagnosis = read_report(self._transaction, agent.id).diagnosis
+        if diagnosis is not None and diagnosis.id == check_before(update.attempt).id:
+            working |= {each.endpoint for each in diagnosis.results}
+            working -= {each.endpoint for each in diagnosis.results if each.problem}
+        working -= {each.endpoint for each in tunnels if each.problem}
+        worked = tuple(sorted(working))
         stored = read_stored(self._transaction, agent.id)
         if tunnels and stored is not None and stored.worked != worked:
             write_stored(self._transaction, agent, replace(stored, worked=worked))

@@ -26,7 +26,9 @@ from pico.node.fleet.membership.records import AgentRecord
 from pico.node.fleet.membership.removals import Removals
 from pico.node.fleet.remote.instructions import (
     Stored,
+    check_before,
     check_size,
+    has_check_before_update,
     instruct,
     last_restore,
     read_instructions,
@@ -66,8 +68,21 @@ def check_in(
     if report.revision is None:
         return None
     instructions = read_instructions(transaction, agent.id)
-    is_recent = transaction.now < instructions.now + CHECK_LIFETIME
-    return replace(instructions, now=transaction.now, check=instructions.check if is_recent else None)
+    if transaction.now >= instructions.now + CHECK_LIFETIME:
+        instructions = replace(instructions, check=None)
+    if _is_check_due(instructions, report):
+        instructions = replace(instructions, update=None)
+    return replace(instructions, now=transaction.now)
+
+
+def _is_check_due(instructions: Instructions, report: Report) -> bool:
+    """Return whether an update has to wait for its check, which the former version could otherwise not finish."""
+    request = instructions.update
+    if request is None or not has_check_before_update(instructions):
+        return False
+    has_begun = report.update is not None and report.update.attempt == request.attempt
+    has_answered = report.diagnosis is not None and report.diagnosis.id == check_before(request.attempt).id
+    return not (has_begun or has_answered)
 
 
 def _store_report(transaction: Transaction, agent: AgentRecord, report: Report) -> None:

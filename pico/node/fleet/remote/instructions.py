@@ -16,7 +16,16 @@ from pico.errors import RemoteProtocolError
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.events import EventData, NewEvent, make_id, record_events
 from pico.node.fleet.membership.records import AgentRecord, select_agents
-from pico.wire.check_in import MAX_REVISION, MAX_SERVICES, MAX_SERVICES_BYTES, Instructions, ManagedService, Report
+from pico.wire.check_in import (
+    CHECK_LIFETIME,
+    MAX_REVISION,
+    MAX_SERVICES,
+    MAX_SERVICES_BYTES,
+    CheckRequest,
+    Instructions,
+    ManagedService,
+    Report,
+)
 
 #: Bytes that are left for the field ``since`` of new services.
 _LATER: Final = 25 * MAX_SERVICES
@@ -62,6 +71,15 @@ def write_report(transaction: Transaction, agent: AgentRecord, report: Report) -
     transaction.insert("agent_reports", "agent, tenant, url, data", [row], update)
 
 
+def check_before(attempt: str) -> CheckRequest:
+    """Return the check that shows which services work before an attempt to update."""
+    return CheckRequest(id=f"before-{attempt}", connect_only=True)
+
+
+def has_check_before_update(instructions: Instructions) -> bool:
+    return instructions.update is not None and instructions.check == check_before(instructions.update.attempt)
+
+
 def last_restore(transaction: Transaction) -> int:
     """Return the count of changes with which a restored backup was last accepted; 0 if none ever was."""
     return int(transaction.execute("SELECT coalesce(max(changes), 0) FROM restores WHERE accepted > 0")[0][0])
@@ -88,8 +106,10 @@ def instruct(transaction: Transaction, agent: AgentRecord, **changes: Any) -> In
     stored = read_stored(transaction, agent.id) or Stored(trusted=transaction.changes)
     former, count = stored.instructions, transaction.count_change()
     revision = min(max(count, former.revision + 1, changes.pop("revision", 0) + 1), MAX_REVISION)
-    # A check is meant for an operator who waits for it, so it does not outlive the next change.
-    new = replace(former, **{"check": None, **changes}, revision=revision, now=transaction.now)
+    # A check does not outlive the next change, unless an update is waiting for it.
+    if not (has_check_before_update(former) and transaction.now < former.now + CHECK_LIFETIME):
+        changes.setdefault("check", None)
+    new = replace(former, **changes, revision=revision, now=transaction.now)
     new = replace(new, services=tuple(each if each.since else replace(each, since=count) for each in new.services))
     added = [each for each in new.services if each not in former.services]
     closed = [each for each in former.services if each.endpoint not in {each.endpoint for each in new.services}]
