@@ -412,6 +412,15 @@ class ServiceTests(UpdaterTestCase):
         self.net.advance(60)
         self.assertEqual(len(self.node.reports), before)
 
+    def test_process_that_stops_during_its_lookups_removes_no_folder(self):
+        self.instruct(NAMED)
+        self.launch()
+        self.resolver.slow["db"] = []
+        self.request(seconds=12)
+        self.brief(ended=NEW, problem="exited")
+        self.updater.stop()
+        self.assertIn(NEW, self.stored())
+
     def test_version_on_trial_claims_unresolved_services_only_beside_a_version_that_would_require_them(self):
         self.instruct(NAMED, service("gone", "tcp://gone:5432"), service("outside", "tcp://10.0.0.9:5432"))
         self.launch({"version": NEW, "state": "on trial"}, role=TRIAL)

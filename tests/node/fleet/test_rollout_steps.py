@@ -13,7 +13,7 @@ from pico.node.fleet.membership.records import insert, select_agents, update_age
 from pico.node.fleet.releases import rollouts
 from pico.node.fleet.releases.progress import MAX_ABSENCE, NOT_BACK, SECOND_LOOK, UPDATE_TIMEOUT
 from pico.node.fleet.remote.instructions import check_before, instruct, read_instructions
-from pico.wire.check_in import CheckRequest
+from pico.wire.check_in import CHECK_LIFETIME, CheckRequest
 from tests.node.fleet.test_update_histories import BREAKS_TRAFFIC, FAILS_TRIAL, GOOD, INSTALLED, SETTLE, World
 
 NEW, NEWER, _ = GOOD
@@ -178,6 +178,15 @@ class StepTests(SynchronousTestCase):
         machine.check_in()
         self.assertIsNone(machine.request)
         machine.say("on trial", request=self.instructions(machine).update)
+        self.assertIsNotNone(machine.request)
+
+    def test_agent_that_checks_in_late_gets_its_request_without_the_check(self):
+        [machine] = self.start(1)
+        check = check_before(self.instructions(machine).update.attempt)
+        with self.world.transaction() as transaction:
+            instruct(transaction, self.record(transaction, machine), check=check)
+        self.world.now += CHECK_LIFETIME
+        machine.check_in()
         self.assertIsNotNone(machine.request)
 
     def test_other_checks_delay_no_update_and_end_with_the_next_change(self):
