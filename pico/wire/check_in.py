@@ -40,6 +40,11 @@ SERVICE_STATE: Final = "service-state"
 SERVICE_WORKS: Final = "service works"
 SERVICE_FAILS: Final = "service fails: "
 
+#: Two problems that nodes recognize in the reports of all versions: the name of a managed service, which follows, does
+#: not resolve; and the port of a UDP service is closed.
+NO_ADDRESS: Final = "there is no address for the name"
+CLOSED_UDP_PORT: Final = "nothing listens on its port"
+
 #: The maximum number of one agent's managed services, and their maximum size together, as JSON.
 MAX_SERVICES: Final = 32
 MAX_SERVICES_BYTES: Final = 6800

@@ -27,7 +27,7 @@ from pico.config.text import format_duration
 from pico.errors import PicoError
 from pico.net.ports import look_up
 from pico.tunnel.handshake import shown
-from pico.wire.check_in import APPLIED, FAILED, REFUSED, Instructions, ManagedService, Report, ServiceReport
+from pico.wire.check_in import APPLIED, FAILED, NO_ADDRESS, REFUSED, Instructions, ManagedService, Report, ServiceReport
 
 _log: Final = Logger(namespace="client")
 
@@ -238,7 +238,7 @@ class ManagedServices:
         if isinstance(error, NotAllowed):
             self._give_up(entry, REFUSED, str(error))
         elif isinstance(error, DNSLookupError) and not self._limits.targets.names(address.host, address.port):
-            self._give_up(entry, FAILED, f"there is no address for the name {address.host}")
+            self._give_up(entry, FAILED, f"{NO_ADDRESS} {address.host}")
         else:
             entry.is_unresolved = False
             self._open(entry, config, guard)

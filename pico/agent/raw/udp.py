@@ -36,6 +36,7 @@ from pico.net.socket_limit import check_room
 from pico.tunnel.errors import StreamReset
 from pico.tunnel.opening import AcceptedStream
 from pico.tunnel.stream import TunnelStream
+from pico.wire.check_in import CLOSED_UDP_PORT
 from pico.wire.link_streams import Kind, Malformed, Preamble, Verdict
 
 _log: Final = Logger(namespace="proxy.udp")
@@ -204,7 +205,7 @@ class ServiceSocket(DatagramProtocol):
         """
         if not self._refused:
             self._refused = True
-            self._listener.on_result(OSError("nothing listens on its port"))
+            self._listener.on_result(OSError(CLOSED_UDP_PORT))
             _log.warn(
                 "{endpoint}: nothing listens on {service}",
                 endpoint=self._listener.endpoint,

@@ -52,7 +52,15 @@ from pico.node.fleet.remote.instructions import (
     write_stored,
 )
 from pico.node.tokens.verify import Endpoints
-from pico.wire.check_in import CHECK_LIFETIME, CheckRequest, Report, UpdateReport, UpdateRequest
+from pico.wire.check_in import (
+    CHECK_LIFETIME,
+    CLOSED_UDP_PORT,
+    NO_ADDRESS,
+    CheckRequest,
+    Report,
+    UpdateReport,
+    UpdateRequest,
+)
 
 FIRST_GROUP: Final = 3
 MAX_GROUP: Final = 1000
@@ -69,11 +77,6 @@ _MAX_STEPS: Final = 200
 #: The value of ``back`` for a rollout that also takes the agents that only later report running its version, for
 #: example because they were offline while a backup was restored.
 ALL_GO_BACK: Final = 2
-
-#: How agents report a managed service that they cannot open for its name, and a UDP port that is closed. Nothing can
-#: test such a port before an update, so it counts against no version.
-_NO_ADDRESS: Final = "there is no address for the name"
-_CLOSED_UDP_PORT: Final = "nothing listens on its port"
 
 RolloutState = Literal["choosing", "running", "paused", "stopped", "undone"]
 
@@ -346,9 +349,10 @@ class _Step:
         worked = set((read_stored(self._transaction, update.agent) or Stored()).worked)
         own = [each for each in tunnels if each.version == update.version]
         worked -= {each.endpoint for each in own if each.seen == "success"}
-        problems = {each.endpoint: each.problem for each in own if each.problem and each.problem != _CLOSED_UDP_PORT}
+        # Nothing can test a UDP port before an update, so a closed port counts against no version.
+        problems = {each.endpoint: each.problem for each in own if each.problem and each.problem != CLOSED_UDP_PORT}
         for each in read_report(self._transaction, update.agent).services:
-            if each.problem.startswith(_NO_ADDRESS):
+            if each.problem.startswith(NO_ADDRESS):
                 problems[each.service.endpoint] = each.problem
         broken = [
             f"the service {endpoint} has been failing since the update: {problem}"
