@@ -49,6 +49,7 @@ class QuestionTests(SynchronousTestCase):
     def type(self, line: str) -> None:
         os.write(self.user, line.encode() + b"\n")
         (reader,) = self.readers.open
+        select.select([reader], [], [], 30)  # The kernel passes input to a terminal asynchronously.
         reader.doRead()
 
     def shown(self, end: str) -> str:
