@@ -61,6 +61,16 @@ class PublishTests(SystemTestCase):
         self.assertEqual((self.published / ARCHIVE).read_bytes(), b"program")
         self.assertIn("'pico fleet invite --release 90.0.0'", self.fleet("publish", later))
 
+    def test_manifest_with_a_flipped_digit_is_repaired(self):
+        self.start()
+        self.fleet("publish", self.dist)
+        intact = (self.published / MANIFEST).read_text()
+        before, marker, rest = intact.partition('"sha256": "')
+        flipped = "1" if rest[0] == "0" else "0"
+        (self.published / MANIFEST).write_text(before + marker + flipped + rest[1:])
+        self.assertIn("is now published", self.fleet("publish", self.dist))
+        self.assertEqual((self.published / MANIFEST).read_text(), intact)
+
     def test_nothing_is_published_if_signing_fails(self):
         self.start()
         for key, status, message in [
