@@ -12,6 +12,7 @@ import shutil
 import signal
 import socket
 import ssl
+import subprocess
 import sys
 import threading
 import time
@@ -39,6 +40,12 @@ REPLACEMENTS, RATE = (10, 300) if IS_LARGE else (2, 50)
 #: Seconds between two requests of the clients that do not belong to a crowd.
 _PAUSE = 0.02 if IS_LARGE else 0.1
 
+
+#: The commit of version 0.4.0, whose parent needs ``os.memfd_create``.
+_LAST_WITH_MEMFD = "35d4b511"
+
+#: Begins a statement that runs only in a parent that has been executed again.
+_IN_NEW_PARENT = "if os.environ.get('_PICO_PARENT')"
 
 #: An endpoint at each node of a cluster.
 _ENDPOINTS = ("a", "b", "c")
@@ -544,6 +551,82 @@ class ParentTests(SystemTestCase):
             reloaded = pico("reload", str(node.pid))
             self.assertEqual((reloaded.returncode, report in reloaded.stdout + reloaded.stderr), (status, True))
             self.assertTrue(self.served())
+
+    def install(self, commit: str = "", code: str = "") -> Path:
+        """Install a commit, or else this source tree, for a Python without ``os.memfd_create``, and return its folder.
+
+        :param code: runs at the start of each process.
+        """
+        files = self.testbed.directory / "installed"
+        files.mkdir(exist_ok=True)
+        shutil.rmtree(files / "pico", ignore_errors=True)
+        if commit:
+            subprocess.run(f"git archive {commit} pico | tar -x -C {files}", shell=True, cwd=ROOT, check=True)
+        else:
+            shutil.copytree(ROOT / "pico", files / "pico")
+        with (files / "pico/__init__.py").open("a") as module:
+            module.write(f"import os\nvars(os).pop('memfd_create', None)\n{code}\n")
+        return files
+
+    def test_reload_succeeds_only_once_the_parent_runs_the_new_program(self) -> None:
+        node = self.start([sys.executable, "-m", "pico"], cwd=self.install())
+        self.install(code=f"{_IN_NEW_PARENT}: print('the new parent starts', flush=True)")
+        self.assertIn("a new process serves", pico("reload", str(node.pid)).stdout)
+        self.assertIn("the new parent starts", node.log)
+        self.assertTrue(self.served())
+
+    def test_reload_fails_if_the_new_parent_crashes(self) -> None:
+        node = self.start([sys.executable, "-m", "pico"], cwd=self.install())
+        self.install(code=f"{_IN_NEW_PARENT}: os._exit(9)")
+        reloaded = pico("reload", str(node.pid))
+        self.assertEqual(reloaded.returncode, 1)
+        self.assertIn("it has ended during the reload; see its log", reloaded.stderr)
+
+    def test_reload_fails_if_the_new_process_ends_while_the_parent_is_replaced(self) -> None:
+        node = self.start([sys.executable, "-m", "pico"], cwd=self.install())
+        newest_child = "int(open(f'/proc/self/task/{os.getpid()}/children').read().split()[-1])"
+        wait = "os.waitid(os.P_PID, child, os.WEXITED | os.WNOWAIT)"
+        self.install(code=f"{_IN_NEW_PARENT}: child = {newest_child}; os.kill(child, 9); {wait}")
+        reloaded = pico("reload", str(node.pid))
+        self.assertEqual(reloaded.returncode, 1)
+        self.assertIn("the new process has ended right after it took over", reloaded.stderr)
+        self.assertTrue(self.served())
+
+    def test_node_goes_on_and_reload_fails_if_the_parent_cannot_be_executed_again(self) -> None:
+        in_first_parent = "if os.environ.get('_PICO_PARENT') == '': parent = os.getpid()"
+        execute = "lambda *given, execute=os.execve: 1 / 0 if os.getpid() == parent else execute(*given)"
+        files = self.install(code=f"{in_first_parent}; os.execve = {execute}")
+        node = self.start([sys.executable, "-m", "pico"], cwd=files)
+        self.configure(more="cluster: {node_expiry: 61s}")
+        reloaded = pico("reload", str(node.pid))
+        self.assertEqual(reloaded.returncode, 1)
+        self.assertIn("its parent keeps the previous program until the next restart", reloaded.stderr)
+        self.assertIn("its parent keeps the previous program", node.log)
+        self.assertEqual(pico("reload", str(node.pid)).returncode, 0)
+        self.assertTrue(self.served())
+
+    def test_parent_of_0_4_0_survives_upgrades_and_changed_settings(self) -> None:
+        node = self.start([sys.executable, "-m", "pico"], cwd=self.install(_LAST_WITH_MEMFD))
+        self.install()
+        for seconds in (61, 62):
+            before = children(node)
+            self.configure(more=f"cluster: {{node_expiry: {seconds}s}}")
+            self.assertIn("a new process serves", pico("reload", str(node.pid)).stdout)
+            self.assertNotIn(before[0], children(node))
+            self.assertTrue(self.served())
+        self.assertIn("restart the node once", node.log)
+        self.assertIn("another process serves new clients", node.log)
+
+    def test_parent_stays_after_a_downgrade_to_0_4_0(self) -> None:
+        node = self.start([sys.executable, "-m", "pico"], cwd=self.install())
+        self.install(_LAST_WITH_MEMFD)
+        for seconds in (61, 62):
+            self.configure(more=f"cluster: {{node_expiry: {seconds}s}}")
+            self.assertIn("a new process serves", pico("reload", str(node.pid)).stdout)
+            self.assertTrue(self.served())
+        self.install()
+        self.assertIn("a new process serves", pico("reload", str(node.pid)).stdout)
+        self.assertNotIn("restart the node once", node.log)
 
     def test_port_opens_to_other_machines_without_closing(self) -> None:
         node = self.start()
