@@ -10,7 +10,8 @@ import resource
 import signal
 import socket
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NoReturn
 
 import attrs
 
@@ -44,6 +45,16 @@ def own_command() -> list[str]:
     return [sys.executable, *sys.orig_argv[1:]]
 
 
+@contextlib.contextmanager
+def blocked_signals() -> Iterator[None]:
+    """Block all signals. Signals that arrive stay pending, even if this process executes another program."""
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
 def start(environment: Mapping[str, str], sockets: Sequence[Kept]) -> int:
     """Fork a child process that executes :func:`own_command`.
 
@@ -51,17 +62,18 @@ def start(environment: Mapping[str, str], sockets: Sequence[Kept]) -> int:
     :return: the child's process ID.
     :raises OSError: if the fork fails.
     """
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
-    process = -1
-    try:
+    with blocked_signals():
         process = os.fork()
-    finally:
-        if process:
-            signal.pthread_sigmask(signal.SIG_SETMASK, before)
-    if process:
-        return process
+        if not process:
+            _become_child(environment, sockets)
+    return process
+
+
+def _become_child(environment: Mapping[str, str], sockets: Sequence[Kept]) -> NoReturn:
     try:
-        signal.set_wakeup_fd(-1)
+        # The parent's handlers would swallow a request to stop that arrives before the program is executed.
+        for stop in (signal.SIGTERM, signal.SIGINT):
+            signal.signal(stop, signal.SIG_DFL)
         # The terminal sends Ctrl-C to the parent only, which then stops the others.
         os.setpgid(0, 0)
         copies = [fcntl.fcntl(each.number, fcntl.F_DUPFD_CLOEXEC, FIRST + len(sockets)) for each in sockets]
@@ -83,16 +95,15 @@ def execute(environment: Mapping[str, str], inherited: Iterable[int]) -> None:
     :param inherited: the file descriptors to keep open.
     :raises OSError: if the program cannot be executed. This process then continues unchanged.
     """
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     numbers = list(inherited)
     for number in numbers:
         os.set_inheritable(number, True)
     try:
-        os.execve(sys.executable, own_command(), environment)
+        with blocked_signals():
+            os.execve(sys.executable, own_command(), environment)
     except OSError:
         for number in numbers:
             os.set_inheritable(number, False)
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
         raise
 
 

@@ -13,7 +13,7 @@ import socket
 import struct
 import sys
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from importlib.util import find_spec
 from math import inf
 
@@ -208,16 +208,14 @@ class Parent:
         self._supervisor = supervision.address
         self._watchdog = supervision.watchdog
         self._ping_at = 0.0 if self._watchdog else inf
+        self._wake, self._woken = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         self._notice = ""
         self._status: int | None = None
 
     def run(self) -> int:
         """Run until the last process has ended, and return the exit status."""
         processes.raise_limit()
-        wake, woken = os.pipe()
-        os.set_blocking(wake, False)
-        os.set_blocking(woken, False)
-        signal.set_wakeup_fd(woken, warn_on_full_buffer=False)
+        signal.set_wakeup_fd(self._woken, warn_on_full_buffer=False)
         for each in _SIGNALS:
             signal.signal(each, lambda number, frame: None)
         # Blocked while the parent was executed again.
@@ -226,21 +224,32 @@ class Parent:
             self._do(self._plan.start())
         self._reap()
         self._answer_replacement()
+        self._accept_reloads()  # SIGHUP may have arrived during the replacement
         while self._status is None:
-            self._wait([wake, self._notifications.fileno(), *([self._reloads.fileno()] if self._plan.is_idle else [])])
+            self._wait()
             self._receive()
-            for number in _read(wake):
+            for number in self._take_signals():
                 self._handle_signal(number)
             self._check_time()
             self._accept_reloads()
         return self._status if self._status >= 0 else 128 - self._status
 
-    def _wait(self, descriptors: Iterable[int]) -> None:
+    def _wait(self) -> None:
         poll = select.poll()
-        for each in descriptors:
-            poll.register(each, select.POLLIN)
+        poll.register(self._wake, select.POLLIN)
+        poll.register(self._notifications, select.POLLIN)
+        if self._plan.is_idle:
+            poll.register(self._reloads, select.POLLIN)
         at = min(self._plan.deadline, self._ping_at, *(each.silent_at for each in self._processes.values()), inf)
         poll.poll(None if at == inf else max(0.0, at - time.monotonic()) * 1000 + 1)
+
+    def _take_signals(self) -> Iterator[int]:
+        """Yield the numbers of the received signals. Later signals stay in the wakeup pipe for :meth:`_execute`."""
+        while True:
+            try:
+                yield os.read(self._wake, 1)[0]
+            except BlockingIOError:
+                return
 
     def _handle_signal(self, number: int) -> None:
         if number == signal.SIGCHLD:
@@ -357,15 +366,22 @@ class Parent:
         self._processes[number] = _Process(number, pid, program, list(self._sockets))
 
     def _retire(self, previous: _Process) -> None:
+        previous.sockets = []
+        previous.reads = True
         # Close the sockets that the successor does not use, because no process would accept from them.
         self._keep(self._processes[self._plan.serving].sockets)
-        previous.sockets, previous.reads = [], True
         os.kill(previous.pid, signal.SIGUSR2)
 
     def _keep(self, sockets: list[Kept]) -> None:
-        """Keep these sockets for the next process, and close the others."""
+        """Keep these sockets for the next process, and release the others."""
         before, self._sockets = self._sockets, sockets
-        _close(before, sockets)
+        self._release(before)
+
+    def _release(self, sockets: Iterable[Kept]) -> None:
+        """Close these sockets, unless a process still uses them or they are kept for the next process."""
+        used = set(self._sockets).union(*(each.sockets for each in self._processes.values()))
+        for each in set(sockets) - used:
+            os.close(each.number)
 
     def _stop(self) -> None:
         if not self._plan.is_stopping:
@@ -373,7 +389,8 @@ class Parent:
             self._answer(Outcome(False, "the node stops"))
         # Once the process has closed its ports, clients are refused.
         for each in self._processes.values():
-            each.sockets = []
+            before, each.sockets = each.sockets, []
+            self._release(before)
         self._keep([])
         self._do(self._plan.stop())
 
@@ -395,7 +412,11 @@ class Parent:
             waiting=[each.fileno() for each in self._waiting],
         )
         try:
-            _execute_with(state)
+            with processes.blocked_signals():
+                # The next program has another wakeup pipe, but inherits pending signals.
+                for number in self._take_signals():
+                    signal.raise_signal(number)
+                _execute_with(state)
         except Exception as error:  # Whatever the reason is, ending the parent would end the node.
             text = f"a new process serves, but its parent keeps the previous program until the next restart: {error}"
             _say(text)
@@ -418,8 +439,7 @@ class Parent:
 
     def _ended(self, process: _Process, status: int) -> None:
         del self._processes[process.number]
-        if process.sockets is not self._sockets:
-            _close(process.sockets, self._sockets)
+        self._release(process.sockets)
         if process.number == self._plan.serving:
             reason = process.failure or (f"signal {-status}" if status < 0 else f"status {status}")
             self._notice = f"the previous process of this node has ended: {reason}"
@@ -477,12 +497,11 @@ class Parent:
             self._do(self._plan.reloaded(process.number, result, fields.get(TEXT, ""), now))
 
     def _forget(self, process: _Process, name: str) -> None:
-        """Remove a socket that a process no longer needs. Close it only if that process is the serving process."""
+        """Remove a socket that a process no longer needs."""
         unused = [each for each in process.sockets if each.name == name]
         for each in unused:
             process.sockets.remove(each)
-        if process.sockets is self._sockets:
-            _close(unused, ())
+        self._release(unused)
 
     def _notify(self, **fields: str) -> None:
         if self._supervisor:
@@ -500,19 +519,5 @@ _SIGNAL_OF = {
 }
 
 
-def _close(sockets: Iterable[Kept], kept: Iterable[Kept]) -> None:
-    for each in {*sockets} - {*kept}:
-        os.close(each.number)
-
-
-def _read(wake: int) -> bytes:
-    """Read the numbers of the received signals from the wakeup pipe, one per byte."""
-    try:
-        return os.read(wake, 4096)
-    except BlockingIOError:
-        return b""
-
-
 def _say(text: str) -> None:
     sys.stderr.write(f"pico: {text}\n")
-    sys.stderr.flush()
