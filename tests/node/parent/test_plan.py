@@ -37,7 +37,40 @@ class PlanTests(SynchronousTestCase):
         return plan
 
     def test_first_process_that_fails_ends_the_parent_with_its_status(self) -> None:
-        self.check(_SERVES[0], (lambda plan: plan.ended(1, 2, "a bad setting", 0.0), [Step(Do.EXIT, 2)]))
+        self.check(_SERVES[0], (lambda plan: plan.ended(1, 1, "a port is in use", 0.0), [Step(Do.EXIT, 1)]))
+
+    def test_error_in_the_configuration_ends_the_parent_even_after_a_process_has_served(self) -> None:
+        self.check(*_SERVES, (lambda plan: plan.ended(1, 2, "a bad setting", 0.0), [Step(Do.EXIT, 2)]))
+
+    def test_first_process_that_is_stopped_does_not_serve_and_gives_the_parent_its_status(self) -> None:
+        plan = self.check(_SERVES[0], (lambda plan: plan.stop(), [Step(Do.STOP, 1)]))
+        self.assertEqual(plan.ready(1, 0.0), [])
+        self.assertEqual(plan.serving, 0)
+        self.assertEqual(plan.ended(1, 3, "", 0.0), [Step(Do.EXIT, 3)])
+
+    def test_draining_process_does_not_affect_a_reload(self) -> None:
+        self.check(
+            *_SERVES,
+            *_takes_over(2),
+            (lambda plan: plan.reload(False, 0.0), [Step(Do.RELOAD, 2)]),
+            (lambda plan: plan.reloaded(1, Reloaded.APPLIED, "", 0.0), []),
+            (lambda plan: plan.ended(1, 0, "", 0.0), []),
+        )
+
+    def test_only_the_starting_process_can_become_ready(self) -> None:
+        self.check(*_SERVES, _takes_over(2)[0], (lambda plan: plan.ready(1, 0.0), []))
+
+    def test_result_that_arrives_after_the_timeout_starts_no_process(self) -> None:
+        plan = self.check(*_SERVES, (lambda plan: plan.reload(False, 0.0), [Step(Do.RELOAD, 1)]))
+        plan.handle_timer(RELOAD_TIMEOUT)
+        self.assertEqual(plan.reloaded(1, Reloaded.NEEDS_START, "", 40.0), [])
+
+    def test_refused_configuration_is_not_blamed_for_a_crash_or_for_a_start_that_was_killed(self) -> None:
+        plan = self.check(*_SERVES, _takes_over(2)[0])
+        plan.ended(2, 1, "a port is in use", 100.0)
+        self.assertEqual(plan.ended(1, 1, "", 100.0), [])
+        self.assertEqual(plan.handle_timer(100.0), [Step(Do.START, 3)])
+        self.assertEqual(plan.ended(3, -9, "", 101.0), [])
 
     def test_process_reloads_if_it_can(self) -> None:
         for result, report in ((Reloaded.APPLIED, Do.CONFIRM), (Reloaded.REFUSED, Do.REFUSE)):
