@@ -22,7 +22,8 @@ SYSTEM_JOBS := $(filter-out $(SYSTEM_ALONE),$(patsubst tests/system/%.py,system-
 # check nearly the same faster, and only developers need the benchmark.
 LATE_JOBS := $(addprefix system-test_,agent_ready agent_upgrade benchmark former_launchers former_release scaling sdk security_rolling)
 COMPAT_JOBS := test-lowest test-pythons test-programs interop test-install test-package test-systemd \
-  test-containers test-kubernetes test-standalone test-updates test-readme test-arm test-windows $(LATE_JOBS) $(addprefix system-test_,fleet_api replace rolling sharing)
+  test-containers test-kubernetes test-standalone test-standalone-system test-updates test-readme test-arm test-windows \
+  $(LATE_JOBS) $(addprefix system-test_,fleet_api replace rolling sharing)
 COMPILED_JOBS := compiled-units $(addprefix compiled-test_,bodies endings failures nginx sharing streaming upgrade)
 # Parallel jobs need separate ports, so each runs in a network namespace. That requires Linux and root; without them,
 # jobs run one at a time.
@@ -96,6 +97,7 @@ help:
 	@printf "make %-17s%s\n" test-containers "build and run the image, the Compose demo and pico agent docker (needs root; see tests/containers/__init__.py)"
 	@printf "make %-17s%s\n" test-kubernetes "run the Helm charts in a cluster of their own (needs root; see tests/kubernetes/__init__.py) or in KUBE_CONTEXT"
 	@printf "make %-17s%s\n" test-standalone "install the program for Linux in roots without Python (needs root, mmdebstrap, micromamba)"
+	@printf "make %-17s%s\n" "test-standalone-system " "run the system tests against that program (needs what 'make system' needs, and micromamba)"
 	@printf "make %-17s%s\n" test-updates "update agents of version 0.3.0 and of this version (needs micromamba)"
 	@printf "make %-17s%s\n" test-readme "run the README's commands on fresh machines with systemd (needs root, mmdebstrap, micromamba, Go)"
 	@printf "make %-17s%s\n" test-arm "run the program for ARM64 under QEMU (needs the same, and qemu-user-static)"
@@ -384,7 +386,7 @@ standalone: $(RUN_STAMP)
 	@$(BIN)/python -m dev.release.standalone dist $(PLATFORMS)
 
 STANDALONE := .clean-root/standalone
-$(STANDALONE)/SHA256SUMS: setup.cfg dev/release/standalone.py $(wildcard etc/standalone/* etc/docker/*.txt) $(SOURCES) | $(SYSTEM_STAMP)
+$(STANDALONE)/SHA256SUMS: setup.cfg $(wildcard dev/release/*.py etc/standalone/* etc/docker/*.txt) $(SOURCES) | $(SYSTEM_STAMP)
 	@$(BIN)/python -m dev.release.standalone $(STANDALONE)
 
 # Systems without Python. Debian 13 has Wine 10.
@@ -408,11 +410,13 @@ $(STANDALONE)/SHA256SUMS: setup.cfg dev/release/standalone.py $(wildcard etc/sta
 
 # The last release whose line installed into one shared folder.
 SHARED_LINE := .clean-root/ebf4ce0d/standalone
-$(SHARED_LINE): | $(SYSTEM_STAMP)
-	@rm -rf $(dir $@)source $(dir $@)built && mkdir -p $(dir $@)source && git archive ebf4ce0d | tar -x -C $(dir $@)source
+# The last release whose node crashed when its process was replaced.
+FORMER_PARENT := .clean-root/35d4b511/standalone
+$(SHARED_LINE) $(FORMER_PARENT): .clean-root/%/standalone: | $(SYSTEM_STAMP)
+	@rm -rf $(dir $@)source $(dir $@)built && mkdir -p $(dir $@)source && git archive $* | tar -x -C $(dir $@)source
 	@cd $(dir $@)source && $(abspath $(BIN))/python -m dev.release.standalone --plain ../built linux-amd64 && mv ../built $(abspath $@)
 
-test-standalone: .clean-root/no-python.tar .clean-root/old-glibc $(SHARED_LINE)
+test-standalone: .clean-root/no-python.tar .clean-root/old-glibc $(SHARED_LINE) $(FORMER_PARENT)
 test-updates: $(SHARED_LINE)
 test-arm: .clean-root/arm64.tar
 test-windows: .clean-root/wine.tar .clean-root/windows-packages .clean-root/powershell
@@ -420,12 +424,28 @@ test-standalone test-updates test-arm test-windows: test-%: $(SYSTEM_STAMP) $(ST
 	@PLATFORM_TESTS=1 $(NAMESPACE) $(BIN)/python $(TRIAL) --reporter=timing tests.platforms.test_$*$(if $(ONLY),.$(ONLY)) \
 	  $(if $(ONLY),,$(if $(filter standalone,$*),tests.platforms.test_installations))
 
+# The system tests, with the standalone program in place of the source. Other accounts have to be able to run it.
+# ONLY="test_x test_y" runs some modules.
+.PHONY: test-standalone-system
+STANDALONE_JOBS = $(addprefix standalone-,$(or $(ONLY),$(shell $(BIN)/python -m tests.platforms.system_tests)))
+STANDALONE_ALONE := $(SYSTEM_ALONE:system-%=standalone-%)
+test-standalone-system: $(SYSTEM_STAMP) $(PEBBLE) $(H2SPEC) $(STANDALONE)/SHA256SUMS
+	@test -n "$(STANDALONE_JOBS)"
+	@folder=$$(mktemp -d); trap 'rm -rf $$folder' EXIT; chmod 755 $$folder; status=0; unset ROLLING_REQUESTS; \
+	  tar -xzf $(STANDALONE)/pico-linux-amd64.tar.gz -C $$folder; export SYSTEM_TEST_PICO=$$folder/pico/pico; \
+	  $(PARALLEL) $(SYSTEM_STAMP) $(filter-out $(STANDALONE_ALONE),$(STANDALONE_JOBS)) || status=1; \
+	  $(PARALLEL) --jobs=1 $(SYSTEM_STAMP) $(filter $(STANDALONE_ALONE),$(STANDALONE_JOBS)) || status=1; exit $$status
+
+standalone-test_%:
+	@$(BIN)/python -m dev.job $@ $(if $(filter system-test_$*,$(SYSTEM_OUTSIDE)),,$(NAMESPACE)) \
+	  $(BIN)/python -m tests.platforms.system_tests test_$* $(if $(NO_SKIPS),--no-skips) --reporter=timing
+
 # The README's first steps need package indexes. The others run in a network that has no link to the outside.
 .clean-root/readme-server.tar: README.md Makefile setup.cfg tests/platforms/readme.py .clean-root/no-python.tar \
   $(wildcard dev/release/*.py etc/standalone/* etc/docker/*.txt) $(SOURCES) | $(SYSTEM_STAMP)
 	@$(BIN)/python -m tests.platforms.readme .clean-root/no-python.tar $@
 
-test-readme: $(SYSTEM_STAMP) $(PEBBLE) .clean-root/readme-server.tar
+test-readme: $(SYSTEM_STAMP) $(PEBBLE) .clean-root/readme-server.tar $(STANDALONE)/SHA256SUMS
 	@PLATFORM_TESTS=1 $(NAMESPACE) $(BIN)/python -m tests.trial --no-skips --reporter=timing tests.platforms.test_readme
 
 # Locks the packages in the image, and those that build its wheel, with hashes.

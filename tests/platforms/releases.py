@@ -5,15 +5,19 @@ from __future__ import annotations
 import gzip
 import io
 import re
+import shutil
+import subprocess
 import tarfile
 import threading
 import zipfile
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from functools import cache
+from pathlib import Path
 
+from dev.release.checksums import write_checksums
 from pico import __version__
 from tests.node.fleet.releases import publish
 from tests.platforms.case import STANDALONE, PlatformTestCase
@@ -49,6 +53,19 @@ def for_linux(version: str, code: str = "") -> dict[str, bytes]:
     with tarfile.open(fileobj=(end := io.BytesIO()), mode="w:gz") as archive:
         archive.addfile(entry, io.BytesIO(source))
     return {LINUX: start + end.getvalue()}
+
+
+def write_for_linux(folder: Path, version: str) -> None:
+    """Write a release for ``install.sh``, which keeps the files of each version in a directory of their own."""
+    folder.mkdir()
+    subprocess.run(["tar", "-xzf", "-", "--ignore-zeros"], input=for_linux(version)[LINUX], cwd=folder, check=True)
+    program = folder / "pico"
+    runtime = next(program.glob("runtime-*")).rename(program / f"runtime-{version}")
+    (program / "python").unlink()
+    (program / "python").symlink_to(f"{runtime.name}/bin/python3")
+    subprocess.run(["tar", "-cf", LINUX, "-I", "gzip -1", "--remove-files", "pico"], cwd=folder, check=True)
+    shutil.copy(STANDALONE / "install.sh", folder)
+    write_checksums(folder)
 
 
 def for_windows(version: str) -> dict[str, bytes]:
@@ -99,23 +116,33 @@ class Operator:
         self._test.assertEqual(eventually(outcome, "the update", timeout=240, interval=1)["problems"], [])
         self.wait_for_version(name, version)
 
-    @contextmanager
-    def losing_no_request(self, endpoint: str) -> Iterator[None]:
-        """Send requests from four clients, which never retry."""
-        is_done = threading.Event()
+    def losing_no_request(self, endpoint: str) -> AbstractContextManager[None]:
+        node = self._test.node
+        return losing_no_request(
+            self._test, lambda: node.fetch("/echo", "POST", endpoint=endpoint, body=b"x" * 5000).status
+        )
 
-        def client() -> list[int]:
-            statuses = []
-            while not is_done.wait(0.05):
-                statuses.append(self._test.node.fetch("/echo", "POST", endpoint=endpoint, body=b"x" * 5000).status)
-            return statuses
 
-        with ThreadPoolExecutor() as pool:
-            clients = [pool.submit(client) for _ in range(4)]
-            try:
-                yield
-            finally:
-                is_done.set()
-        statuses = Counter(status for each in clients for status in each.result())
-        print(f"responses during the update, by status: {dict(statuses)}")
-        self._test.assertEqual(list(statuses), [200])
+@contextmanager
+def losing_no_request(test: PlatformTestCase, request: Callable[[], object]) -> Iterator[None]:
+    """Send requests from four clients, which never retry.
+
+    :param request: sends one request, and returns its status, or else the reason for its failure.
+    """
+    is_done = threading.Event()
+
+    def client() -> list[object]:
+        statuses = []
+        while not is_done.wait(0.05):
+            statuses.append(request())
+        return statuses
+
+    with ThreadPoolExecutor() as pool:
+        clients = [pool.submit(client) for _ in range(4)]
+        try:
+            yield
+        finally:
+            is_done.set()
+    statuses = Counter(status for each in clients for status in each.result())
+    print(f"responses during the change, by status: {dict(statuses)}")
+    test.assertEqual(list(statuses), [200])

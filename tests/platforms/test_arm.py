@@ -7,6 +7,7 @@ import subprocess
 
 from tests.executables import tool
 from tests.platforms.case import FILES, STANDALONE, TIMEOUT, PlatformTestCase
+from tests.platforms.standard_library import names_missing_in
 
 
 class ARMTests(PlatformTestCase):
@@ -16,18 +17,19 @@ class ARMTests(PlatformTestCase):
         self.root.mkdir()
         for archive in (FILES / "arm64.tar", STANDALONE / "pico-linux-arm64.tar.gz"):
             subprocess.run(["tar", "-xf", archive, "-C", self.root, "--exclude=./dev/*"], check=True)
+        qemu = [tool("qemu-aarch64-static", "qemu-user-static"), "-L", str(self.root)]
+        self.python = [*qemu, f"{self.root}/pico/python"]
 
     def command(self, arguments):
-        qemu = [tool("qemu-aarch64-static", "qemu-user-static"), "-L", str(self.root)]
-        return [
-            "env",
-            f"STATE_DIRECTORY={self.root}/state",
-            *qemu,
-            f"{self.root}/pico/python",
-            "-m",
-            "pico",
-            *arguments,
-        ]
+        return ["env", f"STATE_DIRECTORY={self.root}/state", *self.python, "-m", "pico", *arguments]
+
+    def test_python_has_every_name_of_the_standard_library_that_pico_uses(self):
+        self.assertEqual(names_missing_in(self.python), set())
+
+    def test_python_loads_the_openssl_that_the_program_names(self):
+        versions = json.loads(self.pico("version", "--verbose", "-o", "json"))
+        loaded = self.execute([*self.python, "-c", "import ssl, psycopg; print(ssl.OPENSSL_VERSION)"])
+        self.assertEqual(versions["openssl (python)"], loaded.split()[1])
 
     def test_agent_joins_and_serves_a_service_and_a_folder_over_tls(self):
         self.assertEqual(json.loads(self.pico("version", "-o", "json"))["platform"], "linux-aarch64")

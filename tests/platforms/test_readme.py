@@ -19,11 +19,13 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import urlsplit
 from urllib.request import urlopen
 
+from pico import __version__
 from pico.config.server import ServerConfig
 from tests.executables import tool
 from tests.net.tls import Authority
 from tests.platforms.case import FILES, TIMEOUT, PlatformTestCase
 from tests.platforms.readme import USER, add_user, read_path
+from tests.platforms.releases import losing_no_request, write_for_linux
 from tests.system.pebble import Pebble, Resolver
 from tests.system.processes import eventually
 from tests.systemd.machine import Machine
@@ -118,7 +120,7 @@ class ReadmeTests(PlatformTestCase):
         serve = [sys.executable, "-um", "http.server", _PRIVATE_PORT, f"--bind={_PRIVATE_HOST}", f"--directory={pages}"]
         self.testbed.start("service", [*customer.in_network, *serve]).wait_for_log("Serving HTTP")
 
-    def test_nine_commands_lead_from_a_clone_to_the_private_service_of_a_customer(self):
+    def test_nine_commands_lead_to_the_private_service_of_a_customer_which_stays_up_through_an_upgrade(self):
         roots = self.start_world()
         server, customer = self.boot("readme-server.tar", _SERVER, roots), self.boot("no-python.tar", _CUSTOMER, roots)
         add_user(customer.root)
@@ -142,3 +144,37 @@ class ReadmeTests(PlatformTestCase):
         self.assertTrue(json.loads(server.run("pico version -o json"))["compiled"])
         server.run("systemctl restart pico-server")
         eventually(lambda: terminals["server"].type(commands[-1][1]) == output, "the agent to return", interval=0.5)
+        self.maintain(server, terminals["server"], commands[-1][1])
+
+    def maintain(self, server, terminal, curl):
+        """Under traffic, change a setting that needs a new process, upgrade the server, and go back."""
+        terminal.type('sudo install -d -m 700 -o "$(whoami)" /etc/pico')
+        terminal.type("echo 'domain: example.com' >/etc/pico/pico.yaml")
+        terminal.type("sudo pico service install -c /etc/pico/pico.yaml")
+        eventually(lambda: terminal.type(curl) == "hello from acme\n", "the agent to return", interval=0.5)
+        write_for_linux(server.root.inside("/srv/next"), "90.0.0")
+        token = terminal.type("echo $TOKEN").strip()
+
+        def request():
+            done = server.try_run(f"TOKEN={token}; {curl} --silent --show-error --max-time 30")
+            return 200 if done.stdout == "hello from acme\n" else done.stdout + done.stderr
+
+        def programs():
+            processes = server.run("cat /sys/fs/cgroup/system.slice/pico-server.service/cgroup.procs").split()
+            return [server.run(f"readlink /proc/{each}/exe") for each in processes]
+
+        def reload(version):
+            self.assertIn("a new process serves", terminal.type("sudo pico reload"))
+            eventually(lambda: len(programs()) == 2, "the previous process to end", interval=0.5)
+            for program in programs():
+                self.assertIn(f"/runtime-{version}", program)
+
+        parent = server.run("systemctl show --property=MainPID pico-server")
+        with losing_no_request(self, request):
+            terminal.type("echo 'log: {format: json}' >>/etc/pico/pico.yaml")
+            reload(__version__)
+            self.assertNotIn("restart it", terminal.type("sudo sh /srv/next/install.sh /srv/next"))
+            reload("90.0.0")
+            terminal.type("sudo sh dist/install.sh dist")
+            reload(__version__)
+        self.assertEqual(server.run("systemctl show --property=MainPID pico-server"), parent)

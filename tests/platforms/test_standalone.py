@@ -6,13 +6,19 @@ import hashlib
 import json
 import shutil
 import subprocess
+from datetime import date
 from pathlib import Path
 
+from dev.release.contents import require_support
 from dev.release.smoke import serve_request
+from dev.release.standalone import PLATFORMS, RELEASED, read_versions
 from pico import __version__
 from tests.platforms.case import FILES, STANDALONE, Downloads, PlatformTestCase
-from tests.platforms.releases import Operator, for_linux
+from tests.platforms.releases import Operator, for_linux, losing_no_request, write_for_linux
+from tests.platforms.standard_library import names_missing_in
+from tests.system.http_client import Client, fetch
 from tests.system.processes import eventually
+from tests.system.services import HTTPService
 from tests.systemd.machine import Machine
 
 _ARCHIVE = "pico-linux-amd64.tar.gz"
@@ -83,6 +89,56 @@ class InstallationTests(PlatformTestCase):
             self.install(self.downloads.url)
             self.assertEqual(self.runtimes(), ["runtime-next"])
             self.assert_echoes("web")
+
+
+class BundledPythonTests(PlatformTestCase):
+    def test_it_has_every_name_of_the_standard_library_that_pico_uses(self):
+        python = unpack(self.testbed.directory) / "python"
+        self.assertEqual(names_missing_in([python]), set())
+
+    def test_it_names_its_libraries_and_all_of_them_are_supported(self):
+        program = unpack(self.testbed.directory)
+        versions = json.loads(self.execute([program / "pico", "version", "--verbose", "-o", "json"]))
+        loaded = self.execute([program / "python", "-c", "import ssl; print(ssl.OPENSSL_VERSION)"])
+        self.assertEqual(versions["openssl (python)"], loaded.split()[1])
+        for platform in RELEASED:
+            archive = STANDALONE / PLATFORMS[platform].archive
+            versions = read_versions(archive)
+            self.assertLessEqual({"python", "openssl (python)", "openssl (cryptography)"}, set(versions))
+            require_support(archive.name, versions, date.today())
+
+
+class FormerNodeTests(PlatformTestCase):
+    """A node that the standalone program of 0.4.0 has installed as a service."""
+
+    def test_upgrade_loses_no_request_and_after_one_restart_neither_does_going_back(self):
+        machine = Machine(FILES / "no-python.tar", self.testbed.directory / "machine", own_network=False)
+        machine.root.variables["HOME"] = "/root"
+        shutil.copytree(FILES / "35d4b511/standalone", machine.root.inside("/srv/former"))
+        write_for_linux(machine.root.inside("/srv/next"), "90.0.0")
+        service = self.testbed.run(HTTPService("s"))
+
+        def request():
+            return fetch(8000, "/echo", "POST", endpoint="web", body=b"x" * 5000).status
+
+        with machine:
+            machine.run("sh /srv/former/install.sh /srv/former && pico service install server")
+            self.testbed.agent(8001, "web", service.port)
+            eventually(lambda: request() == 200, "the agent")
+            parent = machine.run("systemctl show --property=MainPID pico-server")
+            with losing_no_request(self, request), Client(8000) as endless:
+                endless.send(b"POST /echo HTTP/1.1\r\nHost: web.localhost\r\nContent-Length: 99\r\n\r\n")
+                self.assertIn("systemctl restart pico-server", machine.run("sh /srv/next/install.sh /srv/next"))
+                machine.run("systemctl reload pico-server")
+            self.assertEqual(machine.run("systemctl show --property=MainPID pico-server"), parent)
+            self.assertIn("/runtime-90.0.0/", machine.run("ls -l /proc/[0-9]*/exe || :"))
+
+            machine.run("systemctl restart pico-server")
+            eventually(lambda: request() == 200, "the agent to return")
+            with losing_no_request(self, request):
+                for release in ("former", "next"):
+                    self.assertNotIn("restart it", machine.run(f"sh /srv/{release}/install.sh /srv/{release}"))
+                    self.assertIn("a new process serves", machine.run("pico reload"))
 
 
 class UpdateTests(PlatformTestCase):

@@ -464,7 +464,7 @@ CASES: Mapping[str, Sequence[Use]] = {
         wrong("agnet", "No such command 'agnet'. Did you mean 'agent'"),
     ),
     "version": (
-        Use("", out=r"^pico \S+( \(not compiled\))?\npython \S+\ntwisted \S+\nplatform \S+\n$"),
+        Use("", out=r"^pico \S+ \((not )?compiled\)\npython \S+\ntwisted \S+\nplatform \S+\n$"),
         Use("-o json", out=JSON),
         wrong("-o xml", "Invalid value for '-o'"),
     ),

@@ -447,7 +447,7 @@ class ClusterTests(SystemTestCase):
         self.assertTrue(download.read())
 
 
-class ParentTests(SystemTestCase):
+class ParentTestCase(SystemTestCase):
     """A node whose process can be replaced, under a supervisor."""
 
     def setUp(self) -> None:
@@ -485,6 +485,8 @@ class ParentTests(SystemTestCase):
         """Whether a client gets a response."""
         return fetch(self.port, "/").status == 502
 
+
+class ParentTests(ParentTestCase):
     def test_configuration_that_does_not_start_changes_nothing(self) -> None:
         node = self.start()
         before = children(node)
@@ -535,6 +537,45 @@ class ParentTests(SystemTestCase):
         os.kill(children(node)[0], signal.SIGKILL)
         self.assertEqual(node.wait(), 1)
         self.assertIn(f"the new process did not start: {self.config} has no settings any more", node.log)
+
+    def test_port_opens_to_other_machines_without_closing(self) -> None:
+        node = self.start()
+        for host in ("", "127.0.0.1"):
+            self.configure(host)
+            self.assertIn("a new process serves", pico("reload", str(node.pid)).stdout)
+            self.assertTrue(self.served())
+
+    def test_turning_ssh_off_disconnects_the_clients_of_the_previous_process(self) -> None:
+        files = SSHFiles(self.testbed.directory / "ssh")
+        state = f"state_dir: {self.testbed.directory / 'state'}\ngrace_period: 10m\n"
+        self.configure(more=f"{state}ssh: {{enabled: true}}")
+        node = self.start()
+        command = files.openssh(self.port, f"by-ssh:80:localhost:{free_port()}")
+        ssh = self.testbed.start("ssh", command.words, environment=command.environment)
+        node.wait_for_log("by-ssh")
+        self.configure(more=f"{state}ssh: {{enabled: false}}")
+        self.assertEqual(pico("reload", str(node.pid)).returncode, 0)
+        self.assertEqual(ssh.wait(), 255)
+        node.wait_for_log("within the grace period, because ssh.enabled changed")
+
+    def test_clients_wait_while_a_process_that_was_killed_is_started_again(self) -> None:
+        node = self.start()
+        os.kill(children(node)[0], signal.SIGKILL)
+        self.assertTrue(self.served())
+        node.wait_for_log("the previous process of this node has ended: signal 9")
+
+    def test_only_processes_of_the_node_can_notify_its_parent(self) -> None:
+        node = self.start()
+        environment = Path(f"/proc/{children(node)[0]}/environ").read_bytes().decode().split("\0")
+        address = next(each.partition("=")[2] for each in environment if each.startswith("NOTIFY_SOCKET="))
+        notify(address, {"STATUS": "forged", "READY": "1"})
+        # The parent has read the notification once it answers.
+        self.assertEqual(pico("reload", str(node.pid)).returncode, 0)
+        self.assertNotIn("forged", self.notifications())
+
+
+class InstallationTests(ParentTestCase):
+    """A node whose installed files change."""
 
     def test_program_that_does_not_start_changes_nothing(self) -> None:
         files = self.testbed.directory / "installed"
@@ -627,38 +668,3 @@ class ParentTests(SystemTestCase):
         self.install()
         self.assertIn("a new process serves", pico("reload", str(node.pid)).stdout)
         self.assertNotIn("restart the node once", node.log)
-
-    def test_port_opens_to_other_machines_without_closing(self) -> None:
-        node = self.start()
-        for host in ("", "127.0.0.1"):
-            self.configure(host)
-            self.assertIn("a new process serves", pico("reload", str(node.pid)).stdout)
-            self.assertTrue(self.served())
-
-    def test_turning_ssh_off_disconnects_the_clients_of_the_previous_process(self) -> None:
-        files = SSHFiles(self.testbed.directory / "ssh")
-        state = f"state_dir: {self.testbed.directory / 'state'}\ngrace_period: 10m\n"
-        self.configure(more=f"{state}ssh: {{enabled: true}}")
-        node = self.start()
-        command = files.openssh(self.port, f"by-ssh:80:localhost:{free_port()}")
-        ssh = self.testbed.start("ssh", command.words, environment=command.environment)
-        node.wait_for_log("by-ssh")
-        self.configure(more=f"{state}ssh: {{enabled: false}}")
-        self.assertEqual(pico("reload", str(node.pid)).returncode, 0)
-        self.assertEqual(ssh.wait(), 255)
-        node.wait_for_log("within the grace period, because ssh.enabled changed")
-
-    def test_clients_wait_while_a_process_that_was_killed_is_started_again(self) -> None:
-        node = self.start()
-        os.kill(children(node)[0], signal.SIGKILL)
-        self.assertTrue(self.served())
-        node.wait_for_log("the previous process of this node has ended: signal 9")
-
-    def test_only_processes_of_the_node_can_notify_its_parent(self) -> None:
-        node = self.start()
-        environment = Path(f"/proc/{children(node)[0]}/environ").read_bytes().decode().split("\0")
-        address = next(each.partition("=")[2] for each in environment if each.startswith("NOTIFY_SOCKET="))
-        notify(address, {"STATUS": "forged", "READY": "1"})
-        # The parent has read the notification once it answers.
-        self.assertEqual(pico("reload", str(node.pid)).returncode, 0)
-        self.assertNotIn("forged", self.notifications())
