@@ -105,8 +105,9 @@ mention_former_parents() {
         grep -qs '^ *number = os.memfd_create' "${program%/bin/*}/pico-packages/pico/node/parent/run.py" || continue
         tr '\0' '\n' <"$process/environ" | grep -q '^_PICO_PARENT=' || continue
         echo "The node with the process ID ${process#/proc/} was started with version 0.4.0 or earlier."
-        echo "'pico reload' upgrades it without losing a request, but closes its long connections after a minute."
-        echo "Afterwards, restart it once at a time that suits you, and before you ever go back to 0.4.0:"
+        echo "'pico reload' upgrades it without losing a short request, but waits for its long connections, and closes"
+        echo "them after the grace period. Afterwards, restart it once, at a time that suits you. Until you have done so,"
+        echo "going back to 0.4.0 makes the node crash. If it runs as a service:"
         echo "  sudo systemctl restart pico-server"
     done
 }

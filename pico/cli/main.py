@@ -160,7 +160,7 @@ def pico(shows_version: bool, verbose: bool) -> None:
             click.echo(f"pico {__version__}")
         ctx.exit()
     if verbose:
-        raise UsageError("--verbose needs --version; to log more, put --log.level debug after the command.", ctx)
+        raise UsageError("--verbose needs --version, as in 'pico --version --verbose'.", ctx)
     if ctx.invoked_subcommand is None:
         click.echo(ctx.get_help(), color=ctx.color)
 
