@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import socket
+import sys
 
 from tests.node.fleet.support import Device
 from tests.node.server.test_udp import UPGRADE
@@ -24,6 +25,7 @@ from tests.system.rolling import KEY, STEP, RollingTestCase, RoutingMonitor
 from tests.system.services import HTTPService, WebSocketEcho
 from tests.system.ssh_clients import SSHFiles
 from tests.system.test_forward import exchange
+from tests.system.test_replace import ParentTestCase, children
 from tests.system.test_revocation import RevocationCase
 from tests.system.test_ssh_connect import ALL_CUSTOMERS, NamedEcho, ssh, through_ssh
 
@@ -32,6 +34,9 @@ FIRST_WITH_FLEET = "97a6913c"
 
 #: The commit of version 0.3.0, whose tokens have at most one tenant.
 LAST_WITH_ONE_TENANT = "ebf4ce0d"
+
+#: The commit of version 0.4.0, whose parent needs ``os.memfd_create``.
+LAST_WITH_MEMFD = "35d4b511"
 
 
 def fixed_ports() -> dict[str, object]:
@@ -407,3 +412,28 @@ class SeveralTenantsTests(SystemTestCase):
         response = gateway.get("admin.acme", "/describe")
         self.assertEqual(response.header("x-service"), "public")
         self.assertNotIn(b"Bearer", response.body)
+
+
+class FormerParentTests(ParentTestCase):
+    def test_parent_of_0_4_0_survives_upgrades_and_changed_settings(self) -> None:
+        node = self.start([sys.executable, "-m", "pico"], cwd=self.install(LAST_WITH_MEMFD))
+        self.install()
+        for seconds in (61, 62):
+            before = children(node)
+            self.configure(more=f"cluster: {{node_expiry: {seconds}s}}")
+            self.assertIn("a new process serves", pico("reload", str(node.pid)).stdout)
+            self.assertNotIn(before[0], children(node))
+            self.assertTrue(self.served())
+        self.assertIn("restart the node once", node.log)
+        self.assertIn("another process serves new clients", node.log)
+
+    def test_parent_stays_after_a_downgrade_to_0_4_0(self) -> None:
+        node = self.start([sys.executable, "-m", "pico"], cwd=self.install())
+        self.install(LAST_WITH_MEMFD)
+        for seconds in (61, 62):
+            self.configure(more=f"cluster: {{node_expiry: {seconds}s}}")
+            self.assertIn("a new process serves", pico("reload", str(node.pid)).stdout)
+            self.assertTrue(self.served())
+        self.install()
+        self.assertIn("a new process serves", pico("reload", str(node.pid)).stdout)
+        self.assertNotIn("restart the node once", node.log)

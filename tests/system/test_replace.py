@@ -41,9 +41,6 @@ REPLACEMENTS, RATE = (10, 300) if IS_LARGE else (2, 50)
 _PAUSE = 0.02 if IS_LARGE else 0.1
 
 
-#: The commit of version 0.4.0, whose parent needs ``os.memfd_create``.
-_LAST_WITH_MEMFD = "35d4b511"
-
 #: Begins a statement that runs only in a parent that has been executed again.
 _IN_NEW_PARENT = "if os.environ.get('_PICO_PARENT')"
 
@@ -485,6 +482,22 @@ class ParentTestCase(SystemTestCase):
         """Whether a client gets a response."""
         return fetch(self.port, "/").status == 502
 
+    def install(self, commit: str = "", code: str = "") -> Path:
+        """Install a commit, or else this source tree, for a Python without ``os.memfd_create``, and return its folder.
+
+        :param code: runs at the start of each process.
+        """
+        files = self.testbed.directory / "installed"
+        files.mkdir(exist_ok=True)
+        shutil.rmtree(files / "pico", ignore_errors=True)
+        if commit:
+            subprocess.run(f"git archive {commit} pico | tar -x -C {files}", shell=True, cwd=ROOT, check=True)
+        else:
+            shutil.copytree(ROOT / "pico", files / "pico")
+        with (files / "pico/__init__.py").open("a") as module:
+            module.write(f"import os\nvars(os).pop('memfd_create', None)\n{code}\n")
+        return files
+
 
 class ParentTests(ParentTestCase):
     def test_configuration_that_does_not_start_changes_nothing(self) -> None:
@@ -593,22 +606,6 @@ class InstallationTests(ParentTestCase):
             self.assertEqual((reloaded.returncode, report in reloaded.stdout + reloaded.stderr), (status, True))
             self.assertTrue(self.served())
 
-    def install(self, commit: str = "", code: str = "") -> Path:
-        """Install a commit, or else this source tree, for a Python without ``os.memfd_create``, and return its folder.
-
-        :param code: runs at the start of each process.
-        """
-        files = self.testbed.directory / "installed"
-        files.mkdir(exist_ok=True)
-        shutil.rmtree(files / "pico", ignore_errors=True)
-        if commit:
-            subprocess.run(f"git archive {commit} pico | tar -x -C {files}", shell=True, cwd=ROOT, check=True)
-        else:
-            shutil.copytree(ROOT / "pico", files / "pico")
-        with (files / "pico/__init__.py").open("a") as module:
-            module.write(f"import os\nvars(os).pop('memfd_create', None)\n{code}\n")
-        return files
-
     def test_reload_succeeds_only_once_the_parent_runs_the_new_program(self) -> None:
         node = self.start([sys.executable, "-m", "pico"], cwd=self.install())
         self.install(code=f"{_IN_NEW_PARENT}: print('the new parent starts', flush=True)")
@@ -645,26 +642,3 @@ class InstallationTests(ParentTestCase):
         self.assertIn("its parent keeps the previous program", node.log)
         self.assertEqual(pico("reload", str(node.pid)).returncode, 0)
         self.assertTrue(self.served())
-
-    def test_parent_of_0_4_0_survives_upgrades_and_changed_settings(self) -> None:
-        node = self.start([sys.executable, "-m", "pico"], cwd=self.install(_LAST_WITH_MEMFD))
-        self.install()
-        for seconds in (61, 62):
-            before = children(node)
-            self.configure(more=f"cluster: {{node_expiry: {seconds}s}}")
-            self.assertIn("a new process serves", pico("reload", str(node.pid)).stdout)
-            self.assertNotIn(before[0], children(node))
-            self.assertTrue(self.served())
-        self.assertIn("restart the node once", node.log)
-        self.assertIn("another process serves new clients", node.log)
-
-    def test_parent_stays_after_a_downgrade_to_0_4_0(self) -> None:
-        node = self.start([sys.executable, "-m", "pico"], cwd=self.install())
-        self.install(_LAST_WITH_MEMFD)
-        for seconds in (61, 62):
-            self.configure(more=f"cluster: {{node_expiry: {seconds}s}}")
-            self.assertIn("a new process serves", pico("reload", str(node.pid)).stdout)
-            self.assertTrue(self.served())
-        self.install()
-        self.assertIn("a new process serves", pico("reload", str(node.pid)).stdout)
-        self.assertNotIn("restart the node once", node.log)
