@@ -24,7 +24,9 @@ from tests.testing.browser import Visitor
 
 PICTURES = ROOT / "docs" / "_static"
 
-COLUMNS, ROWS, LINE_HEIGHT = 100, 60, 17
+COLUMNS = 100
+ROWS = 60
+LINE_HEIGHT = 17
 
 _COLORS = {"active": "#57ab5a", "unreachable": "#f47067", "killed": "#f47067"}
 
@@ -80,9 +82,11 @@ class Recorder:
 
 def as_svg(frames: list[tuple[float, list[str]]]) -> str:
     """Stack the frames, and move the stack past a window."""
-    height, start = (len(frames[0][1]) + 1) * LINE_HEIGHT + 8, frames[0][0]
+    height = (len(frames[0][1]) + 1) * LINE_HEIGHT + 8
+    start = frames[0][0]
     length = frames[-1][0] - start + 3
-    steps, texts = [], []
+    steps = []
+    texts = []
     for number, (second, lines) in enumerate(frames):
         steps.append(f"{100 * (second - start) / length:.1f}% {{ transform: translateY({-number * height}px) }}")
         for row, line in enumerate(lines, 1):

@@ -23,7 +23,9 @@ from tests.system.ssh_clients import start_sshd
 
 OPENSSH = "ssh -L to OpenSSH"
 
-_ADDRESSES, _CONNECTIONS, _NEW_CONNECTIONS = 5000, 2000, 200
+_ADDRESSES = 5000
+_CONNECTIONS = 2000
+_NEW_CONNECTIONS = 200
 
 _Address = tuple[str, int]
 
@@ -50,7 +52,9 @@ class Clients:
         return "127.0.0.1", local
 
     def _start_pico(self, name: str, program: str) -> None:
-        testbed, port, authority = self._bench.testbed, free_port(), Authority()
+        testbed = self._bench.testbed
+        port = free_port()
+        authority = Authority()
         folder = testbed.directory / f"clients-{port}"
         folder.mkdir()
         cert, key = authority.write_files(folder, "localhost")
@@ -82,7 +86,8 @@ class Clients:
             bench.fleet_samples.setdefault(f"clients: {figure}", {}).setdefault(column, []).append(value)
 
         for up, direction in ((False, "down"), (True, "up")):
-            routes, size = bench.in_turn(self._routes.items()), 8 * bench.size
+            routes = bench.in_turn(self._routes.items())
+            size = 8 * bench.size
             rates = {name: transfer(port, size, up=up, address=host) for name, (host, port) in routes}
             for name in self._routes:
                 add(f"{size} MiB {direction}, MB/s", name, 1000 * rates[name])

@@ -79,7 +79,8 @@ def make_fleet_table(samples: Samples) -> str:
 def _measure_one_node(bench: Bench, program: str, agents: int, add: Add) -> None:
     with ExitStack() as stack:
         node = start_fleet_node(bench, stack, [program], "old")
-        cpu, memory = cpu_seconds(node.program), resident_bytes(node.program)
+        cpu = cpu_seconds(node.program)
+        memory = resident_bytes(node.program)
         with visit(node, "old") as visitor:
             report = next_report(start_agents(bench, stack, "device", agents, [node]))
         add("longest wait of a request, ms", max(visitor.waits) * 1000)
@@ -145,7 +146,8 @@ def start_fleet_node(
 
     :param command: ends with the program.
     """
-    directory, program = bench.testbed.directory, command[-1]
+    directory = bench.testbed.directory
+    program = command[-1]
     tls = [f"--upstream.tls.{kind}={directory}/fleet{suffix}" for kind, suffix in (("cert", ".pem"), ("key", ".key"))]
     # Pico reserves file descriptors for its clients.
     clients = [] if "piko" in program.rpartition("/")[2] else ["--proxy.http.max-connections=1000"]
@@ -189,7 +191,8 @@ class Visitor(threading.Thread):
     def __init__(self, port: int, endpoint: str, running: Callable[[], float]) -> None:
         """:param endpoint: empty to request ``/ready``, with a new connection each time."""
         super().__init__()
-        self._path, self._running = "/" if endpoint else "/ready", running
+        self._path = "/" if endpoint else "/ready"
+        self._running = running
         self.running: list[float] = []
         self._connection = HTTPConnection("127.0.0.1", port, timeout=30)
         self._headers = {"x-piko-endpoint": endpoint} if endpoint else {"Connection": "close"}
@@ -199,7 +202,8 @@ class Visitor(threading.Thread):
 
     def run(self) -> None:
         while not self.done.wait(_INTERVAL):
-            began, ran = time.perf_counter(), self._running()
+            began = time.perf_counter()
+            ran = self._running()
             try:
                 self._connection.request("GET", self._path, headers=self._headers)
                 response = self._connection.getresponse()

@@ -102,7 +102,8 @@ def _time_pages(node: Node, query: str) -> float:
 
 async def _time_joins(node: Node, program: str) -> list[float]:
     """Let agents join one after the other, with pauses in which the node becomes idle."""
-    invitation, times = _invite(node, program, 50, "--tenant=customer-0"), []
+    invitation = _invite(node, program, 50, "--tenant=customer-0")
+    times = []
     for _ in range(50):
         await asyncio.sleep(0.05)
         began = time.perf_counter()
@@ -143,7 +144,8 @@ def _fill(url: str, count: int, tenants: int = 1000) -> None:
 
 
 def make_record(number: int, tenants: int, now: float) -> AgentRecord:
-    name, labels = f"device-{number}", {"plan": "gold", "site": f"site-{number % 97}"}
+    name = f"device-{number}"
+    labels = {"plan": "gold", "site": f"site-{number % 97}"}
     identity = (token_hex(10), f"customer-{number % tenants}", name, token_urlsafe(32), "")
     return AgentRecord(*identity, [name], labels, False, False, name, "linux-arm64", "0.2.0", now, now)
 
@@ -254,7 +256,8 @@ def _count_instructions(bench: Bench, program: str, requests: int, variant: str 
     callgrind = [tool("valgrind"), "--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file={directory}/%p.out"]
     command = ["env", "PYTHONHASHSEED=0", *callgrind, program]
     quiet = {"proxy.access_log.disable": True, "cluster.gossip.interval": "10s"}
-    home, secret = directory / token_hex(4), token_hex(32)
+    home = directory / token_hex(4)
+    secret = token_hex(32)
     keys = {"state_dir": home, "upstream.auth.hmac_secret_key": secret} if variant else {}
     keys |= {"proxy.auth.hmac_secret_key": secret} if variant == "proxy.auth" else {}
     node = Node(bench.testbed, {**quiet, **keys}, command=[*command, "server"])

@@ -23,7 +23,8 @@ from contextlib import ExitStack, contextmanager, suppress
 import attrs
 
 #: The addresses of the two ends: the node and the visitors, and the agent and its service.
-CLOUD, HOME = "10.78.0.1", "10.78.0.2"
+CLOUD = "10.78.0.1"
+HOME = "10.78.0.2"
 
 #: A packet is dropped if it would wait longer than this many seconds.
 QUEUE_SECONDS = 0.1

@@ -27,7 +27,8 @@ def measure_managed(bench: Bench) -> None:
     if bench.round:
         return
     name, program = next(iter(bench.builds.items()))
-    count, directory = 20 if bench.seconds == QUICK[0] else 1000, bench.testbed.directory
+    count = 20 if bench.seconds == QUICK[0] else 1000
+    directory = bench.testbed.directory
     first, second = _start_nodes(bench, program)
 
     def fleet(*words: str) -> str:
@@ -42,15 +43,18 @@ def measure_managed(bench: Bench) -> None:
     invitation = json.loads(fleet("invite", "device", *terms))["invitation"]
     bench.testbed.start("agents", [sys.executable, "-m", __name__, str(directory), str(count), invitation])
     eventually(lambda: fleet("list", "--state=online").count("device-") == count, "the agents", timeout=300)
-    service, seconds = f"http://127.0.0.1:{first.admin}", []
+    service = f"http://127.0.0.1:{first.admin}"
+    seconds = []
     for agent in json.loads(fleet("list", "--output=json"))["agents"][:9]:
-        began, endpoint = time.perf_counter(), f"{agent['name']}-a"
+        began = time.perf_counter()
+        endpoint = f"{agent['name']}-a"
         fleet("expose", agent["name"], endpoint, service, "--public")
         eventually(lambda endpoint=endpoint: status(endpoint) == 200, "the service")  # type: ignore[misc]  # a default
         seconds.append(time.perf_counter() - began)
     bench.add("one agent: from starting the command to the first response, s", name, median(seconds))
     with ThreadPoolExecutor() as pool:
-        began, statuses = time.perf_counter(), []
+        began = time.perf_counter()
+        statuses = []
         change = pool.submit(fleet, "expose", "--label=ring", "--yes", "{name}-b", service)
         while not change.done():
             statuses.append(status(endpoint))
@@ -62,7 +66,8 @@ def measure_managed(bench: Bench) -> None:
 
 
 def _start_nodes(bench: Bench, program: str) -> tuple[Node, Node]:
-    gossip, agents = f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
+    gossip = f"127.0.0.1:{free_port()}"
+    agents = f"127.0.0.1:{free_port()}"
     shared = {"database.url": bench.testbed.run(PostgreSQL()).url, "cluster.secret_keys": _SECRET}
     shared |= {"upstream.auth.hmac_secret_key": _SECRET, "fleet.url": f"http://{agents}"}
 
@@ -83,7 +88,8 @@ def _run_agents(directory: str, count: str, invitation: str) -> None:
     from pico.wire.fleet import Invitation
 
     reactor: Any = any_reactor
-    runtime, url = Runtime(reactor, reactor), Invitation.parse(invitation).url
+    runtime = Runtime(reactor, reactor)
+    url = Invitation.parse(invitation).url
     for number in range(int(count)):
         connect = Connect(url=(url,), identity=f"{directory}/agent-{number}.json", invitation=invitation)
         agent = make_agent(AgentConfig(connect=connect, targets=("127.0.0.1",)), runtime)

@@ -123,7 +123,9 @@ class _Cluster:
     def __init__(self, bench: Bench, stack: ExitStack, program: str, add: Add) -> None:
         self.add = add
         self.nodes: list[Node] = []
-        self._bench, self._stack, self._program = bench, stack, program
+        self._bench = bench
+        self._stack = stack
+        self._program = program
         self._database = bench.testbed.run(PostgreSQL()).url
         self._agents: list[subprocess.Popen[bytes]] = []
         self._directory = Path(mkdtemp(dir=bench.testbed.directory))
@@ -154,7 +156,8 @@ class _Cluster:
 
     def _record_agents(self, count: int) -> list[str]:
         """Write the agents to the database, and return the endpoint and the token of each."""
-        address, facts = parse_database(self._database), Facts(time.time)
+        address = parse_database(self._database)
+        facts = Facts(time.time)
         assert address is not None
         records = [make_record(number, 1000, time.time()) for number in range(count)]
         connection = make_connection(address, time.time)

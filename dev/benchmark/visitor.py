@@ -74,7 +74,8 @@ class Visitor:
             os.kill(self._carrier, signal.SIGUSR1)
             first = self._get(self._small, "/small") * 1000
             time.sleep(_SETTLE)
-            before, began = sum(self._downloaded), time.monotonic()
+            before = sum(self._downloaded)
+            began = time.monotonic()
             small = self._small_requests()
             rate = (sum(self._downloaded) - before) * 8e-6 / (time.monotonic() - began)
         return {
@@ -114,7 +115,8 @@ class Visitor:
 
     def _small_requests(self) -> float:
         """Return the median duration of small requests, in milliseconds."""
-        end, durations = time.monotonic() + self._seconds, []
+        end = time.monotonic() + self._seconds
+        durations = []
         while time.monotonic() < end:
             durations.append(self._get(self._small, "/small"))
             time.sleep(0.05)
@@ -123,7 +125,8 @@ class Visitor:
     @contextmanager
     def _transfers(self, transfer: Callable[[HTTPConnection, int, Event], None], count: int) -> Iterator[None]:
         """Run endless transfers in threads, and cut them off at the end."""
-        stop, connections = Event(), [self._connect() for _ in range(count)]
+        stop = Event()
+        connections = [self._connect() for _ in range(count)]
         self._downloaded = [0] * TRANSFERS
         with ThreadPoolExecutor(count) as pool:
             running = [pool.submit(transfer, each, number, stop) for number, each in enumerate(connections)]

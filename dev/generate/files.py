@@ -20,7 +20,8 @@ def generated_files() -> Mapping[Path, str]:
 
     :return: texts by path, relative to the project's root.
     """
-    metrics_page, admin_page = Path("docs/metrics.md"), Path("docs/admin.md")
+    metrics_page = Path("docs/metrics.md")
+    admin_page = Path("docs/admin.md")
     return {
         Path("docs/configuration.md"): reference(),
         Path("docs/commands.md"): commands.page(),

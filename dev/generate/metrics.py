@@ -51,7 +51,8 @@ def tables() -> Mapping[str, str]:
 
     Those that every Python program has are left out.
     """
-    node, agent = node_metrics(), agent_metrics()
+    node = node_metrics()
+    agent = agent_metrics()
     both = [description for description in node if description in agent]
     return {
         "node": _table(description for description in node if description not in both),

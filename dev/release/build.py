@@ -85,7 +85,8 @@ class Builder:
 
     def bill_of_materials(self, package: Path) -> Path:
         """List the Python packages in the Debian package, in CycloneDX format. The image has the same versions."""
-        unpacked, environment = self._scratch / "package", self._scratch / "described"
+        unpacked = self._scratch / "package"
+        environment = self._scratch / "described"
         run("dpkg-deb", "--extract", package, unpacked)
         run(self._interpreter.path, "-m", "venv", "--without-pip", environment)
         (packages,) = unpacked.glob("opt/pico/lib/*/site-packages")

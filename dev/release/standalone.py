@@ -313,7 +313,10 @@ def _digest(folder: Path) -> str:
 
 def _write_archive(folder: Path, path: Path) -> Path:
     def as_root(member: tarfile.TarInfo) -> tarfile.TarInfo:
-        member.uid, member.gid, member.uname, member.gname = 0, 0, "root", "root"
+        member.uid = 0
+        member.gid = 0
+        member.uname = "root"
+        member.gname = "root"
         member.mode = 0o755 if member.mode & 0o100 else 0o644
         return member
 

@@ -74,7 +74,8 @@ def find_interpreters(commands: Sequence[str]) -> list[Interpreter]:
 
     :raises ReleaseError: naming all that are missing. A pyenv shim for a version that is not selected is missing, too.
     """
-    found, missing = [], []
+    found = []
+    missing = []
     for command in commands:
         try:
             version, path = run(shutil.which(command) or command, "-c", _DESCRIBE).splitlines()

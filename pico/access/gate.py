@@ -153,7 +153,8 @@ class Gate(Filter):
         self._visits.check()
 
     def request(self, exchange: Exchange) -> Response | Literal[Stage.PENDING] | None:
-        head, rules = exchange.head, self._settings.rules
+        head = exchange.head
+        rules = self._settings.rules
         if head.path == _LOGOUT and self._settings.links:
             return self._log_out(exchange)
         # For bytes, "in" is slow.
@@ -173,7 +174,9 @@ class Gate(Filter):
 
         :param has_link: whether the query string may contain the token of a guest link.
         """
-        head, settings, key = exchange.head, self._settings, exchange.endpoint
+        head = exchange.head
+        settings = self._settings
+        key = exchange.endpoint
         # Neither the service nor a log may get what opens the endpoint.
         link = take_parameter(head, LINK_PARAMETER) if has_link and settings.links else b""
         visitor = self._visitor_of(exchange)
@@ -224,7 +227,9 @@ class Gate(Filter):
 
         :param former: the gates that have checked the request before.
         """
-        head, settings, key = exchange.head, self._settings, exchange.endpoint
+        head = exchange.head
+        settings = self._settings
+        key = exchange.endpoint
         visitor = self._visitor_of(exchange)
         decision = settings.rules.decide(head.method, head.path, visitor.client)
         if settings.dry_run or decision.verdict is Verdict.ALLOW:
@@ -308,7 +313,8 @@ class Gate(Filter):
         return f"{decision}{', dry run' if self.dry_run else ''}"
 
     def _ask(self, visit: Visit, rule: Rule) -> Response | Literal[Stage.PENDING] | None:
-        exchange, head = visit.exchange, visit.exchange.head
+        exchange = visit.exchange
+        head = visit.exchange.head
         self._prepare(visit, rule)
         if not visit.auth_methods:
             detail = "anyone could read on its way what lets you in; open the https:// address"
@@ -439,7 +445,8 @@ class Gate(Filter):
         self._hint(visit)
         if response is not None:
             return response
-        exchange, host = visit.exchange, visit.scope.host
+        exchange = visit.exchange
+        host = visit.scope.host
         if visit.foreign and exchange.head.upgrade is not None:
             return make_error(exchange, 403, "foreign web page", "pages of other sites cannot open connections here")
         every = [
@@ -453,7 +460,8 @@ class Gate(Filter):
         """Log which rule to add if a browser is denied a file that it always requests without cookies, such as a
         manifest.
         """
-        head, hinted = visit.exchange.head, self._hinted
+        head = visit.exchange.head
+        hinted = self._hinted
         path = head.path.partition(b"?")[0]
         needless = head.fields.value(b"sec-fetch-dest") not in _WITHOUT_COOKIES or path in hinted
         if not needless and len(hinted) < MAX_HINTS and _PLAIN_PATH.fullmatch(path) is not None:
@@ -532,7 +540,8 @@ def _must_abort(exchange: Exchange, visit: Visit) -> bool:
         return False
     if exchange.stage is Stage.RESPONDING and not exchange.uploading and not admission.ends_responses:
         return False
-    name, client = visit.scope.endpoint, visit.visitor.client or "a client"
+    name = visit.scope.endpoint
+    client = visit.visitor.client or "a client"
     _log.info("{endpoint}: connection of {client} closed: its permission has ended", endpoint=name, client=client)
     return True
 

@@ -110,7 +110,8 @@ class _Outline:
 
     def has_words_of(self, other: _Outline) -> bool:
         """Return whether the segments of another path appear in this path in their order."""
-        text, position = self.words.replace("/", ""), 0
+        text = self.words.replace("/", "")
+        position = 0
         for word in other.words.split("/"):
             position = text.find(word, position)
             if position < 0:
@@ -138,7 +139,8 @@ class RequestPath:
     def parse(cls, target: bytes) -> RequestPath:
         """Read the target of a request line. The query string is ignored, and ``*`` counts as the root."""
         path = target.partition(b"?")[0] if target.startswith(b"/") else b"/"
-        literal, once = _literal(path.decode("latin-1")), _unquote(path)
+        literal = _literal(path.decode("latin-1"))
+        once = _unquote(path)
         folded = _fold(once)
         plain = _PLAIN_PREFIX.match(folded)
         prefix = plain[0] if plain is not None else ""

@@ -252,8 +252,14 @@ def make_rule(line: AccessRule) -> Rule:
     if line.problem:
         raise ConfigError(f"{line.origin}: access: {line.problem}" if line.origin else f"access: {line.problem}")
     conditions = line.conditions
+    if line.allow:
+        verdict = Verdict.ALLOW
+    elif line.deny:
+        verdict = Verdict.DENY
+    else:
+        verdict = Verdict.ASK
     return Rule(
-        Verdict.ALLOW if line.allow else Verdict.DENY if line.deny else Verdict.ASK,
+        verdict,
         line.origin,
         [CONDITIONS[name].parse(conditions[name]) for name in sorted(conditions, key=list(CONDITIONS).index)],
         auth_methods_of(line),

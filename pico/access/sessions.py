@@ -52,7 +52,8 @@ class Sessions:
         """Return the permission to forward a request if its cookie has a valid session for a secret, such as a
         password; otherwise return ``None``.
         """
-        scope, sealer = visit.scope, self.sealer
+        scope = visit.scope
+        sealer = self.sealer
         grant = next((grant for _, grant in self._open(self.texts_of(visit), scope, secret)), None)
         if grant is None:
             return None
@@ -114,7 +115,8 @@ class Sessions:
         """
         others = [each for each in session_texts(head, self.cookie) if len(each) >= _MIN_SEALED][: MAX_SESSIONS - 1]
         # Each session carries its own expiry, and the other sessions may outlast this one.
-        value, age = ".".join([text, *others]), MAX_COOKIE_AGE if others else lasts
+        value = ".".join([text, *others])
+        age = MAX_COOKIE_AGE if others else lasts
         cookie = f"{self.cookie}={value}; Path=/; Max-Age={ceil(age)}; Secure; HttpOnly; SameSite=Lax"
         # Browsers take what follows two slashes for a host.
         location = b"/" + head.path.lstrip(b"/\\")

@@ -27,7 +27,8 @@ _MAX_CACHED: Final = 128
 
 def private_lines(lines: Sequence[bytes]) -> list[bytes]:
     """Return a response's header lines, changed so that shared caches do not store the response."""
-    kept, values = [], []
+    kept = []
+    values = []
     for line in lines:
         name, _, value = line.partition(b":")
         name = name.lower()

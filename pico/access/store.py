@@ -108,7 +108,8 @@ class AccessStore:
         While the endpoint's file cannot be read, its last known record applies. If there is no such record, no link or
         device is valid until the file can be read.
         """
-        file, known = self._file_of(tenant, endpoint), self._known.get((tenant, endpoint))
+        file = self._file_of(tenant, endpoint)
+        known = self._known.get((tenant, endpoint))
         if file is None:
             return known
         try:
@@ -238,7 +239,8 @@ class AccessStore:
         file = self._files.get((tenant, endpoint))
         if file is None and self._directory is not None:
             name = sha256(f"{tenant}/{endpoint}".encode("utf-8", "replace")).hexdigest()[:32]
-            path, if_damaged = self._directory / f"{name}.json", partial(_all_revoked, tenant, endpoint)
+            path = self._directory / f"{name}.json"
+            if_damaged = partial(_all_revoked, tenant, endpoint)
             file = self._files[tenant, endpoint] = json_file(path, EndpointRecord, if_damaged)
         return file
 

@@ -60,7 +60,8 @@ def make_agent(
     """
     if not (config.listeners or config.targets or allow_empty):
         raise ConfigError("no listeners configured: name an endpoint and its service")
-    observers, local = observers or Observers(), local or {}
+    observers = observers or Observers()
+    local = local or {}
     factory = EndpointFactory(config, runtime, observers, dial or DialOptions(), mcp, state, wait_for_folders)
 
     def make(listener: ListenerConfig) -> Endpoint:
@@ -90,7 +91,8 @@ def prepare_targets(agent: AgentService, written: Sequence[str], *, always: bool
         return lambda: None
     from pico.agent.managed.limits import make_targets  # Most agents do not need it.
 
-    make, targets = agent.make_managed, make_targets(written)
+    make = agent.make_managed
+    targets = make_targets(written)
     if make is None:
         raise ConfigError(
             "targets: only an agent that has joined a fleet can be managed; get an invitation from the fleet's "
@@ -115,7 +117,8 @@ def _add_managed(agent: AgentService, factory: EndpointFactory, runtime: Runtime
     def make(config: ListenerConfig, terms: ManagedTerms) -> Endpoint:
         return factory.make(config, terms=terms)
 
-    check_in, limits = agent.check_in, DialLimits(targets, lambda: agent.own_ports)
+    check_in = agent.check_in
+    limits = DialLimits(targets, lambda: agent.own_ports)
     assert check_in is not None
     services = ManagedServices(limits, check_in, agent.endpoints, make, runtime.reactor, runtime.clock)
     agent.endpoints.on_use = services.reconcile
@@ -133,7 +136,8 @@ def _add_inspector(agent: AgentService, inspector: Inspector, tenant: str) -> No
     agent.inspector = inspector
 
     def forget_replaced(current: Sequence[Endpoint]) -> None:
-        names, backends = {each.config.endpoint_id for each in current}, {each.backend for each in current}
+        names = {each.config.endpoint_id for each in current}
+        backends = {each.backend for each in current}
         inspector.keep(lambda target: target.endpoint in names if target.route else target.backend in backends)
 
     agent.endpoints.on_change = forget_replaced

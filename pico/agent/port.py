@@ -42,7 +42,8 @@ class AgentPort:
         :raises pico.errors.ListenError: if the port cannot be bound.
         """
         if self._port is None:
-            host, number = self._address.host, self._address.port
+            host = self._address.host
+            number = self._address.port
             self._port = listen_tcp(self._reactor, host, number, self._site, setting="server.bind_addr")
             bound = Address(host, getattr(self._port.getHost(), "port", number))
             _log.info("health and metrics: {address}", address=str(bound))
@@ -53,7 +54,8 @@ class AgentPort:
         return [port_of(self._port.getHost())] if self._port is not None else []
 
     def close(self) -> Deferred[None]:
-        port, self._port = self._port, None
+        port = self._port
+        self._port = None
         return (port.stopListening() if port is not None else None) or succeed(None)
 
 

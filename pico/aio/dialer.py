@@ -144,7 +144,8 @@ class TokenSource:
                 await self._read_again(renewed)
 
     async def _read_again(self, renewed: Callable[[], None]) -> None:
-        former, problem = self._plan.text, ""
+        former = self._plan.text
+        problem = ""
         try:
             if await self.get() != former and former:
                 renewed()
@@ -237,7 +238,8 @@ class NodeClient:
             timeout = min(settings.timeout, SLOW_NODE_TIMEOUT) if left else settings.timeout
             tried: list[str] = []
             for _ in range(_MAX_HANDSHAKES):
-                attempt, earlier = Attempt(self._order, settings.segment_size, tried), error
+                attempt = Attempt(self._order, settings.segment_size, tried)
+                earlier = error
                 try:
                     async with asyncio.timeout(timeout):
                         return await ask(url, attempt)

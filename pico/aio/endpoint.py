@@ -106,7 +106,8 @@ class Listener:
                 DialError(f"{self.endpoint}: the listener was closed before it was connected")
             )
         await self._stop_connecting()
-        tunnel, self._tunnel = self._tunnel, None
+        tunnel = self._tunnel
+        self._tunnel = None
         if tunnel is not None:
             self._drain(tunnel, self._grace)
         for drain in self._draining.values():
@@ -228,7 +229,8 @@ class Listener:
         self._attempt = None
         self._plan.connected(tunnel.accepted.node, (), *self._now())
         self._follow_plan()
-        former, self._tunnel = self._tunnel, tunnel
+        former = self._tunnel
+        self._tunnel = tunnel
         if former is None and (problem := explain_whole_host(self.endpoint, tunnel.accepted.proxy)):
             _log.warning("%s: %s", self.endpoint, problem)
         self.url = link_to(self.endpoint, tunnel.url, tunnel.accepted.proxy, self._settings.tenant).url
@@ -291,7 +293,8 @@ class Listener:
         self._follow_plan()
         self._problem = PROTECTED
         _log.error("%s: %s", self.endpoint, PROTECTED)
-        tunnel, self._tunnel = self._tunnel, None
+        tunnel = self._tunnel
+        self._tunnel = None
         if tunnel is not None:
             self._drain(tunnel, PROTECTED_GRACE)
         for drain in self._draining.values():

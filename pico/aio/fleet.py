@@ -72,7 +72,8 @@ class FleetClient(NodeClient):
 
     async def watch(self, renewed: Callable[[], None]) -> None:
         """Make all renewals. Tunnels only wait for this task, so a cancelled attempt does not cancel a renewal."""
-        member, told = self._member, self._member.identity.token
+        member = self._member
+        told = self._member.identity.token
         while True:
             self._planned.clear()
             with suppress(TimeoutError):
@@ -82,7 +83,8 @@ class FleetClient(NodeClient):
                 self._is_renewing = True
                 await member.refresh()
                 self._is_renewing = False
-                done, self._renewed = self._renewed, asyncio.Event()
+                done = self._renewed
+                self._renewed = asyncio.Event()
                 done.set()
                 if member.identity.token != told:
                     told = member.identity.token
@@ -108,7 +110,9 @@ class FleetClient(NodeClient):
         if must_renew or (self._is_renewing and member.identity.token in ("", refused)):
             await self._renewed.wait()
         if member.connect is not self._connect:
-            self._connect, self.settings, self._tls = member.connect, dial_settings(member.connect), None
+            self.settings = dial_settings(member.connect)
+            self._connect = member.connect
+            self._tls = None
         return member.token(refused)
 
 
@@ -129,7 +133,8 @@ class FleetListener(Listener):
         self._is_outdated = True
         for tunnel in (*self._draining, *filter(None, [self._tunnel])):
             self._extend(tunnel)
-        has_moved, self._moves = self._moves != self._member.moves, self._member.moves
+        has_moved = self._moves != self._member.moves
+        self._moves = self._member.moves
         if has_moved or (self._tunnel is None and self._attempt is None):
             super()._token_renewed()
 

@@ -64,7 +64,8 @@ class StreamTransport(asyncio.Transport):
         self._closing = False
         self._lost = False
         self._finished = False
-        self._high, self._low = HIGH_WATER, LOW_WATER
+        self._high = HIGH_WATER
+        self._low = LOW_WATER
         self._full = False
         self._timer: asyncio.TimerHandle | None = None
         self.kind = Kind.HTTP
@@ -150,7 +151,8 @@ class StreamTransport(asyncio.Transport):
         low = high // 4 if low is None else low
         if not high >= low >= 0:
             raise ValueError(f"high ({high}) must be >= low ({low}) must be >= 0")
-        self._high, self._low = high, low
+        self._high = high
+        self._low = low
 
     # Reading
 

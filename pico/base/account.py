@@ -16,7 +16,8 @@ def account_name() -> str:
     Any account can set their variables, so the name also has the account that the process runs as, unless that is root.
     """
     if sys.platform == "win32":
-        uid, name = -1, os.environ.get("USERNAME", "")
+        uid = -1
+        name = os.environ.get("USERNAME", "")
     else:
         uid = os.geteuid()
         name = f"uid {uid}"

@@ -66,7 +66,8 @@ class Exposition:
             wanted = {description.labels.index(label): value for label, value in self._only.items()}
             samples = [each for each in samples if all(each[0][n] == value for n, value in wanted.items())]
         self._begin(description)
-        lines, name = self._lines, description.name
+        lines = self._lines
+        name = description.name
         names = [f'{label}="' for label in description.labels]
         for values, value in samples:
             lines.append(f"{name}{_labels(names, values)} {_number(value)}\n")
@@ -79,7 +80,8 @@ class Exposition:
         if self._only is not None:
             return
         self._begin(description)
-        lines, name = self._lines, description.name
+        lines = self._lines
+        name = description.name
         names = [f'{label}="' for label in description.labels]
         bucket_names = [*names, 'le="']
         upper = [*map(_number, bounds), "+Inf"]
@@ -127,4 +129,6 @@ def _number(value: float) -> str:
     value = float(value)
     if math.isfinite(value):
         return repr(value)
-    return "NaN" if math.isnan(value) else "+Inf" if value > 0 else "-Inf"
+    if math.isnan(value):
+        return "NaN"
+    return "+Inf" if value > 0 else "-Inf"

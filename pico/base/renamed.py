@@ -64,7 +64,8 @@ def accept_proxy_port(make_address: Callable[[int], object]) -> Callable[[type[_
         @functools.wraps(construct)
         def accept(self: _T, *args: object, proxy_port: int | None = None, **kwargs: object) -> None:
             if len(args) > 3 and isinstance(args[3], int):
-                proxy_port, args = args[3], (*args[:3], *args[4:])
+                proxy_port = args[3]
+                args = (*args[:3], *args[4:])
             if proxy_port is not None:
                 kwargs["proxy"] = make_address(proxy_port)
             construct(self, *args, **kwargs)

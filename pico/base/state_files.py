@@ -129,7 +129,10 @@ class StateFile(Generic[_T]):
                     _keep_copy(self.path, self._data)
                 data = self._encode(content)
                 write_private(self.path, data)
-                self.content, self.damage, self._data, self._version = content, "", data, ()
+                self.content = content
+                self.damage = ""
+                self._data = data
+                self._version = ()
 
     def save(self, change: Callable[[_T | None], _T | None], consequence: str) -> bool:
         """Update the file like :meth:`update`, but take the lock only if there is something to write, and return
@@ -161,19 +164,26 @@ class StateFile(Generic[_T]):
     def _read_again(self) -> _T | None:
         try:
             with open(self.path, "rb") as file:
-                status, data = os.fstat(file.fileno()), file.read()
+                status = os.fstat(file.fileno())
+                data = file.read()
         except _MISSING:
             if os.path.islink(self.path):
                 raise  # The link may lead to a disk that is not mounted yet.
-            self.content, self.damage, self._data, self._version = None, "", None, ()
+            self.content = None
+            self.damage = ""
+            self._data = None
+            self._version = ()
             return None
         if data != self._data:
             try:
-                self.content, self.damage = self._decode(data), ""
+                self.content = self._decode(data)
+                self.damage = ""
             except (ValueError, msgspec.MsgspecError, RecursionError, PicoError) as error:
-                self.content, self.damage = self._if_damaged(status.st_mtime), str(error) or "it is not valid"
+                self.content = self._if_damaged(status.st_mtime)
+                self.damage = str(error) or "it is not valid"
                 _log.warn("cannot use {path}: {reason}; the file is kept", path=str(self.path), reason=self.damage)
-        self._data, self._version = data, _version_of(status)
+        self._version = _version_of(status)
+        self._data = data
         return self.content
 
 
@@ -209,7 +219,9 @@ class Saver:
         """Make a last attempt for each file."""
         if self._timer is not None:
             self._timer.cancel()
-        self._timer, unsaved, self._unsaved = None, self._unsaved, {}
+        self._timer = None
+        unsaved = self._unsaved
+        self._unsaved = {}
         for save in unsaved.values():
             save()
 

@@ -96,7 +96,8 @@ def has_trusted_owner(path: Path) -> bool:
 
 def let_service_read(path: Path, service: str = SERVICE) -> None:
     """Allow a service to read a file, or to list a directory and work in it."""
-    kind, part = win32security.SE_FILE_OBJECT, win32security.DACL_SECURITY_INFORMATION
+    kind = win32security.SE_FILE_OBJECT
+    part = win32security.DACL_SECURITY_INFORMATION
     with os_errors(path):
         entries = win32security.GetNamedSecurityInfo(str(path), kind, part).GetSecurityDescriptorDacl()
         account = win32security.ConvertStringSidToSid(_sid_of(service))

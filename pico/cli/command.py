@@ -32,7 +32,8 @@ _HELP_ALL = "pico.help_all"
 
 #: The terminal width, in columns, from which the description of a long flag is printed beside the flag.
 _WIDE = 90
-_NARROW_COLUMN, _WIDE_COLUMN = 30, 44
+_NARROW_COLUMN = 30
+_WIDE_COLUMN = 44
 
 _NO_BREAK = "\N{NO-BREAK SPACE}"
 

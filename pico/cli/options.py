@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
 import click
@@ -169,6 +169,11 @@ class TreeOption(Option):
         switches = [f"{flag}/--no-{flag.removeprefix('--')}" for flag in flags]
         value = format_default(leaf)
         default = "" if not value and _EXPLAINS_DEFAULT.search(leaf.setting.help) else f" [default: {value or 'none'}]"
+        callback: Callable[..., object] | None = None
+        if leaf is FILE_LEAVES[0]:
+            callback = _only_file
+        elif kind is Kind.TARGETS:
+            callback = _check_targets
         super().__init__(
             [prefix + "__".join(leaf.path), *(switches if kind is Kind.BOOL else flags)],
             section=_section_of(leaf) if section is None else section,
@@ -177,7 +182,7 @@ class TreeOption(Option):
             # A metavar or type would make a boolean take a value.
             **({} if kind is Kind.BOOL else {"metavar": _METAVARS.get(kind, kind.name), "type": str}),
             multiple=kind.several or leaf is FILE_LEAVES[0],
-            callback=_only_file if leaf is FILE_LEAVES[0] else _check_targets if kind is Kind.TARGETS else None,
+            callback=callback,
             default=None,
         )
         self.leaf = leaf
@@ -273,7 +278,8 @@ def settings_in(values: dict[str, object], prefix: str = PREFIX) -> dict[str, st
         value = values.pop(name)
         if isinstance(value, tuple):
             # After a comma, a mistyped key would be part of the comment of the key before it.
-            value = ("\n" if name.endswith("update_key") else ",").join(value) if value else None
+            separator = "\n" if name.endswith("update_key") else ","
+            value = separator.join(value) if value else None
         elif isinstance(value, bool):
             value = "true" if value else "false"
         if value is not None:

@@ -134,7 +134,8 @@ class AddressBook:
                 raise RemoteProtocolError(409, "address collision", detail)
             port = _AddressPort(self._nodes, key, address)
             try:
-                self._ports[key], self._keys[address] = (port, port.listen(self._reactor)), key
+                self._ports[key] = (port, port.listen(self._reactor))
+                self._keys[address] = key
             except ListenError as error:
                 detail = str(error)
                 if errno_of(error) == errno.EADDRNOTAVAIL:

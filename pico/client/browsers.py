@@ -52,8 +52,10 @@ def refuse_foreign(head: RequestHead, is_same_site: Callable[[bytes], bool]) -> 
 
     :param is_same_site: returns whether pages at another host and port may send requests to this one.
     """
-    value, own = head.fields.value, (head.host or b"").lower()
-    site, source = value(b"sec-fetch-site"), value(b"origin") or value(b"referer")
+    value = head.fields.value
+    own = (head.host or b"").lower()
+    site = value(b"sec-fetch-site")
+    source = value(b"origin") or value(b"referer")
     found = _LOCAL_URL.match(source.lower())
     is_own_source = found is not None and (found[1] == own or is_same_site(found[1]))
     if site == b"none":  # Some browsers also say that for what a page lets them prefetch.

@@ -116,7 +116,8 @@ class ClientEndpoint:
 
         :param path: the URL path to which the name of the endpoint is appended.
         """
-        first, count = self._choice.index, len(self._nodes)
+        first = self._choice.index
+        count = len(self._nodes)
         for attempt in range(count):
             self._choice.index = (first + attempt) % count
             try:
@@ -331,7 +332,8 @@ class ForwardedUDPPort:
             dropped=lambda reason: None,
             admits=lambda host: True,
         )
-        host, port = host or self.address.host, self.address.port
+        host = host or self.address.host
+        port = self.address.port
         return listen_udp(cast(IReactorUDP, reactor), host, port, protocol, setting=SETTING, max_size=MAX_SIZE)
 
     def drop(self) -> None:

@@ -123,7 +123,8 @@ class ServedEndpoint:
         """Stop and fail :meth:`start` with the error, unless the endpoint has been connected. Return whether it
         stopped.
         """
-        waiting, self._connected = self._connected, None
+        waiting = self._connected
+        self._connected = None
         if waiting is None:
             return False
         self.stop(0.0)
@@ -140,7 +141,8 @@ class ServedEndpoint:
             _log.info("{endpoint}: {url}", endpoint=endpoint, url=link.url)
             if problem := explain_whole_host(endpoint, tunnel.proxy):
                 _log.warn("{endpoint}: {problem}", endpoint=endpoint, problem=problem)
-        waiting, self._connected = self._connected, None
+        waiting = self._connected
+        self._connected = None
         if waiting is not None:
             waiting.callback(self)
 
@@ -266,7 +268,8 @@ def server_endpoint(reactor: IReactorTCP, name: str, grace: float, **settings: s
 
 def client_endpoint(reactor: IReactorTCP, name: str, **settings: str) -> ClientEndpoint:
     """Create the Twisted client endpoint that :func:`connect` uses, from the same settings."""
-    loaded, clock = load_forward(**settings), IReactorTime(reactor)
+    loaded = load_forward(**settings)
+    clock = IReactorTime(reactor)
     connect = loaded.config.connect
     token = make_token(connect, loaded.files.get(TOKEN_FILE, ""), clock=clock, time_of_day=time.time)
     nodes = make_dial_settings(connect, token, os.environ, port=PROXY_PORT)

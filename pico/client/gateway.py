@@ -67,7 +67,8 @@ class _GatewayPort(WebForwarder):
         if named is None:
             detail = f"use ENDPOINT.TENANT.localhost, or open http://{self.address} to see how this gateway is used"
             return error_response(421, "unknown host", detail, headers=head.headers)
-        key, port = self.nodes.complete(named), (head.host or b"")[len(host) :]
+        key = self.nodes.complete(named)
+        port = (head.host or b"")[len(host) :]
         if refusal := refuse_foreign(head, lambda other: other.endswith(port) and _is_of_tenant(other, named)):
             return refusal
         if key != named and is_from_browser(head) and host_of_key(key):

@@ -58,7 +58,8 @@ class StandardStreams(Service):
         return False
 
     def _end(self, error: PicoError | None) -> None:
-        ended, self._ended = self._ended, lambda _: None
+        ended = self._ended
+        self._ended = lambda _: None
         ended(error)
 
 

@@ -96,7 +96,8 @@ class _Node:
     """One node, and the pool of HTTP connections to it."""
 
     def __init__(self, client: NodeClient, cache: HeaderCache, deadlines: Deadlines) -> None:
-        self.endpoint, self.url = _NodeEndpoint(client), client.settings.url
+        self.endpoint = _NodeEndpoint(client)
+        self.url = client.settings.url
         self.rewriter = HostRewriter(b"https" if self.url.secure else b"http", self.url.authority)
         self.backend = ServiceBackend(
             self.endpoint,
@@ -213,7 +214,9 @@ class WebForwarder(Gateway):
         return backends[self.nodes.choice.index]
 
     def rewrite_request(self, exchange: Exchange) -> tuple[bytes, list[bytes]]:
-        node, key, token = self.nodes.by_backend[exchange.backend], exchange.endpoint, self.nodes.token
+        node = self.nodes.by_backend[exchange.backend]
+        key = exchange.endpoint
+        token = self.nodes.token
         exchange.attempt = node.rewriter  # A repeated request keeps its Host.
         lines = uncached_request_lines(exchange.head, node.rewriter)
         lines += [b"x-pico-endpoint: " + key.endpoint.encode(), FORWARDER_HEADER + b": 1"]
@@ -230,7 +233,8 @@ class WebForwarder(Gateway):
         return next(filter(None, held), lines) if 300 <= head.status < 400 else lines
 
     def failure_response(self, exchange: Exchange, kind: FailureKind) -> Response:
-        detail, heading = self._describe(exchange), "The node cannot be reached"
+        detail = self._describe(exchange)
+        heading = "The node cannot be reached"
         return error_response(502, "node unreachable", detail, headers=exchange.head.headers, heading=heading)
 
     def refusal_response(self, exchange: Exchange, status: int, reason: str) -> Response:

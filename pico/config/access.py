@@ -159,11 +159,17 @@ def simple_rules(
     :param origin: what precedes the name of an argument in messages, such as ``--``.
     :raises ValueError: if a configuration file would reject the value. The message begins with the argument's name.
     """
-    clients, accounts = _parse("allow", allow, origin), _parse("login", login, origin)
+    clients = _parse("allow", allow, origin)
+    accounts = _parse("login", login, origin)
     _parse("password", password, origin)
     if clients == (EVERYONE,) and (password or login or ask):
         raise ValueError(f"{origin}allow: {EVERYONE} would get in without credentials; remove it, or list addresses")
-    name = "login" if login else "password" if password else "ask"
+    if login:
+        name = "login"
+    elif password:
+        name = "password"
+    else:
+        name = "ask"
     asked = AccessRule(login=accounts, password=password, ask=ask, origin=f"{origin}{name}")
     return (
         *((AccessRule(allow=clients, origin=f"{origin}allow"),) if clients else ()),

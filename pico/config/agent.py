@@ -140,7 +140,8 @@ class Redirect(msgspec.Struct, frozen=True, kw_only=True):
         """The reason why the redirect is invalid; empty if it is valid."""
         if self.to.endswith("/*") and not self.path.endswith("/*"):
             return f"to: {self.to} needs a path that ends in /*, too"
-        below, target = self.path.removesuffix("/*"), self.to.removesuffix("/*")
+        below = self.path.removesuffix("/*")
+        target = self.to.removesuffix("/*")
         if target == below or (self.path.endswith("/*") and target.startswith(f"{below}/")):
             return f"{self.path} leads to itself again and again; choose a new path that is not below it"
         return ""

@@ -14,13 +14,13 @@ from pico.config.text import quoted
 #: The methods in IANA's registry, and PURGE and BAN of caching proxies.
 KNOWN_METHODS = frozenset(
     {
-        *("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "CONNECT", "TRACE", "QUERY", "PURGE", "BAN"),
-        *("PROPFIND", "PROPPATCH", "MKCOL", "COPY", "MOVE", "LOCK", "UNLOCK", "REPORT", "SEARCH", "ACL", "MKCALENDAR"),
-        *("BIND", "REBIND", "UNBIND", "LINK", "UNLINK", "ORDERPATCH", "MKREDIRECTREF", "UPDATEREDIRECTREF"),
-        *("CHECKIN", "CHECKOUT", "UNCHECKOUT", "LABEL", "MERGE", "MKACTIVITY", "MKWORKSPACE", "UPDATE"),
-        *("BASELINE-CONTROL", "VERSION-CONTROL"),
+        "GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "CONNECT", "TRACE", "QUERY", "PURGE", "BAN",
+        "PROPFIND", "PROPPATCH", "MKCOL", "COPY", "MOVE", "LOCK", "UNLOCK", "REPORT", "SEARCH", "ACL", "MKCALENDAR",
+        "BIND", "REBIND", "UNBIND", "LINK", "UNLINK", "ORDERPATCH", "MKREDIRECTREF", "UPDATEREDIRECTREF",
+        "CHECKIN", "CHECKOUT", "UNCHECKOUT", "LABEL", "MERGE", "MKACTIVITY", "MKWORKSPACE", "UPDATE",
+        "BASELINE-CONTROL", "VERSION-CONTROL",
     }
-)
+)  # fmt: skip
 
 _EVERY_METHOD = ("*", "ANY", "ALL")
 _METHOD = re.compile("[A-Za-z][A-Za-z0-9_-]*")

@@ -157,7 +157,9 @@ def with_domain(config: ServerConfig) -> ServerConfig:
     Clients and agents share the proxy port. The upstream port is for agents on this machine, or behind a load balancer.
     Agents always need tokens, but the key is not made here.
     """
-    domain, proxy, upstream = config.domain, config.proxy, config.upstream
+    domain = config.domain
+    proxy = config.proxy
+    upstream = config.upstream
     if not domain:
         return config
     proxy = replace(proxy, bind_addr=proxy.bind_addr or f":{HTTPS_PORT}")
@@ -193,7 +195,10 @@ def with_addresses(config: ServerConfig) -> ServerConfig:
         return f"127.0.0.1:{port}"
 
     config = with_domain(config)
-    proxy, upstream, admin, cluster = config.proxy, config.upstream, config.admin, config.cluster
+    proxy = config.proxy
+    upstream = config.upstream
+    admin = config.admin
+    cluster = config.cluster
     if not proxy.bind_addr:
         proxy = replace(proxy, bind_addr=address("proxy", 8000, proxy.auth.for_everyone, proxy.tls.client_cas))
     if not upstream.bind_addr:
@@ -251,7 +256,10 @@ def open_ports(config: ServerConfig, addresses: Mapping[str, str] | None = None)
     :param addresses: the bound addresses by port, if they are known.
     """
     config = with_addresses(config)
-    proxy, upstream, admin, cluster = config.proxy, config.upstream, config.admin, config.cluster
+    proxy = config.proxy
+    upstream = config.upstream
+    admin = config.admin
+    cluster = config.cluster
     configured = [
         _open_port("proxy", proxy.bind_addr, proxy.auth.for_everyone, proxy.tls),
         _open_port("upstream", upstream.bind_addr, _agents_need_tokens(config), upstream.tls),

@@ -154,7 +154,8 @@ def parse_value(leaf: Leaf, text: str) -> object:
 
     :raises ValueError: with what is allowed; the message never contains a secret.
     """
-    kind, read_item = leaf.setting.kind, leaf.setting.short_form
+    kind = leaf.setting.kind
+    read_item = leaf.setting.short_form
     if kind in (Kind.BOOL, Kind.COUNT, Kind.SIZE, Kind.BANDWIDTH) and leaf.default is None and not text:
         return None
     is_list = read_item is not None or (kind.several and not kind.secret)

@@ -177,8 +177,8 @@ class _FileReader:
             return
         if leaf.setting.filled and _has_empty_value(node):
             what = "a rule" if leaf.setting.items is not None else "a value"
-            optional = not leaf.setting.required
-            self._fault(line, path, f"must not be empty; add {what}{', or remove the setting' * optional}")
+            alternative = "" if leaf.setting.required else ", or remove the setting"
+            self._fault(line, path, f"must not be empty; add {what}{alternative}")
             self.faulty.add(leaf.path)
             return
         if isinstance(node, Scalar) and node.empty:
@@ -257,7 +257,8 @@ class _FileReader:
         taken: dict[tuple[Path, object], str] = {}
         items = []
         for index, item in enumerate(node.items):
-            name, dotted = f"{'.'.join(path)}[{index}]", f"{leaf.dotted}[{index}]"
+            name = f"{'.'.join(path)}[{index}]"
+            dotted = f"{leaf.dotted}[{index}]"
             if isinstance(item, Scalar) and leaf.setting.short_form is not None:
                 items.append(self._short_item(item, leaf.setting.short_form, name, dotted, below))
             else:
@@ -304,9 +305,12 @@ class _FileReader:
             complete_protocol(reader.values, own)
         for leaf in keys.leaves:
             given = reader.values.get(leaf.path) if leaf.setting.unique else None
-            for value in () if given is None else given.value if isinstance(given.value, tuple) else (given.value,):
+            if given is None:
+                continue
+            claimed = given.value if isinstance(given.value, tuple) else (given.value,)
+            for value in claimed:
                 owner = taken.setdefault((leaf.path, value), name)
-                if given is not None and owner != name:
+                if owner != name:
                     own.append(Fault(given.source, given.line, leaf.dotted, f"{quoted(value)} belongs to {owner}"))
         for found, whole in ((own, self._faults), (reader.ignored, self.ignored)):
             for fault in found:

@@ -283,7 +283,8 @@ def _overridden_rules(from_yaml: Values, values: Values) -> Iterator[Fault]:
 
     The flag and the variable replace the file's listeners, so the endpoint would become public.
     """
-    configured, given = from_yaml.get(("listeners",)), values.get(("listeners",))
+    configured = from_yaml.get(("listeners",))
+    given = values.get(("listeners",))
     if configured is not None and given is not None and given is not configured:
         lists = (cast("Sequence[ListenerConfig]", each.value) for each in (configured, given))
         yield from (Fault(given.source, 0, "", problem) for problem in dropped_rules(*lists))

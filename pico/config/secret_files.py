@@ -78,7 +78,8 @@ class SecretFiles:
         :param file: the setting that names its file, such as ``token_file``.
         """
         for source in sources:
-            plain, named = source.get(secret.path), source.get(file.path)
+            plain = source.get(secret.path)
+            named = source.get(file.path)
             if named is None or not named.value:
                 if plain is not None:
                     return plain, ""

@@ -358,7 +358,8 @@ def _shared(tree: Tree, above: Path) -> Iterator[tuple[Path, Tree]]:
 
 def _value(leaf: Leaf) -> str:
     """Return two cells of a Markdown table for a setting: the type of its value, and its default or ``required``."""
-    kind, default = leaf.setting.kind, format_default(leaf)
+    kind = leaf.setting.kind
+    default = format_default(leaf)
     if leaf.setting.required:
         default = "required"
     elif default:

@@ -48,7 +48,8 @@ def check_values(checks: Mapping[str, Callable[[str], object]], values: Values, 
 
 def complete_protocol(values: Values, faults: list[Fault]) -> None:
     """Infer a listener's protocol from the scheme of its address, and check that the two settings agree."""
-    addr, protocol = values.get(("addr",)), values.get(("protocol",))
+    addr = values.get(("addr",))
+    protocol = values.get(("protocol",))
     if addr is None:
         return
     text = str(addr.value)

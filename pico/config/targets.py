@@ -115,7 +115,8 @@ def parse_target(text: str) -> Target:
 
 def overlap(one: str, other: str) -> bool:
     """Return whether two targets have a name or an address, and a port, in common."""
-    a, b = parse_target(one), parse_target(other)
+    a = parse_target(one)
+    b = parse_target(other)
     networks = any(x.version == y.version and x.overlaps(y) for x in a.networks for y in b.networks)
     ports = not (a.ports and b.ports) or any(x.start < y.stop and y.start < x.stop for x in a.ports for y in b.ports)
     return ports and (networks or (bool(a.name) and a.name == b.name))

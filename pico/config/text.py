@@ -137,7 +137,8 @@ def quoted(text: str) -> str:
 
 
 def _billionths(number: re.Match[str]) -> int:
-    whole, places = number[1] or "0", number[2] or ""
+    whole = number[1] or "0"
+    places = number[2] or ""
     return int(whole) * _ONE + int(places.ljust(_PLACES, "0"))
 
 

@@ -29,7 +29,8 @@ _NAME = re.compile(r"([A-Za-z_][A-Za-z0-9_]*)(?::(.*))?", re.DOTALL)
 _SHELL_OPERATORS = ("-", "?", "=", "+")
 
 #: Private-use characters, which YAML accepts and which have no other meaning.
-_BEGIN, _END = "\ue000", "\ue001"
+_BEGIN = "\ue000"
+_END = "\ue001"
 
 
 class Variables:
@@ -112,7 +113,8 @@ _NOTHING = Section({}, 1)
 _QUOTED = "while scanning a quoted scalar"
 
 #: PyYAML's problems with a key that has no space after its colon, among others.
-_MAPPING_VALUES, _NO_COLON = "mapping values are not allowed here", "could not find expected ':'"
+_MAPPING_VALUES = "mapping values are not allowed here"
+_NO_COLON = "could not find expected ':'"
 
 #: What to do about PyYAML's problems.
 _ADVICE = {

@@ -34,16 +34,18 @@ OFFLINE_AFTER: Final = 5
 def node_flags(directory: Path) -> list[str]:
     """Return the flags with which the nodes keep their state, and share a database, in the demo's directory."""
     return [
-        *("--state-dir", str(directory / "nodes")),
-        *("--database.url", f"sqlite://{directory / 'fleet.db'}"),
-        *("--fleet.offline-after", f"{OFFLINE_AFTER}s"),
-        *("--proxy.auth.hmac-secret-key-file", str(directory / "clients.key"), "--proxy.auth.required=false"),
+        f"--state-dir={directory / 'nodes'}",
+        f"--database.url=sqlite://{directory / 'fleet.db'}",
+        f"--fleet.offline-after={OFFLINE_AFTER}s",
+        f"--proxy.auth.hmac-secret-key-file={directory / 'clients.key'}",
+        "--proxy.auth.required=false",
     ]
 
 
 def write_credentials(directory: Path) -> None:
     """Create the key of the clients' tokens, and the gateway's token for all customers."""
-    key, permissions = secrets.token_hex(32), {"tenant": {"all": True}, "endpoints": ["*"], "rights": ["connect"]}
+    key = secrets.token_hex(32)
+    permissions = {"tenant": {"all": True}, "endpoints": ["*"], "rights": ["connect"]}
     (directory / "clients.key").write_text(key)
     claims = {"sub": "you", "exp": int(time.time()) + _VALID, "pico": permissions}
     (directory / "gateway.token").write_text(sign_token(claims, key))
@@ -62,8 +64,11 @@ def free_gateway_port() -> int:
 def gateway_arguments(directory: Path, proxy: int, port: int) -> list[str]:
     """Return the arguments of ``pico`` for the gateway."""
     return [
-        *("forward", "gateway", f"--gateway.port={port}", f"--connect.url=http://localhost:{proxy}"),
-        *("--connect.token-file", str(directory / "gateway.token")),
+        "forward",
+        "gateway",
+        f"--gateway.port={port}",
+        f"--connect.url=http://localhost:{proxy}",
+        f"--connect.token-file={directory / 'gateway.token'}",
     ]
 
 
@@ -77,9 +82,11 @@ def console_link(directory: Path, admin: str) -> str:
 def agent_arguments(directory: Path, name: str, service: int) -> list[str]:
     """Return the arguments of ``pico`` for an agent that joins the fleet, and may expose the service on a port."""
     return [
-        *("agent", "managed", f"--target=localhost:{service}"),
-        *("--connect.invitation-file", str(directory / f"{name}.invitation")),
-        *("--connect.identity", str(directory / f"{name}.json")),
+        "agent",
+        "managed",
+        f"--target=localhost:{service}",
+        f"--connect.invitation-file={directory / name}.invitation",
+        f"--connect.identity={directory / name}.json",
     ]
 
 

@@ -40,7 +40,8 @@ from pico.node.fleet.history.sentences import describe_event
 assert sys.platform != "win32"  # see pico.cli.main
 
 #: The endpoints that the agent serves. Both lead to the sample service.
-ENDPOINT, TCP_ENDPOINT = "my-endpoint", "my-tcp-endpoint"
+ENDPOINT = "my-endpoint"
+TCP_ENDPOINT = "my-tcp-endpoint"
 
 #: The ports of a node that the load balancer listens on as well.
 _BALANCED = ("proxy", "upstream", "admin", "tcp")
@@ -88,15 +89,18 @@ def make_commands(
     for node in nodes:
         others = ",".join(other.addresses["gossip"] for other in nodes if other is not node)
         commands[node.name] = [
-            *(*_PICO, "server", "--cluster.node-id", node.id),
-            *("--proxy.bind-addr", node.addresses["proxy"]),
-            *("--upstream.bind-addr", node.addresses["upstream"]),
-            *("--admin.bind-addr", node.addresses["admin"]),
-            *("--proxy.tcp-ports", f"{node.addresses['tcp']}/{TCP_ENDPOINT}"),
-            *("--cluster.gossip.bind-addr", node.addresses["gossip"]),
-            *(("--cluster.join", others) if others else ()),
+            *_PICO,
+            "server",
+            f"--cluster.node-id={node.id}",
+            f"--proxy.bind-addr={node.addresses['proxy']}",
+            f"--upstream.bind-addr={node.addresses['upstream']}",
+            f"--admin.bind-addr={node.addresses['admin']}",
+            f"--proxy.tcp-ports={node.addresses['tcp']}/{TCP_ENDPOINT}",
+            f"--cluster.gossip.bind-addr={node.addresses['gossip']}",
+            *([f"--cluster.join={others}"] if others else []),
             # After all nodes were killed, the first to come back finds no other.
-            *("--cluster.join-timeout", "3s", "--cluster.abort-if-join-fails=false"),
+            "--cluster.join-timeout=3s",
+            "--cluster.abort-if-join-fails=false",
             *fleet.node_flags(directory),
         ]
     routes = [f"{ports[name]}={','.join(node.addresses[name] for node in nodes)}" for name in _BALANCED]
@@ -106,8 +110,11 @@ def make_commands(
         commands["the sample service"] = [sys.executable, "-m", "pico.demo.service", service]
         endpoints = f"{ENDPOINT}/localhost:{service},{TCP_ENDPOINT}/tcp://localhost:{service}"
         commands["the agent"] = [
-            *(*_PICO, "agent", "--endpoints", endpoints),
-            *("--connect.url", f"http://localhost:{ports['upstream']}", "--connections", "2"),
+            *_PICO,
+            "agent",
+            f"--endpoints={endpoints}",
+            f"--connect.url=http://localhost:{ports['upstream']}",
+            "--connections=2",
             "--inspect.always",
         ]
     return commands
@@ -205,7 +212,8 @@ class ProcessGroup:
 
 
 #: How many times the demo checks for readiness before it gives up, and the seconds between the checks.
-_START_CHECKS, _START_INTERVAL = 600, 0.1
+_START_CHECKS = 600
+_START_INTERVAL = 0.1
 
 #: Seconds between updates of the table.
 _INTERVAL = 0.5
@@ -282,7 +290,8 @@ class Demo:
         """
         commands = make_commands(self.nodes, self.ports, self.directory, sample=self.sample)
         nodes = f"{len(self.nodes)} nodes" if len(self.nodes) > 1 else "a node"
-        self._say(f"Starting {nodes} behind a load balancer{', a sample service and agents' * self.sample} ...")
+        sample = ", a sample service and agents" if self.sample else ""
+        self._say(f"Starting {nodes} behind a load balancer{sample} ...")
         fleet.write_credentials(self.directory)
         if self.sample:
             fleet.write_invitations(self.directory, f"http://localhost:{self.ports['upstream']}", self.ports["service"])
@@ -398,7 +407,10 @@ def introduction(ports: Mapping[str, int], *, sample: bool, inspector: str = "",
         ]
     freezing = [
         f"Freeze the agent {[*fleet.MEMBERS][-1]} for an offline event in 30 s or less, and thaw it:",
-        *("", f"  kill -STOP {member}", f"  kill -CONT {member}", ""),
+        "",
+        f"  kill -STOP {member}",
+        f"  kill -CONT {member}",
+        "",
     ]
     return "\n".join(
         [

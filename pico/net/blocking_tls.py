@@ -115,7 +115,8 @@ class _ClientContext(ssl.SSLContext):
             problem = explain_mismatch(load_der_x509_certificate(certificate or b""), self.pinned_keys)
             if problem:
                 error = ssl.SSLCertVerificationError(1, problem)
-                error.verify_code, error.verify_message = _REFUSED_BY_APPLICATION, problem
+                error.verify_code = _REFUSED_BY_APPLICATION
+                error.verify_message = problem
                 raise error
 
 
@@ -171,7 +172,9 @@ def make_context(tls: ClientTLS, setting: str, *, legacy: bool = False) -> ssl.S
     :raises ConfigError: a certificate or key file cannot be used.
     """
     context = _ClientContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.server_name, context.pinned_keys, context.settings = tls.server_name, tls.pinned_keys, tls
+    context.server_name = tls.server_name
+    context.pinned_keys = tls.pinned_keys
+    context.settings = tls
     if legacy:
         context.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
         context.set_ciphers(LEGACY_CIPHERS)

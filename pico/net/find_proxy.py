@@ -102,7 +102,8 @@ class ProxyResponseReader:
 
     def take_leftover(self) -> bytes:
         """Return and clear the bytes that followed the response, which come from the destination host."""
-        leftover, self._leftover = self._leftover, b""
+        leftover = self._leftover
+        self._leftover = b""
         return leftover
 
 

@@ -160,7 +160,8 @@ class HandshakeQueue:
         self._clock.callLater(0, self._continue)
 
     def _continue(self) -> None:
-        groups, now = self._groups, self._clock.seconds()
+        groups = self._groups
+        now = self._clock.seconds()
         end = now + min(max(SHARE, (now - self._paused_at) / 2), MAX_SHARE)
         while groups and self._clock.seconds() < end:
             group, (begun, new) = groups.popitem(last=False)
@@ -182,7 +183,8 @@ class HandshakeQueue:
         if groups:
             self._pause()
         else:
-            self._is_paused, self._room = False, self._max_waiting
+            self._is_paused = False
+            self._room = self._max_waiting
 
 
 def server_name_of(accepted: socket.socket) -> str:

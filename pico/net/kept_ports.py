@@ -163,7 +163,8 @@ def _overlap(name: str, other: str) -> bool:
     """Whether two sockets with these names would compete for the same clients."""
     if name.rpartition("/")[2] != other.rpartition("/")[2]:
         return False
-    (kind, host, _), (other_kind, other_host, _) = name.split("/"), other.split("/")
+    (kind, host, _) = name.split("/")
+    (other_kind, other_host, _) = other.split("/")
     hosts = {host, other_host}
     # "__" is "::", which includes IPv4.
     has_wildcard = "__" in hosts or ("0.0.0.0" in hosts and not any("_" in each for each in hosts))

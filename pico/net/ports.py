@@ -204,7 +204,8 @@ def adopt_tcp(
     :param max_unsent: see :func:`limit_unsent`.
     """
     with listening:
-        number, family = listening.fileno(), listening.family
+        number = listening.fileno()
+        family = listening.family
         if not isinstance(reactor, PosixReactorBase):
             return IReactorSocket(reactor).adoptStreamPort(number, family, cast(ServerFactory, factory))
         listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -309,7 +310,8 @@ class DirectPort(tcp.Port):
                 self._connect(accepted, peer, handshakes, "")
             else:
                 accepted.setblocking(False)
-                name, self._waiting[accepted] = server_name_of(accepted), peer
+                name = server_name_of(accepted)
+                self._waiting[accepted] = peer
                 begin = partial(self._connect_waiting, accepted, handshakes, name)
                 handshakes.add_socket((self, name), accepted.fileno(), begin, partial(self._shed, accepted))
 
@@ -461,7 +463,8 @@ class _DirectEndpoint:
         attempt = self._attempt
         if isinstance(reactor, PosixReactorBase):
             reactor = _DirectReactor(reactor, attempt.segment_size if attempt is not None else 0)
-        clock, is_resolved = IReactorTime(self._reactor), False
+        clock = IReactorTime(self._reactor)
+        is_resolved = False
 
         def dial(address: IPAddress) -> Deferred[IProtocol]:
             endpoint: IStreamClientEndpoint

@@ -108,7 +108,8 @@ class _Header(FirstMessage[ProxyHeader | Malformed]):
         )
 
     def _use_addresses(self, header: ProxyHeader) -> None:
-        client, server = header.client, header.server
+        client = header.client
+        server = header.server
         # If a client is on the load balancer's own machine, its address may mean this machine here: 127.0.0.1.
         if client is not None and server is not None and client[0] != server[0] and not is_local(client[0]):
             cast(_Transport, self.transport).use_addresses(_address(client), _address(server))

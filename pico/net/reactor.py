@@ -55,7 +55,8 @@ class ShortEPollReactor(epollreactor.EPollReactor):
         self._turn_ends.append(call)
 
     def _end_turn(self) -> None:
-        calls, self._turn_ends = self._turn_ends, []
+        calls = self._turn_ends
+        self._turn_ends = []
         for call in calls:
             try:
                 call()

@@ -113,7 +113,8 @@ class DirectTLSProtocol(TLSMemoryBIOProtocol):
 
     def _is_single_record(self, data: bytes) -> bool:
         """Whether received bytes are exactly one record (RFC 8446 section 5.1)."""
-        begin, size = self._next_record, len(data)
+        begin = self._next_record
+        size = len(data)
         if not begin and size > _HEADER and int.from_bytes(data[3:_HEADER], "big") + _HEADER == size:
             return True
         while begin + _HEADER <= size:

@@ -96,7 +96,8 @@ class _Protocol(TLSServerProtocol):
             self._begin(None)  # OpenSSL says what is wrong.
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        waiting, self._waiting = self._waiting, None
+        waiting = self._waiting
+        self._waiting = None
         if waiting is not None:
             waiting.cancel()
         super().connectionLost(reason)
@@ -140,7 +141,8 @@ class _Protocol(TLSServerProtocol):
             self._tlsConnection = Connection(context, None)
             self._tlsConnection.set_accept_state()
         self._reader = None
-        received, self._received = bytes(self._received), bytearray()
+        received = bytes(self._received)
+        self._received = bytearray()
         super().dataReceived(received)
 
 

@@ -189,7 +189,8 @@ class ServerCertificates:
         loaded = self._load(files)
 
         def use() -> None:
-            self._files, self._loaded = files, loaded
+            self._files = files
+            self._loaded = loaded
 
         return use
 
@@ -220,7 +221,8 @@ class ServerCertificates:
 
         :param keep: whether to keep a certificate in use if its changed files cannot be used.
         """
-        before, authorities = self._loaded, states_of(files.client_cas)
+        before = self._loaded
+        authorities = states_of(files.client_cas)
         others = before.others if before.authorities == authorities else OrderedDict[bytes, Context]()
         if self._optional and not files.cert and not files.key:
             return _Loaded(self._new_context(), authorities=authorities, others=others)
@@ -232,7 +234,8 @@ class ServerCertificates:
         by_name: dict[str, Context] = {}
         for cert, key in zip(files.cert, files.key, strict=True):
             paths = (cert, key, files.client_cas)
-            file, states = before.files.get(paths), states_of(*paths)
+            file = before.files.get(paths)
+            states = states_of(*paths)
             if file is None or file.states != states or (file.outdated and not keep):
                 try:
                     file = self._read(paths, states, problems)
@@ -287,7 +290,8 @@ class ServerCertificates:
             """
             if not accepted:
                 found = dump_certificate(FILETYPE_ASN1, certificate)
-                name, reason = printable(name_in(found, "subject")), explain_refusal(error, found, path)
+                name = printable(name_in(found, "subject"))
+                reason = explain_refusal(error, found, path)
                 connection.set_app_data(_Refusal(f"certificate of {name}: {reason}"))
             return bool(accepted)
 
@@ -379,9 +383,11 @@ class TLSServerProtocol(DirectTLSProtocol):
             self.factory.unregisterProtocol(self)  # type: ignore[no-untyped-call]
 
     def _continue_without_tls(self, data: bytes) -> None:
-        transport, protocol = cast(IStreamTransport, self.transport), cast(Protocol, self.wrappedProtocol)
+        transport = cast(IStreamTransport, self.transport)
+        protocol = cast(Protocol, self.wrappedProtocol)
         self.factory.unregisterProtocol(self)  # type: ignore[no-untyped-call]
-        transport.protocol, protocol.transport = protocol, transport
+        transport.protocol = protocol
+        protocol.transport = transport
         protocol.dataReceived(data)
 
     def loseConnection(self) -> None:

@@ -354,7 +354,8 @@ class DirectServer(DirectConnection, tcp.Server):
 
     def begin_handshake(self, handshakes: HandshakeQueue, group: Hashable) -> None:
         """Let the first reads of this connection take turns with other handshakes."""
-        self._handshakes, self._group = handshakes, group
+        self._handshakes = handshakes
+        self._group = group
         self.handshake_reads = HANDSHAKE_READS
 
     def startReading(self) -> None:
@@ -378,7 +379,8 @@ class DirectServer(DirectConnection, tcp.Server):
         """Do what the reactor does for a readable socket, unless the connection was paused or closed meanwhile."""
         if not self._is_queued:
             return
-        self._is_queued, self._has_turn = False, True
+        self._is_queued = False
+        self._has_turn = True
         self.startReading()
         why: Exception | None = CONNECTION_LOST  # if the protocol raises an exception
         try:

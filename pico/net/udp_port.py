@@ -72,7 +72,9 @@ class DatagramPort(udp.Port):
         if sys.platform == "win32":  # has no recvmsg
             udp.Port.doRead(self)
             return
-        receive, size, space = self.socket.recvmsg, self.maxPacketSize, socket.CMSG_SPACE(_PKTINFO_SIZE)
+        receive = self.socket.recvmsg
+        size = self.maxPacketSize
+        space = socket.CMSG_SPACE(_PKTINFO_SIZE)
         for _ in range(MAX_READS):
             try:
                 datagram, ancillary, _, address = receive(size, space)
@@ -226,8 +228,10 @@ class UDPSession:
 
     def end(self) -> None:
         """End the session, abort its stream, and remove it from the port."""
-        opening, self._opening = self._opening, None
-        stream, self._stream = self._stream, None
+        opening = self._opening
+        self._opening = None
+        stream = self._stream
+        self._stream = None
         if opening is not None:
             self._port.opening -= 1
             opening.cancel()

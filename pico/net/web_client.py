@@ -144,7 +144,8 @@ def _redirected(url: str, document: Document) -> str:
     """Return the URL that a redirect leads to; raise :class:`PicoError` if it cannot be used."""
     try:
         found = urljoin(url, document.header("location"))
-        former, scheme = urlsplit(url).scheme, urlsplit(found).scheme
+        former = urlsplit(url).scheme
+        scheme = urlsplit(found).scheme
     except ValueError:
         raise PicoError("it redirects to a malformed URL") from None
     if scheme not in ("https", former):

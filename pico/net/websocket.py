@@ -179,7 +179,8 @@ class WebSocketTransport:
             self.transport.pauseProducing()
 
     def resumeProducing(self) -> None:
-        held, self._held = self._held, None
+        held = self._held
+        self._held = None
         if held:
             self._deliver(held)
             if not self._has_held():
@@ -222,14 +223,16 @@ class WebSocketTransport:
         """Tell the upper protocol that the connection is lost, if that was postponed until buffered events had been
         delivered.
         """
-        lost, self._lost = self._lost, None
+        lost = self._lost
+        self._lost = None
         if lost is not None:
             self._lose(lost)
 
     def _lose(self, reason: Failure) -> None:
         self._open = False
         # All of them refer to this transport.
-        upper, self._upper = self._upper, _NOBODY
+        upper = self._upper
+        self._upper = _NOBODY
         self._output.producer = self._output.socket = self.on_notice = None
         upper.connectionLost(reason if self._end is None else Failure(self._end))
 

@@ -172,7 +172,8 @@ class Facts:
         return expired
 
     def _merge(self, key: FactKey, period: Period) -> Sequence[FactKey]:
-        scope, known = (key.kind, key.tenant), self.get(key)
+        scope = (key.kind, key.tenant)
+        known = self.get(key)
         if known is not None and key.tenant is None and key.name != CATCH_ALL:
             # Earlier versions do not say when they recorded a fact, so the first estimate stays.
             period = Period(known.recorded, period.expires)

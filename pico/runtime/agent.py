@@ -46,7 +46,8 @@ def changing_token_file(files: Mapping[str, str], environment: Mapping[str, str]
 
     A systemd credential is a copy that was made when the agent started, so it never changes.
     """
-    path, copies = files.get("connect.token_file", ""), environment.get("CREDENTIALS_DIRECTORY")
+    path = files.get("connect.token_file", "")
+    copies = environment.get("CREDENTIALS_DIRECTORY")
     return "" if copies and path.startswith(copies) else path
 
 
@@ -132,7 +133,8 @@ def run_agent(
     """
     if not (config.listeners or config.targets) and source is None:
         raise _no_listeners()
-    pipes, unable = None, why_not_standalone() or "has no update key"
+    pipes = None
+    unable = why_not_standalone() or "has no update key"
     if config.update_key or PIPES in os.environ:
         from pico.agent.update.pipes import inherited_pipes
         from pico.runtime.agent_updates import Launched, launch
@@ -172,7 +174,9 @@ def run_agent(
             unnamed=unnamed,
             wait_for_folders=wait_for_folders,
         )
-        config, service, progress = agent.config, agent.service, agent.progress
+        config = agent.config
+        service = agent.service
+        progress = agent.progress
         launched = Launched(pipes, config, service, progress, agent.describe, tcp) if pipes is not None else None
         supervised = Supervisor(clock).watch(
             launched or service, lambda: agent.describe() if service.running else "stopping", progress.when_tried

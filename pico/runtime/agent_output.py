@@ -421,8 +421,10 @@ def _command(link: Link, connect: Connect) -> str:
 
 def _forward_command(event: AgentConnected, service: ServiceAddress, connect: Connect) -> str:
     """Return the ``pico forward`` command with which clients can reach a TCP or UDP endpoint."""
-    proxy, secure = event.proxy, has_tls(event.url, event.proxy)
-    scheme, port = "https" if secure else "http", proxy.port or PROXY_PORT
+    proxy = event.proxy
+    secure = has_tls(event.url, event.proxy)
+    scheme = "https" if secure else "http"
+    port = proxy.port or PROXY_PORT
     node = Address(urlsplit(event.url).hostname or "localhost", port)
     words = ["pico", "forward", service.protocol, str(10_000 + service.port % 10_000), shlex.quote(event.endpoint)]
     if (url := f"{scheme}://{node}") != "http://localhost:8000":

@@ -62,7 +62,8 @@ class AgentReloader(Service):
 
     def stopService(self) -> Deferred[None] | None:
         Service.stopService(self)
-        port, self._port = self._port, None
+        port = self._port
+        self._port = None
         return port.stopListening() if port is not None else None
 
     def reload(self) -> Outcome:
@@ -86,7 +87,8 @@ class AgentReloader(Service):
             _log.error("{text}", text=text)
             return Outcome(False, text)
         self._protected |= _protected_in(listeners)
-        former, self._targets = self._targets, loaded.config.targets
+        former = self._targets
+        self._targets = loaded.config.targets
         for warning in loaded.warnings:
             _log.warn("{text}", text=warning)
         text = f"configuration reloaded; {_describe(changes)}"

@@ -77,7 +77,8 @@ def launch(config: AgentConfig, password: str) -> str:
     if reason := why_not_standalone():
         return reason
     # The directory depends on the account, so no administrator reaches a service's versions by naming its identity.
-    default, name = identity_path(os.environ), sha256(os.fsencode(config.connect.identity)).hexdigest()[:8]
+    default = identity_path(os.environ)
+    name = sha256(os.fsencode(config.connect.identity)).hexdigest()[:8]
     if not default:
         return "has no state directory; set HOME"
     directory = Path(default).with_name(f"updates-{name}")
@@ -115,7 +116,8 @@ def _run_launcher(config: AgentConfig, directory: Path) -> str:
             keys=[key.fingerprint for key in _keys_of(config)],
             grace_period=config.grace_period,
         )
-        launcher, statuses = Launcher(installation, clock, reactor.callFromThread), list[int]()
+        launcher = Launcher(installation, clock, reactor.callFromThread)
+        statuses = list[int]()
 
         def reopen_logs() -> None:
             log.reopen()
@@ -154,7 +156,9 @@ class Launched(Service):
         from pico.agent.update.updater import Tools, UpdateLimits, Updater
         from pico.runtime.agent_reload import AgentReloader
 
-        briefing, check_in, threads = pipes.read(), agent.check_in, cast(IReactorThreads, reactor)
+        briefing = pipes.read()
+        check_in = agent.check_in
+        threads = cast(IReactorThreads, reactor)
         if briefing is None or check_in is None:
             raise PicoError("the launcher of this process has ended" if check_in else "the agent has no identity")
         if briefing.role == TRIAL and briefing.running[-1:] not in ((), (__version__,)):
@@ -175,12 +179,14 @@ class Launched(Service):
         self._ticks = LoopingCall(self._pulse)
         self._ticks.clock = self._clock = clock = cast(IReactorTime, reactor)
         self._ports = agent.port, agent.inspector
-        self._turned_away_file, self._turned_away = Path(briefing.directory, TURNED_AWAY_FILE), ""
+        self._turned_away_file = Path(briefing.directory, TURNED_AWAY_FILE)
+        self._turned_away = ""
         if briefing.role == TRIAL or briefing.installed != __version__:
             # A port that is taken must not end a downloaded version, because the launcher would give the version up.
             agent.port = agent.inspector = None
         if briefing.role == TRIAL:
-            agent.other_ports, check_in.is_guest = briefing.ports, True
+            agent.other_ports = briefing.ports
+            check_in.is_guest = True
 
         def in_thread(function: Callable[[], object]) -> Deferred[object]:
             return deferToThreadPool(cast(IReactorFromThreads, reactor), threads.getThreadPool(), function)
@@ -241,7 +247,8 @@ class Launched(Service):
                 self._turned_away_file.write_text(reason, "utf-8")
 
     def _briefed(self, briefing: LauncherBriefing) -> None:
-        former, self._role = self._role, briefing.role
+        former = self._role
+        self._role = briefing.role
         self._updater.briefed(briefing)
         if briefing.role == RETIRED and self._agent.port is not None:
             self._agent.port.close()

@@ -114,7 +114,8 @@ class Child:
         """
         reloader = self._node.reloader
         make = partial(make_reload, flags, reloader, log)
-        reload, follow = make(partial(check_changed, reloader)), make(self._check_followed)
+        reload = make(partial(check_changed, reloader))
+        follow = make(self._check_followed)
         call = self._reactor.callFromThread
         signal.signal(signal.SIGHUP, lambda number, frame: call(self._reload, reload, follow))
         signal.signal(signal.SIGUSR2, lambda number, frame: call(self._retire, follow))

@@ -70,7 +70,8 @@ class ForegroundAgent:
 
         :param cannot_update: why the agent cannot update itself; empty if it can.
         """
-        reactor, clock = runtime.reactor, runtime.clock
+        reactor = runtime.reactor
+        clock = runtime.clock
         self._runtime = runtime
         self._by_host = by_host
         self._unnamed = unnamed
@@ -120,7 +121,8 @@ class ForegroundAgent:
     def _follow_administrator(self, folder: Path) -> None:
         from pico.agent.managed.owner import OwnerLink  # Most agents do not need it.
 
-        service, runtime = self.service, self._runtime
+        service = self.service
+        runtime = self._runtime
         prepare_targets(service, self.config.targets, always=True)()
         assert service.managed is not None and service.check_in is not None
         state = Path(state_directory())
@@ -222,7 +224,8 @@ def _keep_summary(service: AgentService) -> None:
     status text.
     """
     if sys.platform == "win32":
-        file, managed = StateFile(Path(state_directory(), STATUS_FILE), bytes.decode, str.encode), service.managed
+        file = StateFile(Path(state_directory(), STATUS_FILE), bytes.decode, str.encode)
+        managed = service.managed
         if managed is None:
             with suppress(OSError):
                 file.path.unlink()

@@ -69,9 +69,11 @@ def run_forwarder(
             return ForwardedUDPPort(service, address, clock) if protocol == UDP else ForwardedPort(service, address)
 
         def show(port: LocalPort) -> None:
-            write_line(sys.stdout, f"  {'http://' * is_gateway}{port.address} {ARROW} {port.name}")
+            scheme = "http://" if is_gateway else ""
+            write_line(sys.stdout, f"  {scheme}{port.address} {ARROW} {port.name}")
 
-        raise_file_limit(OpenFiles(OTHER_FILES + config.gateway.max_addresses * is_gateway, "gateway.max_addresses"))
+        addresses = config.gateway.max_addresses if is_gateway else 0
+        raise_file_limit(OpenFiles(OTHER_FILES + addresses, "gateway.max_addresses"))
         forwarder = (
             GatewayService(nodes, config.gateway, state_directory(), tcp, show)
             if is_gateway

@@ -61,9 +61,11 @@ def run_node(config: ServerConfig, flags: Mapping[str, str], briefing: Briefing 
         if any(hints) and not (briefing is not None and briefing.join):
             node.when_ready().addCallback(lambda _: _show("\n".join(filter(None, hints)), log))
         if child is None:
-            accept, on_stop = partial(accept_reloads, make_reload(flags, node.reloader, log), reactor), announce_stop
+            accept = partial(accept_reloads, make_reload(flags, node.reloader, log), reactor)
+            on_stop = announce_stop
         else:
-            accept, on_stop = partial(child.accept_signals, flags, log), child.stop
+            accept = partial(child.accept_signals, flags, log)
+            on_stop = child.stop
         return run_service(service, reactor, log, node.when_failed(), accept, on_stop)
 
 

@@ -55,7 +55,8 @@ def listen_for_reloads(name: str, reload: Callable[[], Outcome], reactor: object
 
     :param name: the start of the socket's name, which the process ID follows.
     """
-    name, port = f"{name}{os.getpid()}", None
+    name = f"{name}{os.getpid()}"
+    port = None
     try:
         if sys.platform == "linux":
             factory = ServerFactory.forProtocol(lambda: _UnixProtocol(reload))

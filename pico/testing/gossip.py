@@ -120,7 +120,8 @@ class MemoryMember:
         """Continue after :meth:`suspend`: the timer fires first, then queued datagrams are received."""
         self._suspended = False
         self.fire_timer()
-        queued, self._queued = self._queued, []
+        queued = self._queued
+        self._queued = []
         for data, address in queued:
             self._receive(data, address)
 
@@ -266,7 +267,8 @@ class MemoryGroup:
 
     def run(self, end: float, enough: Callable[[], bool]) -> None:
         """Advance the time to ``end``, or until a condition is true, which is checked after each step."""
-        network, timers = self.network, self._timers
+        network = self.network
+        timers = self._timers
         while (due := min(network.next_due(), timers[0][0] if timers else inf)) <= end:
             if enough():
                 return
@@ -344,7 +346,8 @@ class PropagationMeasurement:
         :param rate: changes per second, by all members together.
         :param wait: seconds for the last changes to arrive.
         """
-        group, members = self._group, self._members
+        group = self._group
+        members = self._members
         cpu = time.process_time()
         sent = sum(member.socket.sent for member in members)
         received = sum(member.core.counters.datagrams_in for member in members)
@@ -361,7 +364,8 @@ class PropagationMeasurement:
         sent = sum(member.socket.sent for member in members) - sent
         received = sum(member.core.counters.datagrams_in for member in members) - received
         group.advance(wait)
-        delays, self._delays = self._delays, []
+        delays = self._delays
+        self._delays = []
         changes = self._changes - before
         return PropagationReport(changes, len(delays), sorted(delays), cpu, sent * per_member, received * per_member)
 

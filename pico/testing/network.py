@@ -216,7 +216,8 @@ class MemoryHost:
     # IReactorPluggableNameResolver
 
     def installNameResolver(self, resolver: IHostnameResolver) -> IHostnameResolver:  # noqa: N802
-        old, self.nameResolver = self.nameResolver, resolver
+        old = self.nameResolver
+        self.nameResolver = resolver
         return old
 
 

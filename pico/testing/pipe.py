@@ -355,7 +355,8 @@ class MemoryTransport:
             self._outgoing.broken = True
         else:
             self._outgoing.ended = True
-        producer, self._producer = self._producer, None
+        producer = self._producer
+        self._producer = None
         if producer is not None:
             producer.stopProducing()
         failure = Failure(reason)
@@ -388,7 +389,8 @@ class MemoryPipe:
         self.read_size = read_size
         self.frozen = False
         self._clock = clock
-        to_left, to_right = _Direction(capacity), _Direction(capacity)
+        to_left = _Direction(capacity)
+        to_right = _Direction(capacity)
         self.left = MemoryTransport(self, left_address, to_left, to_right)
         self.right = MemoryTransport(self, right_address, to_right, to_left)
         self.left.peer = self.right

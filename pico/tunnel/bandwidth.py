@@ -72,7 +72,9 @@ class Lane:
         """Change the limit, also for data that is already waiting."""
         if rate != self.rate:
             now = self._clock.seconds()
-            self.rate, self._total, self._overtaking = rate, _Bucket(rate, now), _Bucket(rate / 2, now)
+            self.rate = rate
+            self._total = _Bucket(rate, now)
+            self._overtaking = _Bucket(rate / 2, now)
         while not rate and self._waiting:
             throttle = next(iter(self._waiting))
             throttle.release(throttle.size)
@@ -81,7 +83,9 @@ class Lane:
         """Return whether ``size`` bytes may pass now, and if so, charge for them."""
         if not self.rate:
             return True
-        now, total, overtaking = self._clock.seconds(), self._total, self._overtaking
+        now = self._clock.seconds()
+        total = self._total
+        overtaking = self._overtaking
         # A datagram cannot be split, so a full bucket pays for one of any size.
         needed = min(size, overtaking.capacity) if is_datagram else size
         if total.refill(now) < needed or self._waiting:
@@ -104,7 +108,8 @@ class Lane:
             self._timer = None
 
     def _release(self) -> None:
-        waiting, total = self._waiting, self._total
+        waiting = self._waiting
+        total = self._total
         self._timer = self._clock.callLater(INTERVAL, self._release)
         total.refill(self._clock.seconds())
         while waiting and total.level >= 1:
@@ -171,7 +176,8 @@ class Throttle:
 
     def release(self, size: int) -> None:
         """Pass on ``size`` of the held bytes."""
-        pieces, taken = self._pieces, []
+        pieces = self._pieces
+        taken = []
         self.size -= size
         while pieces and size:
             piece = pieces.popleft()
@@ -203,7 +209,8 @@ class DatagramThrottle(Throttle):
         self._skip = skip
 
     def put(self, data: bytes) -> bytes:
-        passed, data = [data[: self._skip]], data[self._skip :]
+        passed = [data[: self._skip]]
+        data = data[self._skip :]
         self._skip -= len(passed[0])
         self.size += len(data)
         for framed in map(encode_datagram, self._reader.receive_data(data)):

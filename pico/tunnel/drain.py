@@ -146,6 +146,7 @@ class SessionDrain:
         self._timer = self._clock.callLater(seconds, due)
 
     def _stop_timer(self) -> None:
-        timer, self._timer = self._timer, None
+        timer = self._timer
+        self._timer = None
         if timer is not None:
             timer.cancel()

@@ -132,7 +132,8 @@ def link_to(endpoint: str, node_url: str, proxy: ProxyAddress, tenant: str = "")
         # Browsers look up names below localhost on this machine (RFC 6761 section 6.3).
         host = f"{endpoint}.localhost"
     secure = has_tls(node_url, proxy)
-    scheme, port = "https" if secure else "http", proxy.port or PROXY_PORT
+    scheme = "https" if secure else "http"
+    port = proxy.port or PROXY_PORT
     address = str(Address(host or node, port)).removesuffix(":443" if secure else ":80")
     headers = {} if host else {"x-pico-endpoint": endpoint}
     if proxy.needs == "token":

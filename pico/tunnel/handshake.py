@@ -136,7 +136,8 @@ def error_message(body: bytes, *, with_detail: bool = False) -> str:
     """
     try:
         found = json.loads(body)
-        error, detail = found["error"], found.get("detail") if with_detail else None
+        error = found["error"]
+        detail = found.get("detail") if with_detail else None
     except (ValueError, KeyError, TypeError, RecursionError):
         return ""
     if not isinstance(error, str):
@@ -296,7 +297,8 @@ class Upgrade:
         """Return and clear the bytes that arrived after a successful handshake response, which are the first WebSocket
         data.
         """
-        leftover, self._leftover = self._leftover, b""
+        leftover = self._leftover
+        self._leftover = b""
         return leftover
 
     def _outcome(self, events: list[Event]) -> Accepted | Refused | None:

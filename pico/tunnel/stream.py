@@ -273,7 +273,8 @@ class TunnelStream:
             return
         if not isinstance(data, bytes):
             raise TypeError("Data must be bytes")
-        core, throttle = self._core, self._outgoing
+        core = self._core
+        throttle = self._outgoing
         if throttle is not None and (throttle.lane.rate or throttle.sees_everything):
             data = throttle.put(data)
             if self._flow is _RUNNING and self._is_blocked():
@@ -573,14 +574,16 @@ class TunnelStream:
     def _discard(self) -> None:
         """Discard buffered data and all data that arrives later."""
         self._reading = _DISCARDED
-        throttle, self._incoming = self._incoming, None
+        throttle = self._incoming
+        self._incoming = None
         if self._peer_end is PeerEnd.HELD or (throttle is not None and throttle.is_ending):
             self._peer_end = PeerEnd.DELIVERED
         if throttle is not None:
             self._yamux.consumed(self._core, throttle.size, self.session.now)
             self.session.flush_soon()
             throttle.close()
-        held, self._held = self._held, None
+        held = self._held
+        self._held = None
         if held:
             self._yamux.consumed(self._core, sum(map(len, held)), self.session.now)
             self.session.flush_soon()
@@ -615,10 +618,13 @@ class TunnelStream:
         self._discard()
         self._writing = _ENDED
         self._flow = Flow.NONE
-        producer, self._producer = self._producer, None
-        protocol, self.protocol = self.protocol, None
+        producer = self._producer
+        self._producer = None
+        protocol = self.protocol
+        self.protocol = None
         self.on_retire = None
-        throttle, self._outgoing = self._outgoing, None
+        throttle = self._outgoing
+        self._outgoing = None
         if throttle is not None and (not throttle.is_ending or self._core.state is State.RESET):
             throttle.close()
         if producer is not None:

@@ -444,7 +444,8 @@ class RequestStream(NewStream):
         return self._exchange.backend_stalled()
 
     def connectionMade(self) -> None:
-        host, request_id = self._exchange.peer_host, self._exchange.request_id[:MAX_REQUEST_ID]
+        host = self._exchange.peer_host
+        request_id = self._exchange.request_id[:MAX_REQUEST_ID]
         client = host if len(host) <= MAX_CLIENT and host.isascii() else ""
         preamble = Preamble(self._pool.key, client=client, request_id=request_id)
         self.transport.write(encode_preamble(self._pool.complete(preamble)))

@@ -98,7 +98,8 @@ class ClientHelloReader:
 
     def take_leftover(self) -> bytes:
         """Remove and return all received bytes, including the ClientHello, so that the TLS library can read them."""
-        leftover, self._received = bytes(self._received), bytearray()
+        leftover = bytes(self._received)
+        self._received = bytearray()
         return leftover
 
     def _read_record(self) -> Malformed | None:
@@ -146,7 +147,8 @@ class _Fields:
 
     def take(self, size: int) -> bytes:
         """Take a field of a fixed size."""
-        begin, self._pos = self._pos, self._pos + size
+        begin = self._pos
+        self._pos = self._pos + size
         if self._pos > len(self._data):
             raise _InvalidError("a field is truncated")
         return self._data[begin : self._pos]
@@ -181,7 +183,8 @@ def _decode(body: bytes) -> ClientHello:
     if fields:
         raise _InvalidError("something follows the extensions")
     while extensions:
-        kind, content = extensions.number(2), extensions.vector(2)
+        kind = extensions.number(2)
+        content = extensions.vector(2)
         if kind in seen:
             raise _InvalidError(f"extension {kind} is repeated")
         seen.add(kind)
@@ -214,7 +217,8 @@ def _server_name(content: bytes) -> str:
 
 
 def _protocols(content: bytes) -> tuple[bytes, ...]:
-    names, found = _only_vector(content), []
+    names = _only_vector(content)
+    found = []
     while names:
         found.append(names.vector(1, 1))
     return tuple(found)

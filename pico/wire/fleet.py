@@ -120,7 +120,8 @@ class Invitation(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
             encoded += word.encode("ascii")
             with suppress(ValueError):
                 data = decode_segment(encoded[:MAX_SIZE])
-                content, checksum = data[:-_CHECKSUM_BYTES], data[-_CHECKSUM_BYTES:]
+                content = data[:-_CHECKSUM_BYTES]
+                checksum = data[-_CHECKSUM_BYTES:]
                 if zlib.crc32(content) == int.from_bytes(checksum):
                     return msgspec.msgpack.decode(content, type=cls)
         return None

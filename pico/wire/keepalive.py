@@ -69,7 +69,8 @@ class KeepAlive:
         """
         if self._pinged is not None:
             return False
-        self._pinged, self._extra = now, 0.0
+        self._pinged = now
+        self._extra = 0.0
         return True
 
     def extend(self, now: float, round_trip: float) -> bool:
@@ -94,5 +95,6 @@ class KeepAlive:
             return Action.NONE
         if self._pinged is not None and now < deadline + min(self._timeout, _LATE):
             return Action.DEAD
-        self._pinged, self._extra = now, 0.0
+        self._pinged = now
+        self._extra = 0.0
         return Action.PING

@@ -259,12 +259,14 @@ class Handshake:
 
     def data_to_send(self) -> bytes:
         """Take the bytes to send."""
-        out, self._out = self._out, []
+        out = self._out
+        self._out = []
         return b"".join(out)
 
     def take_leftover(self) -> bytes:
         """Take the bytes that followed the handshake."""
-        leftover, self._received = self._received, b""
+        leftover = self._received
+        self._received = b""
         return leftover
 
     def next_deadline(self) -> float | None:

@@ -292,7 +292,8 @@ class PreambleReader:
         """Remove and return the bytes after the stream's first message (the preamble), or all received bytes if that
         message was not valid.
         """
-        leftover, self._received = self._received, b""
+        leftover = self._received
+        self._received = b""
         return leftover
 
     def _read(self) -> Preamble | Malformed | None:
@@ -379,19 +380,22 @@ class AnswerReader:
         if len(received) < ANSWER_SIZE:
             return None
         verdict, tunnel = _ANSWER.unpack_from(received)
-        end, agent = ANSWER_SIZE, ""
+        end = ANSWER_SIZE
+        agent = ""
         if verdict == Verdict.ACCEPTED | _AGENT_FOLLOWS:
             start = ANSWER_SIZE + _LENGTH.size
             end = start + int.from_bytes(received[ANSWER_SIZE:start])
             if len(received) < end:
                 return None
-            verdict, agent = Verdict.ACCEPTED, received[start:end].decode("utf-8", "replace")
+            verdict = Verdict.ACCEPTED
+            agent = received[start:end].decode("utf-8", "replace")
         self._received = received[end:]
         return Answer(_VERDICTS.get(verdict, Verdict.FAILED), tunnel & MAX_TUNNEL, tunnel > MAX_TUNNEL, agent)
 
     def take_leftover(self) -> bytes:
         """Take the bytes that followed the answer."""
-        leftover, self._received = self._received, b""
+        leftover = self._received
+        self._received = b""
         return leftover
 
 
@@ -448,7 +452,8 @@ class DatagramReader:
             data = bytes(self._partial)
             self._partial.clear()
         found: list[bytes] = []
-        start, end = 0, len(data)
+        start = 0
+        end = len(data)
         while True:
             body = start + _LENGTH.size
             after = body + (_LENGTH.unpack_from(data, start)[0] if body <= end else 0)

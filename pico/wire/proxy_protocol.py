@@ -83,7 +83,8 @@ class ProxyHeaderReader:
 
     def take_leftover(self) -> bytes:
         """Remove and return the bytes after the header, or all received bytes if there was no header."""
-        leftover, self._received = self._received, b""
+        leftover = self._received
+        self._received = b""
         return leftover
 
     def _read(self) -> ProxyHeader | Malformed | None:
@@ -101,7 +102,8 @@ class ProxyHeaderReader:
         end = self._received.find(b"\n", 0, MAX_LINE) + 1
         if not end:
             return Malformed("the line is too long") if len(self._received) >= MAX_LINE else None
-        line, self._received = self._received[:end], self._received[end:]
+        line = self._received[:end]
+        self._received = self._received[end:]
         if _UNKNOWN.fullmatch(line):
             return ProxyHeader()
         fields = _LINE.fullmatch(line.decode("latin-1"))
@@ -159,7 +161,8 @@ def encode_header(version: int, header: ProxyHeader) -> bytes:
     """Return the bytes of a PROXY protocol header in version 1 (text) or 2 (binary)."""
     if header.client is None or header.server is None:
         return b"PROXY UNKNOWN\r\n" if version == 1 else _V2 + _HEAD.pack(_PROXY, _UNSPECIFIED, 0)
-    (client, client_port), (server, server_port) = header.client, header.server
+    (client, client_port) = header.client
+    (server, server_port) = header.server
     ends = ip_address(client), ip_address(server)
     if ends[0].version != ends[1].version:
         # A header has one family.

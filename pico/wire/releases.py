@@ -107,7 +107,8 @@ class _Reader:
     def take(self, count: int) -> bytes:
         if count > len(self.rest):
             raise ValueError("the data ends too early")
-        taken, self.rest = self.rest[:count], self.rest[count:]
+        taken = self.rest[:count]
+        self.rest = self.rest[count:]
         return taken
 
     def string(self) -> bytes:
@@ -174,7 +175,8 @@ class ReleaseKey:
         """Raise ``InvalidSignature`` or ``ValueError`` unless this key has made an SSH signature of the message."""
         kind, key, application = self._parts()
         reader = _Reader(signature)
-        signed_as, value = reader.string(), reader.string()
+        signed_as = reader.string()
+        value = reader.string()
         if application is not None:
             # A hardware key also signs its flags and its counter.
             message = hashlib.sha256(application).digest() + reader.take(5) + hashlib.sha256(message).digest()
@@ -184,7 +186,8 @@ class ReleaseKey:
             key.verify(value, message)
         else:
             numbers = _Reader(value)
-            r, s = int.from_bytes(numbers.string()), int.from_bytes(numbers.string())
+            r = int.from_bytes(numbers.string())
+            s = int.from_bytes(numbers.string())
             key.verify(encode_dss_signature(r, s), message, ec.ECDSA(SHA256()))
 
 

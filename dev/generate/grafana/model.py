@@ -82,13 +82,18 @@ def _panels(rows: Sequence[Row]) -> list[Model]:
     for row in rows:
         place = {"h": 1, "w": _WIDTH, "x": 0, "y": top}
         models.append({"id": len(models) + 1, "type": "row", "title": row.title, "gridPos": place, "panels": []})
-        top, left, height = top + 1, 0, 0
+        top = top + 1
+        left = 0
+        height = 0
         for panel in row.panels:
             if left + panel.width > _WIDTH:
-                top, left, height = top + height, 0, 0
+                top = top + height
+                left = 0
+                height = 0
             place = {"h": _HEIGHT[panel.kind], "w": panel.width, "x": left, "y": top}
             models.append({"id": len(models) + 1, **_panel(panel), "gridPos": place})
-            left, height = left + panel.width, max(height, _HEIGHT[panel.kind])
+            left = left + panel.width
+            height = max(height, _HEIGHT[panel.kind])
         top += height
     return models
 

@@ -10,7 +10,9 @@ from collections.abc import Sequence
 
 import attrs
 
-GREEN, YELLOW, RED = "green", "yellow", "red"
+GREEN = "green"
+YELLOW = "yellow"
+RED = "red"
 
 #: Lower bounds and their colours.
 Thresholds = Sequence[tuple[float, str]]

@@ -28,7 +28,8 @@ def _make(role: Role) -> Side:
 
 def _messages(side: Side) -> tuple[bytes, bytes]:
     """Create HELLO and PROOF messages of the other side."""
-    client, server = _make(Role.CLIENT).core, _make(Role.SERVER).core
+    client = _make(Role.CLIENT).core
+    server = _make(Role.SERVER).core
     hello = client.data_to_send()
     server.receive_data(hello)
     server_hello = server.data_to_send()

@@ -29,7 +29,8 @@ class Reconnecting:
         return call(policy, jitter)
 
     def input(self, call: Call) -> str:
-        shortest, longest = self.ask(call, 0.0), self.ask(call, 1.0)
+        shortest = self.ask(call, 0.0)
+        longest = self.ask(call, 1.0)
         self._calls.append(call)
         return f"{shortest:g} s to {longest:g} s"
 

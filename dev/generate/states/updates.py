@@ -22,7 +22,9 @@ from pico.node.fleet.releases.progress import (
 )
 from pico.wire.check_in import UpdateReport
 
-_OLD, _NEW, _ATTEMPT = "1.0.0", "2.0.0", "7"
+_OLD = "1.0.0"
+_NEW = "2.0.0"
+_ATTEMPT = "7"
 _SETTLE = 600.0
 
 _RUNS_OLD = Statement(_OLD, UpdateReport())

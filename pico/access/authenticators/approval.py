@@ -59,7 +59,8 @@ class OwnerApproval(Authenticator[ApprovalAuth]):
         return MAX_FORM if may_be_form(visit) else 0
 
     async def verify(self, visit: Visit, auth_method: ApprovalAuth, body: bytes | None) -> Response | Challenge | None:
-        request, now = self._request_of(visit), self._time_of_day()
+        request = self._request_of(visit)
+        now = self._time_of_day()
         name = readable_text(own_form(visit, body).get("name", ""))
         if name and (request is None or now >= request.began + WAIT):
             return self._request_access(visit, auth_method, name)

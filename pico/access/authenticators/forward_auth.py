@@ -73,7 +73,8 @@ class ForwardAuth(Authenticator[CheckAuth]):
         return Challenge("access denied", "another service decides about it", status=403)
 
     def _ask(self, visit: Visit, auth_method: CheckAuth) -> Deferred[Document]:
-        head, visitor = visit.exchange.head, visit.visitor
+        head = visit.exchange.head
+        visitor = visit.visitor
         origin = f"{visitor.origin.partition('://')[0]}://{visitor.routed_host}".encode("latin-1")
         asked = Headers()
         for name, value in question(

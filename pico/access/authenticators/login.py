@@ -41,7 +41,8 @@ class Accounts(Authenticator[LoginAuth]):
         return _ADMITTED if person is not None and _allowed_accounts(auth_method).matches(person) else None
 
     async def verify(self, visit: Visit, auth_method: LoginAuth, body: bytes | None) -> Response | None:
-        person, people = self._person(visit), _allowed_accounts(auth_method)
+        person = self._person(visit)
+        people = _allowed_accounts(auth_method)
         alone = len(visit.auth_methods) == 1
         if LOGIN_PARAMETER in visit.exchange.head.path or (alone and (person is None or people.asks_more(person))):
             return self._begin(visit.exchange, sorted(people.groups))

@@ -88,7 +88,9 @@ class PasswordThreads:
         :param once: whether repeating a wrong guess is free. The client learns nothing new from a repetition.
         :raises TooManyAttempts: if the guess was not checked.
         """
-        guess, now, attempts = self._check.fingerprint(given), self._now(), self._attempts[password]
+        guess = self._check.fingerprint(given)
+        now = self._now()
+        attempts = self._attempts[password]
         running = self._running.get((password, guess))
         if running is None or client not in running.clients:
             wait = attempts.wait(client, now)
@@ -156,7 +158,8 @@ class Passwords(Authenticator[PasswordAuth]):
     ) -> Admission | Response | Challenge | None:
         head = visit.exchange.head
         in_form = own_form(visit, body).get("password")
-        in_bearer, keys = bearer_password(head), api_key_passwords(head)
+        in_bearer = bearer_password(head)
+        keys = api_key_passwords(head)
         in_headers = {
             PASSWORD_HEADER: header_password(head),
             b"authorization": self._basic(visit) if in_bearer is None else in_bearer,

@@ -95,7 +95,10 @@ class Attempts:
         """
         network = network_of(client) if self._clients else ""
         since, guesses = self._clients.get(network, (now, ()))
-        return max(0, ceil(since + INTERVAL - now)) if len(guesses) >= (LIMIT if network else SHARED_LIMIT) else 0
+        limit = LIMIT if network else SHARED_LIMIT
+        if len(guesses) < limit:
+            return 0
+        return max(0, ceil(since + INTERVAL - now))
 
     def count(self, client: str, guess: bytes, now: float, *, once: bool = False) -> None:
         """Count a password guess that :meth:`wait` has permitted against the client's limit.

@@ -70,7 +70,8 @@ class ApprovalPrompts:
 
         :return: the visitor, and the reply unless it comes too late; ``None`` if the text is not a valid answer.
         """
-        reply, visitor = _KEYS.get(text.strip().lower()), self._asked
+        reply = _KEYS.get(text.strip().lower())
+        visitor = self._asked
         if visitor is None or reply not in self._replies:
             return None
         self._forget(now)

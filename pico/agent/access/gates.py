@@ -145,7 +145,8 @@ class AccessTools:
 
         :raises ConfigError: the rules make no sense for its protocol.
         """
-        tenant, endpoint = self._tenant, config.endpoint_id
+        tenant = self._tenant
+        endpoint = config.endpoint_id
         rules = self._rules_of(config)
         if config.access_dry_run:
             _log.warn("{endpoint}: access_dry_run lets everyone in, and only logs it", endpoint=endpoint)
@@ -168,7 +169,8 @@ class AccessTools:
             # For pico link.
             link = link_to(endpoint, tunnel.url, tunnel.proxy, tenant)
             if rules.ask_for(INTERACTIVE_METHODS) and not link.problem and "x-pico-endpoint" not in link.headers:
-                paths, private = LinkTargets(rules.rules).for_new_links, tunnel.proxy.private
+                paths = LinkTargets(rules.rules).for_new_links
+                private = tunnel.proxy.private
                 self._store.note(
                     tenant, endpoint, self._saver, url=link.url, key=self._key, private=private, link_paths=paths
                 )
@@ -279,7 +281,8 @@ def _describe_url(scheme: bytes, authority: bytes) -> tuple[str, bool, str]:
 
 def problem_with(tunnel: Tunnel, endpoint: str, rules: Rules) -> str:
     """Return why a node cannot serve an endpoint with these rules; empty if it can."""
-    proxy, advice = tunnel.proxy, ""
+    proxy = tunnel.proxy
+    advice = ""
     if ACCESS not in tunnel.capabilities:
         advice = "it is an older one, or a Piko server: update it"
     if rules.needs_address and advice:

@@ -210,9 +210,11 @@ class CheckIn(Service):
         identity = self.token.member.connect.identity
         try:
             if self._clock.seconds() >= self._handover_end:
-                self.is_guest, self._handover_end = False, inf
+                self.is_guest = False
+                self._handover_end = inf
             self._lock = self._try_lock(identity)
-            was_locked, self._was_locked = self._was_locked, self._lock is None
+            was_locked = self._was_locked
+            self._was_locked = self._lock is None
             if was_locked and self._lock is not None and not self.is_guest:
                 self._unlock()  # The successor of the process that has stopped comes first.
             elif self._lock is None and not self.is_guest:
@@ -284,7 +286,10 @@ class CheckIn(Service):
         # A machine without a clock chip starts in the past.
         now = max(self._time_of_day() - self._stored.clock_error, self.instructions.now)
         self._offset = now - self._clock.seconds()
-        self._warning, self._sent, self._is_delivered, self.is_following = "", None, True, True
+        self._warning = ""
+        self._sent = None
+        self._is_delivered = True
+        self.is_following = True
         self.token.follower = self.token.member.reporter = self
         for listener in self.token.listeners:
             if any(CHECK_IN not in tunnel.capabilities for tunnel in listener.tunnels):
@@ -317,7 +322,8 @@ class CheckIn(Service):
     def begin(self) -> None:
         self._handled.extend(self._announced)
         self._announced.clear()
-        self._is_delivered, self._due = False, inf
+        self._is_delivered = False
+        self._due = inf
         self._not_before = max(self._not_before, self._clock.seconds() - _BURST * _GAP) + _GAP
 
     # The exchange
@@ -347,7 +353,9 @@ class CheckIn(Service):
             stored = replace(stored, instructions=new, clock_error=self.clock_error())
         self._stored = stored
         self._save()
-        self._is_delivered, self.has_checked_in, self._due = True, self._sent is not None, inf
+        self._is_delivered = True
+        self.has_checked_in = self._sent is not None
+        self._due = inf
         self.changed(settling=True)
         for handler in self._handlers:
             self._tell(handler)
@@ -388,7 +396,8 @@ class CheckIn(Service):
             self._control.start()
 
     def _stop_control(self) -> Deferred[None]:
-        control, self._control = self._control, None
+        control = self._control
+        self._control = None
         return control.stop(0).addCallback(lambda _: control.close()) if control is not None else succeed(None)
 
 

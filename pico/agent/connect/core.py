@@ -357,7 +357,8 @@ class RenewalPlan:
         if now > self._not_before + _MAX_RETRY:
             self._backoff.reset()
         self._began = now
-        self._is_refused, self._follows_refusal = False, self._is_refused
+        self._follows_refusal = self._is_refused
+        self._is_refused = False
         self._not_before = self._backoff_end = self.deadline = inf
 
     def renewed(self, renew_after: float, now: float, jitter: float) -> None:

@@ -299,7 +299,11 @@ class Dialer:
         try:
             tunnel = await self._try(other, endpoint, user)
         except DialError as error:
-            too_old = _NO_STANDBY if STANDBY in self._offered else _NO_CONTROL if self._suffix or not endpoint else ""
+            too_old = ""
+            if STANDBY in self._offered:
+                too_old = _NO_STANDBY
+            elif self._suffix or not endpoint:
+                too_old = _NO_CONTROL
             if error.status == 404 and too_old:
                 raise DialError(f"{not_found}; if the URL is right, {too_old}", 404) from None
             if error.status == 404:
@@ -313,7 +317,8 @@ class Dialer:
         def start(accepted: Accepted, stream: ByteStream) -> tuple[Tunnel, WebSocketTransport]:
             return self._start_session(accepted, stream, endpoint, user)
 
-        offered, fleet = self._offered, self._fleet
+        offered = self._offered
+        fleet = self._fleet
         target = path + quote(endpoint, safe="") + self._suffix
         if fleet is not None:
             offered |= {WAIT} if fleet.can_wait and endpoint else set()
@@ -367,7 +372,8 @@ class Dialer:
         )
 
         def report_notice(text: bytes) -> None:
-            notice, fleet = text.decode("utf-8", "replace"), self._fleet
+            notice = text.decode("utf-8", "replace")
+            fleet = self._fleet
             if notice.startswith(NO_REQUESTS) and isinstance(user, ProtectionObserver):
                 user.endpoint_protected()
             elif notice == RENEW_NOW and fleet is not None:

@@ -147,10 +147,12 @@ def use_identity(loaded: Loaded[AgentConfig], path: str, saved: Collection[str])
     :param saved: the dotted paths of the settings that come from the default profile.
     :raises ConfigError: the settings contradict each other, or the identity or invitation cannot be used.
     """
-    connect, origins = loaded.config.connect, loaded.origins
+    connect = loaded.config.connect
+    origins = loaded.origins
     chosen = next((f"connect.{name}" for name in ("invitation", "identity") if getattr(connect, name)), "")
     if chosen in saved:  # The default profile then yields to a token from another source, as usual.
-        chosen, saved = "" if connect.token or connect.token_command else chosen, ()
+        chosen = "" if connect.token or connect.token_command else chosen
+        saved = ()
     for token in ("token", "token_command"):
         if getattr(connect, token) and f"connect.{token}" not in saved:
             if chosen:

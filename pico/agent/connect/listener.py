@@ -194,7 +194,8 @@ class ReconnectingTunnel:
         stopped = self._stopped.wait()
         self._plan.stop()
         self._follow_plan()
-        link, self._link = self._link, None
+        link = self._link
+        self._link = None
         if link is not None:
             self._drain(link, grace)
         for drain in list(self._draining.values()):
@@ -220,7 +221,8 @@ class ReconnectingTunnel:
         (``TunnelPlan``) currently asks for.
         """
         self._listener._tunnels_changed()
-        timer, self._timer = self._timer, None
+        timer = self._timer
+        self._timer = None
         if timer is not None:
             timer.cancel()
         if self._plan.deadline is not None:
@@ -262,7 +264,8 @@ class ReconnectingTunnel:
                 endpoint=self._listener.endpoint,
                 node=tunnel.node,
             )
-        former, self._link = self._link, link
+        former = self._link
+        self._link = link
         if former is not None:
             self._drain(former, inf, OVERLAP)
         if self._problem:

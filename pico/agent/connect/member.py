@@ -182,7 +182,8 @@ class Member:
         :raises PicoError: there is no new token.
         """
         self._read_file()
-        identity, invitation = self.identity, self._invitation
+        identity = self.identity
+        invitation = self._invitation
         if not identity.id:
             return await self.join()
         try:
@@ -222,7 +223,8 @@ class Member:
 
     def _next_key(self, invitation: Invitation) -> bytes:
         """Store and return the key for a join. All processes that join at the same time get the same key."""
-        digest, keys = digest_of(invitation), [os.urandom(KEY_SIZE)]
+        digest = digest_of(invitation)
+        keys = [os.urandom(KEY_SIZE)]
 
         def change(stored: Identity | None) -> Identity | None:
             stored = stored or Identity()
@@ -315,11 +317,10 @@ class Member:
         if not identity.key and self._invitation is not None:
             identity = replace(identity, key=self._next_key(self._invitation))
         key = Ed25519PrivateKey.from_private_bytes(identity.key)
-        report = (
-            self.reporter.report("" if secret else identity.id)
-            if self.reporter is not None
-            else Report(update=self.update)
-        )
+        if self.reporter is None:
+            report = Report(update=self.update)
+        else:
+            report = self.reporter.report("" if secret else identity.id)
         proof = Proof(
             database=identity.database,
             key=encode(key.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)),
@@ -397,7 +398,8 @@ class Member:
 def shortened(report: Report) -> Report:
     """Return a report of at most :data:`~pico.wire.check_in.MAX_REPORT_BYTES`. It still lists every service."""
     while len(msgspec.json.encode(report)) > MAX_REPORT_BYTES:
-        diagnosis, longest = report.diagnosis, max((len(each.problem) for each in report.services), default=0)
+        diagnosis = report.diagnosis
+        longest = max((len(each.problem) for each in report.services), default=0)
         if diagnosis is not None and diagnosis.warnings:
             report = replace(report, diagnosis=replace(diagnosis, warnings=diagnosis.warnings[1:]))
         elif diagnosis is not None and diagnosis.results and longest < 64:

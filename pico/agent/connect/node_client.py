@@ -189,7 +189,10 @@ class NodeClient:
         self._endpoint = endpoint
 
     def _make_endpoint(self, attempt: Attempt) -> IStreamClientEndpoint:
-        settings, url, reactor, clock = self.settings, self.settings.url, self._reactor, self._clock
+        settings = self.settings
+        url = self.settings.url
+        reactor = self._reactor
+        clock = self._clock
         endpoint: IStreamClientEndpoint
         if settings.proxy is None:
             endpoint = make_client_endpoint(reactor, url.host, url.port, settings.timeout, self._random_bytes, attempt)
@@ -203,7 +206,8 @@ class NodeClient:
 
     def _follow(self, token: FleetToken) -> None:
         """Use the address and the CAs that a fleet has now."""
-        settings, connect = self.settings, token.member.connect
+        settings = self.settings
+        connect = token.member.connect
         url = parse_node_url(connect.url[0]) if connect.follows_fleet else settings.url
         if url != settings.url or (settings.trust is not None and settings.trust.tls != connect.tls):
             proxy = find_proxy(url, connect.proxy_url, token.environment)
@@ -303,7 +307,8 @@ class NodeClient:
             raise DialError(reason) from error
 
     async def _exchange(self, request: NodeRequest[_T], attempt: Attempt) -> tuple[_T | Refused, IStreamTransport]:
-        settings, clock = self.settings, self._clock
+        settings = self.settings
+        clock = self._clock
         deadline = clock.seconds() + settings.timeout
         reply: FirstReply[_T | Refused] = FirstReply(request, request.request)
         await self.connect(SingleProtocolFactory(cast(IProtocol, reply)), attempt)

@@ -98,7 +98,8 @@ class Post:
         return self._body.startswith(b"{")
 
     def _refused(self, head: ResponseHead) -> Refused:
-        error, status = error_message(self._body, with_detail=True), head.status
+        error = error_message(self._body, with_detail=True)
+        status = head.status
         message = f"{status}: {error or shown(head.reason.decode('latin-1')) or 'refused'}"
         if not error:
             message += f"; {describe_page(head, self._body)}"

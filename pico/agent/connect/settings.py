@@ -252,7 +252,8 @@ def with_identity(
 
     :raises ConfigError: the identity or the invitation cannot be used.
     """
-    connect, copies = loaded.config.connect, environment.get("CREDENTIALS_DIRECTORY", "")
+    connect = loaded.config.connect
+    copies = environment.get("CREDENTIALS_DIRECTORY", "")
     path = os.path.abspath(connect.identity) if connect.identity else identity_path(environment)
     keep_private([path, f"{path}.former", f"{path}.instructions", f"{path}.lock"] if path else [])
     credential = os.path.join(copies, IDENTITY_CREDENTIAL)

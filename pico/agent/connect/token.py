@@ -81,7 +81,8 @@ class RenewingToken:
         :param refused: a token that a node has rejected. If it is the current token, the token is read again first.
         :raises PicoError: no token is available; the message gives the reason.
         """
-        plan, now = self._plan, self._clock.seconds()
+        plan = self._plan
+        now = self._clock.seconds()
         self._use(plan.text)
         wanted = plan.text == refused or not plan.is_usable(now)
         # Many tunnels may ask at the same time.
@@ -290,7 +291,8 @@ class FleetToken(RenewingToken):
             self._redial = self._clock.callLater(self._backoff.next_delay(random.random()), self._notify)
 
     def _stop_waiting(self) -> None:
-        session, self.waiting = self.waiting, None
+        session = self.waiting
+        self.waiting = None
         self.refused.clear()
         if self._redial is not None and self._redial.active():
             self._redial.cancel()

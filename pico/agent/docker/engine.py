@@ -184,7 +184,8 @@ class Engine:
         :raises PicoError: the engine has not answered, or its answer is invalid.
         """
         reported = self._reported = self._reported or await self._ask_location()
-        location, own = reported or LOCAL, self._machine.container
+        location = reported or LOCAL
+        own = self._machine.container
         details = await self._get(f"/containers/{own}/json", _Details) if own else None
         if details is not None:
             return attrs.evolve(location, is_remote=False, own_networks=set(details.network_settings.networks or ()))
@@ -215,7 +216,8 @@ class Engine:
         summaries = await self._get(_LIST, list[_Summary])
         if summaries is None:
             raise PicoError(_refusal(_LIST, 404))
-        kept, images = {each.id for each in summaries}.difference(changed), {each.image for each in summaries}
+        kept = {each.id for each in summaries}.difference(changed)
+        images = {each.image for each in summaries}
         self._inspected = {key: value for key, value in self._inspected.items() if key in kept}
         if not images.issuperset(self._image_labels) or not self._image_labels:
             self._checked.keep_only(images)

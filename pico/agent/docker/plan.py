@@ -129,7 +129,8 @@ class ExposurePlan:
             if not (is_inherited or each.is_one_off) and (each.running or rules is None or rules.restricts):
                 replicas[each.labels.get(ENDPOINT, "").strip().lower()].append(each)
         self._remember(containers, replicas, access, now)
-        listeners, refusals = {}, {}
+        listeners = {}
+        refusals = {}
         for each in (each for each in containers if each.running):
             try:
                 listener = self._listener_for(each, read_password, location)
@@ -183,7 +184,8 @@ class ExposurePlan:
         if inherited := own_keys(container.image_labels):
             raise ValueError(f"its image has the label {quoted(inherited[0])}; set Pico's labels only on containers")
         name = endpoint_of(container.labels)
-        access, service = access_of(container.labels), service_of(container.labels)
+        access = access_of(container.labels)
+        service = service_of(container.labels)
         if taken := next((each for each in _names_serving(name) if each in self._reserved), ""):
             raise ValueError(f"{taken} is a listener of the agent's configuration; choose another {ENDPOINT}")
         if container.problem:

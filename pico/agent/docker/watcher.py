@@ -100,7 +100,9 @@ class ContainerWatcher(Service):
         self._refreshing.addErrback(self._failed).addBoth(self._refreshed)
 
     async def _refresh(self) -> None:
-        changed, self._changed, self._freed = list(self._changed), set(), set()
+        changed = list(self._changed)
+        self._changed = set()
+        self._freed = set()
         if self._stream is None or not self._stream.is_open:
             # Subscribing comes first, so that no change after the list is missed.
             self._stream = await self._engine.subscribe(
@@ -129,13 +131,17 @@ class ContainerWatcher(Service):
                 host=self._config.docker.host,
                 problem=problem,
             )
-        self._problem, self._reported = problem, {}
+        self._problem = problem
+        self._reported = {}
         self._serve({})
 
     def _refreshed(self, result: Failure | None) -> Failure | None:
         self._refreshing = None
         is_current = not self._changed and self._stream is not None and self._stream.is_open
-        self._refresh_within(RETRY_INTERVAL if self._problem else POLL_INTERVAL if is_current else EVENT_DELAY)
+        if self._problem:
+            self._refresh_within(RETRY_INTERVAL)
+        else:
+            self._refresh_within(POLL_INTERVAL if is_current else EVENT_DELAY)
         return result
 
     def _serve(self, listeners: Mapping[str, ListenerConfig]) -> None:

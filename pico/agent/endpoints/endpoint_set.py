@@ -228,7 +228,8 @@ class EndpointSet:
         self._running = False
         if self._timer is not None:
             self._timer.cancel()
-        endpoints, self._timer = self.all, None
+        endpoints = self.all
+        self._timer = None
         self._draining.clear()
 
         def close(_: object) -> None:
@@ -255,7 +256,8 @@ class EndpointSet:
                 endpoint.close()
             self.on_change(self.serving)
             raise
-        before, new = _names(self.current), iter(made)
+        before = _names(self.current)
+        new = iter(made)
         self.current = [found or next(new) for found in kept]
         self._replace(unused, made, HANDOVER_TIMEOUT if hand_over else 0.0)
         self.on_use()

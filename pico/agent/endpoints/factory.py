@@ -125,7 +125,9 @@ class EndpointFactory:
         :param local: a part of this program that replaces the service at ``addr``.
         :raises pico.errors.ConfigError: a setting cannot be used.
         """
-        runtime, written, connect = self._runtime, config, self._config.connect
+        runtime = self._runtime
+        written = config
+        connect = self._config.connect
         if config.routes or not checked_service(config).is_on_network:
             if self._dial.node is not None:
                 raise ConfigError(f"{config.endpoint_id}: an agent inside a node cannot use routes, folders or sockets")
@@ -173,7 +175,8 @@ class EndpointFactory:
 
     def make_control(self, watcher: Watcher) -> Listener:
         """Create the listener of a control tunnel, which has no endpoint and accepts no streams."""
-        runtime, connect = self._runtime, self._config.connect
+        runtime = self._runtime
+        connect = self._config.connect
         nodes = self._dialers_for(ListenerConfig(endpoint_id="", addr=""))
         return Listener(
             "",
@@ -286,7 +289,8 @@ class EndpointFactory:
 
         :param shared: the filters that all services of the endpoint have in common.
         """
-        service, local = checked_service(config), reach.local
+        service = checked_service(config)
+        local = reach.local
         cache = HeaderCache(protected_header_rule if config.access else header_rule, skip_first=REQUEST_ID_LINE)
         connector = self._connector(reach, config, service, route)
         backend = self._make_backend(connector, config, service, cache)
@@ -428,7 +432,8 @@ class EndpointFactory:
         if service.folder:
             from pico.agent.files.server import make_folder_service  # Most agents do not need it.
 
-            reactor, deadlines = self._runtime.reactor, self._runtime.deadlines
+            reactor = self._runtime.reactor
+            deadlines = self._runtime.deadlines
             # A program may have created its configuration without loading it.
             keep_private([*self._private_paths, *private_paths(config)])
             return make_folder_service(
@@ -484,5 +489,6 @@ def _make_rewriter(config: ListenerConfig, service: ServiceAddress, prefix: byte
     host = config.host_for(service)
     if not host and not service.path and not prefix:
         return None
-    scheme, path = service.scheme.encode("ascii"), service.path.encode("ascii")
+    scheme = service.scheme.encode("ascii")
+    path = service.path.encode("ascii")
     return HostRewriter(scheme, host.encode("ascii"), path, service.port, prefix, origins_of(service))

@@ -70,7 +70,8 @@ def describe_endpoint(status: EndpointStatus, service: str, tenant: str) -> Endp
     if status.tunnels:
         tunnel = status.tunnels[0].tunnel
         link = link_to(status.endpoint, tunnel.url, tunnel.proxy, tenant)
-        url, problem = link.url, link.problem
+        url = link.url
+        problem = link.problem
     return EndpointState(
         name=status.endpoint,
         service=service,
@@ -97,7 +98,8 @@ def check_address(url: str, reactor: IReactorTCP, clock: IReactorTime) -> Deferr
     :return: the problem, or an empty string if a node responded.
     """
     link = urlsplit(url)
-    host, secure = link.hostname or "", link.scheme == "https"
+    host = link.hostname or ""
+    secure = link.scheme == "https"
     port = link.port or (443 if secure else 80)
     # Browsers look up names below localhost on this machine (RFC 6761 section 6.3), but not all systems do.
     name = "localhost" if host.endswith(".localhost") else host

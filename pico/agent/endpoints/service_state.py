@@ -100,7 +100,9 @@ class ServiceState:
             self._changed()
 
     def _forget_errors(self) -> None:
-        was_failing, self._errors, self._error_timer = self._errors >= _MAX_ERRORS, 0, None
+        was_failing = self._errors >= _MAX_ERRORS
+        self._errors = 0
+        self._error_timer = None
         if was_failing:
             self._changed()
 
@@ -115,7 +117,8 @@ class ServiceState:
 
     def close(self) -> None:
         """Send no more notices."""
-        self.tunnels, self._is_closed = tuple, True
+        self.tunnels = tuple
+        self._is_closed = True
         self.tests.clear()
         for timer in filter(None, (self._timer, self._error_timer)):
             timer.cancel()
@@ -128,6 +131,7 @@ class ServiceState:
             failing.append("the agent has internal errors; see its log")
         notice = SERVICE_FAILS + failing[0] if failing else SERVICE_WORKS
         if notice != self._notice:
-            self._notice, self._told_at = notice, self._clock.seconds()
+            self._told_at = self._clock.seconds()
+            self._notice = notice
             for tunnel in self.tunnels():
                 self._tell(tunnel)

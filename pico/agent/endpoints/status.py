@@ -121,7 +121,8 @@ class EndpointStatus:
     def refused(self, endpoint: str, reason: str) -> None:
         self.refusals += 1
         if reason == PROTECTED:
-            self.tunnels, self.since = [], self._time_of_day()
+            self.tunnels = []
+            self.since = self._time_of_day()
         self._keep_error(reason)
         self._on_event(AgentRefused(endpoint, reason, len(self.tunnels)))
 
@@ -144,7 +145,9 @@ class EndpointStatus:
 
         :param problem: why the service is down; empty if it is up.
         """
-        before, self.service_up, self.service_problem = self.service_up, not problem, problem
+        before = self.service_up
+        self.service_up = not problem
+        self.service_problem = problem
         if problem:
             self.listener.suspend(problem)
         elif before is False:

@@ -230,7 +230,8 @@ else:
         directory = os.open(root, searching)
         try:
             for name in names[:-1]:
-                parent, directory = directory, os.open(name, searching, dir_fd=directory)
+                parent = directory
+                directory = os.open(name, searching, dir_fd=parent)
                 os.close(parent)
             return os.open(names[-1], os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=directory)
         finally:

@@ -64,7 +64,9 @@ class Listing:
         return Response(200, page, (b"Content-Type: text/html; charset=utf-8", *self._lookup.common_lines))
 
     def _parts(self, is_wanted: Callable[[], bool]) -> Iterator[str]:
-        view, names, title = self._lookup.view, self._names, html.escape(unquote(self._lookup.path))
+        view = self._lookup.view
+        names = self._names
+        title = html.escape(unquote(self._lookup.path))
         first = view.first_names(self._directory, MAX_ENTRIES + 1) if is_wanted() else ()
         yield '<!doctype html>\n<meta charset="utf-8"><meta name="viewport" content="width=device-width">\n'
         yield f"<title>{title}</title>\n<h1>{title}</h1>\n<ul>\n"
@@ -78,7 +80,7 @@ class Listing:
             if found is not None and view.folder.bypasses_rules(names, [*names, name]):
                 is_partial = True
             elif found is not None:
-                slash = "/" * found.is_directory
+                slash = "/" if found.is_directory else ""
                 yield f'<li><a href="./{html.escape(quote_name(name))}{slash}">{html.escape(name)}{slash}</a></li>\n'
         yield "</ul>\n"
         if is_partial:
@@ -225,7 +227,8 @@ class _Lookup:
         content_type = self._content_type(names[-1], found)
         sent, coding = self._compressed(names, found) or (found, b"")
         descriptor, status = self.view.open(sent)
-        size, modified = status.st_size, max(0, min(int(status.st_mtime), self.now))
+        size = status.st_size
+        modified = max(0, min(int(status.st_mtime), self.now))
         etag = _entity_tag(sent.path, status)
         code, part = evaluate(self.head.fields.value, etag, modified, size)
         if code in (412, 416):

@@ -180,7 +180,8 @@ class _Transfer:
         self._server.abort()
 
     async def _send_file(self, response: FileResponse) -> None:
-        server, part = self._server, response.part
+        server = self._server
+        part = response.part
         server.send_head(response.status, b"", response.lines, length=None if response.status == 304 else len(part))
         os.lseek(response.descriptor, part.start, os.SEEK_SET)
         left = len(part) if server.body_allowed else 0
@@ -203,7 +204,8 @@ class _Transfer:
         self._room = self._room or Deferred()
 
     def resume_response(self) -> None:
-        room, self._room = self._room, None
+        room = self._room
+        self._room = None
         if room is not None:
             room.callback(None)
 

@@ -58,7 +58,8 @@ def values_of(lines: Sequence[bytes]) -> Values:
     values: Values = {}
     for line in lines:
         name, _, value = line.partition(b":")
-        name, value = name.lower(), value.strip()
+        name = name.lower()
+        value = value.strip()
         values[name] = values[name] + b", " + value if name in values else value
     return values
 

@@ -139,7 +139,9 @@ class GzipEncoder:
         self._scheduled = False
         if self not in self._running:
             return
-        exchange, backlog, done = self._exchange, self._backlog, self._done
+        exchange = self._exchange
+        backlog = self._backlog
+        done = self._done
         if self._compressor is None:
             self._compressor = zlib.compressobj(_LEVEL, zlib.DEFLATED, _GZIP)
         data = self._compressor.compress(backlog[:STEP])

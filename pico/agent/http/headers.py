@@ -182,7 +182,9 @@ def _with_value(header: Header, value: bytes) -> bytes:
 
 def _without_own_cookie(line: bytes, value: bytes) -> list[bytes]:
     rest = _OWN_PAIR.sub(b"", value).strip(b"; ")
-    return [line] if rest == value else [b"Cookie: " + rest] if rest else []
+    if rest == value:
+        return [line]
+    return [b"Cookie: " + rest] if rest else []
 
 
 def response_lines(head: ResponseHead, rewriter: HostRewriter | None, request: RequestHead) -> list[bytes]:

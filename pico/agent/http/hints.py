@@ -50,7 +50,8 @@ class ServiceHints:
 
         :param started: when the request began that got the first response after a failure.
         """
-        dropped, self._dropped = self._dropped, 0
+        dropped = self._dropped
+        self._dropped = 0
         if not self._watches_connections or dropped < _MIN_DROPPED or started > self._dropped_at:
             return ""
         self._watches_connections = False
@@ -79,7 +80,10 @@ class ServiceHints:
         return f"redirects visitors to {match[0]}, which they may be unable to reach; {advice}"
 
     def _advise(self, match: re.Match[str], public: str) -> str:
-        origin, scheme, host, port = match[0], match[1], match[2], match[3] or ""
+        origin = match[0]
+        scheme = match[1]
+        host = match[2]
+        port = match[3] or ""
         if origin.partition("://")[2] == public:
             return ""
         rewrites = bool(self._config.host_for(self._service))

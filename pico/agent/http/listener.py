@@ -294,7 +294,8 @@ class AgentListener(Gateway):
             self._request_metrics.in_flight += 1
         if self._timeout_lines:
             server.send_informational(100, b"", self._timeout_lines)
-        now, tap = self._clock.seconds(), self._tap
+        now = self._clock.seconds()
+        tap = self._tap
         exchange = Exchange(self, server, head, now) if tap is None else tap.make_exchange(self, server, head, now)
         self._exchanges.add(exchange)
         return exchange.start()
@@ -400,7 +401,8 @@ class AgentListener(Gateway):
         exchange.ended = now = self._clock.seconds()
         settings = self._settings
         failure = exchange.failure
-        repeated, self._last_failure = failure is self._last_failure, failure
+        repeated = failure is self._last_failure
+        self._last_failure = failure
         if self._uploads:
             self._uploads.pop(exchange, None)
         for each in self._filters:
@@ -431,7 +433,8 @@ class AgentListener(Gateway):
             self._access_log.write(exchange, now, self._route_of)
         if failure is not None and failure in FAILURES:
             advice = self._advice(exchange, failure)
-            repeated, self._last_advice = repeated and advice == self._last_advice, advice
+            repeated = repeated and advice == self._last_advice
+            self._last_advice = advice
             _log.warn(
                 "{endpoint}: {service} {failure}{advice}",
                 endpoint=settings.endpoint,
@@ -448,7 +451,8 @@ class AgentListener(Gateway):
 
     def _check_status(self, exchange: Exchange) -> None:
         """Log a hint if a redirect or an error shows that the endpoint is misconfigured."""
-        settings, rewriter = self._settings, self._settings.rewriter_for(exchange.head)
+        settings = self._settings
+        rewriter = self._settings.rewriter_for(exchange.head)
         if exchange.status in _REDIRECTS:
             if settings.hints is not None and exchange.response is not None:
                 location = header_value(exchange.response.headers, b"location")

@@ -43,7 +43,8 @@ def rules_for(rules: Sequence[Rule], path: str, method: str = "GET") -> Sequence
 
 def bypasses_rules(rules: Sequence[Rule], alias: str, path: str, method: str = "GET") -> bool:
     """Return whether serving the content of a path at another public path could admit a client that the rules deny."""
-    own, other = rules_for(rules, path, method), rules_for(rules, alias, method)
+    own = rules_for(rules, path, method)
+    other = rules_for(rules, alias, method)
     is_public = all(rule.verdict is Verdict.ALLOW for rule in own)
     return not (is_public or own == other or all(rule.verdict is Verdict.DENY for rule in other))
 
@@ -117,10 +118,12 @@ class _AliasSearch:
         """Yield each protected public path of ``own`` with the path at which ``other`` serves the same content."""
         named = [*self._examples, *_examples([each.route.pattern for each in (own, other) if each.route is not None])]
         for inner in dict.fromkeys(_move(path, *mount.mapping) for mount in (own, other) for path in named):
-            path, alias = _move(inner, own.inner, own.prefix), _move(inner, other.inner, other.prefix)
+            path = _move(inner, own.inner, own.prefix)
+            alias = _move(inner, other.inner, other.prefix)
             if path is None or alias is None:
                 continue
-            path, alias = path or "/", alias or "/"
+            path = path or "/"
+            alias = alias or "/"
             if self._matches(path) == self._matches(alias):
                 continue
             is_reached = self._route_of(path) is own.route and self._route_of(alias) is other.route

@@ -180,7 +180,8 @@ class Api:
         """Respond with the latest recorded requests that match the search: newest first as a list, or oldest first as a
         HAR file.
         """
-        last, search = request.arguments.get("last", "20"), self._search(request)
+        last = request.arguments.get("last", "20")
+        search = self._search(request)
         if not last.isdecimal() or len(last) > 9:
             return error_response(400, "invalid number", "last must be a number")
         found: list[Entry] = []
@@ -212,7 +213,8 @@ class Api:
         return self._store.find(int(number)) if number.isdecimal() and len(number) < 16 else None
 
     def _gone(self, number: str) -> Response:
-        first, last = self._store.first, self._store.first + len(self._store.entries) - 1
+        first = self._store.first
+        last = self._store.first + len(self._store.entries) - 1
         there = f"there are {first} to {last}" if last >= first else "there are none yet"
         return error_response(404, f"there is no request {number[:20]}", there)
 
@@ -318,10 +320,17 @@ def _body_response(entry: Entry, side: Side, form: str, secrets: bool) -> Respon
         return Response(200, content.data, (b"Content-Type: " + kind.encode("ascii", "replace"), *_SANDBOX))
     if form == "original" and not secrets:
         return error_response(403, "the original bytes cannot be masked", "show the secrets first")
-    data, note = (
-        (body_of(entry, side).data, missing_from(entry, side)) if form == "original" else (content.data, content.note)
-    )
-    name = f"{side}-{entry.number}{'-original' * (form == 'original')}{'-incomplete' * bool(note)}.bin"
+    name = f"{side}-{entry.number}"
+    if form == "original":
+        data = body_of(entry, side).data
+        note = missing_from(entry, side)
+        name += "-original"
+    else:
+        data = content.data
+        note = content.note
+    if note:
+        name += "-incomplete"
+    name += ".bin"
     lines = (
         b"Content-Type: application/octet-stream",
         b'Content-Disposition: attachment; filename="%b"' % name.encode(),

@@ -242,7 +242,8 @@ class _Comparing:
         )
 
     def _follows_clock(self, was: str, now: str) -> bool:
-        one, two = _seconds(was), _seconds(now)
+        one = _seconds(was)
+        two = _seconds(now)
         return one is not None and two is not None and abs(two - one - self.elapsed) <= self.tolerance
 
     def add_responses(self, was: Entry, now: Entry, secrets: bool) -> str:
@@ -251,7 +252,8 @@ class _Comparing:
             self.add("status", _status_of(was, secrets), _status_of(now, secrets))
         self._add_fields(_fields_of(was), _fields_of(now), secrets)
         one, two = (content_of(each, "response", secrets=secrets) for each in (was, now))
-        left, right = _lines_of(one), _lines_of(two)
+        left = _lines_of(one)
+        right = _lines_of(two)
         before = len(self.differences)
         if left is not None and right is not None:
             self.add_lines(left, right)
@@ -316,7 +318,8 @@ class _Comparing:
         """
         both = min(len(left), len(right))
         for number in range(both):
-            one, two = left[number], right[number]
+            one = left[number]
+            two = right[number]
             kind = "same"
             if one.text.rstrip(",") != two.text.rstrip(","):
                 where = one.path if one.path == two.path and one.path else f"line {before + number + 1}"
@@ -342,7 +345,8 @@ def _split(one: str, two: str) -> tuple[tuple[str, str, str], tuple[str, str, st
     end = next((n for n in range(shorter - start) if one[-1 - n] != two[-1 - n]), shorter - start)
     while end and (one[-end].isalnum() or one[-end] in ".-"):
         end -= 1
-    last, last_two = len(one) - end, len(two) - end
+    last = len(one) - end
+    last_two = len(two) - end
     same = _cut(one[:start][::-1])[::-1]
     return (same, _cut(one[start:last]), _cut(one[last:])), (same, _cut(two[start:last_two]), _cut(two[last_two:]))
 

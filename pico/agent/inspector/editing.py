@@ -31,7 +31,10 @@ def edit_target(edited: str, original: bytes) -> bytes:
     """
     before = original.decode("latin-1")
     text = _checked(restore_target(edited, before), before, "the path")
-    return original if text == before else quote(text if text.startswith("/") else f"/{text}", _TARGET).encode("ascii")
+    if text == before:
+        return original
+    path = text if text.startswith("/") else f"/{text}"
+    return quote(path, _TARGET).encode("ascii")
 
 
 def edit_headers(edited: Headers, originals: Sequence[bytes]) -> list[bytes]:
@@ -82,12 +85,14 @@ def _checked(text: str, original: str, place: str) -> str:
 def _with_line_endings(edited: str, original: str) -> str:
     """Give each line the ending that it had. A browser's text area turns all line endings into LF."""
     pieces = _LINE_END.split(original)
-    before, endings = pieces[::2], pieces[1::2]
+    before = pieces[::2]
+    endings = pieces[1::2]
     lines = edited.split("\n")
     shorter = min(len(before), len(lines))
     start = next((n for n in range(shorter) if before[n] != lines[n]), shorter)
     end = next((n for n in range(shorter - start) if before[-1 - n] != lines[-1 - n]), shorter - start)
-    old, new = before[start : len(before) - end], lines[start : len(lines) - end]
+    old = before[start : len(before) - end]
+    new = lines[start : len(lines) - end]
     blocks = [(0, len(old), 0, len(new))]
     if max(len(old), len(new)) <= _MATCHED:
         blocks = [each[1:] for each in SequenceMatcher(None, old, new).get_opcodes()]

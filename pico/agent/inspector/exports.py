@@ -108,7 +108,11 @@ def _as_curl(entry: Entry, request: Exported) -> str:
     # With a semicolon, curl sends an empty header. With a colon and no value, it omits a header that it would add.
     lines = [name.encode() + (b": " + value if value else b";") for name, value in request.headers]
     names = {name for name, _ in request.headers}
-    added = ["accept", "user-agent", *["content-type"] * bool(request.body), *["expect"] * (len(request.body) > 10**6)]
+    added = ["accept", "user-agent"]
+    if request.body:
+        added.append("content-type")
+    if len(request.body) > 10**6:
+        added.append("expect")
     lines += [f"{name}:".encode() for name in added if name not in names]
     if not request.body and request.method in ("POST", "PUT", "PATCH"):
         lines.append(b"content-length: 0")

@@ -27,7 +27,8 @@ def write_har(entries: Iterable[dict[str, object] | None]) -> Iterator[bytes]:
     :param entries: the HAR entries; ``None`` stands for a request that was evicted from the store during the export.
     """
     yield b'{"log":%b,"entries":[' % msgspec.json.encode(_LOG)[:-1]
-    separator, evicted = b"", 0
+    separator = b""
+    evicted = 0
     for entry in entries:
         if entry is None:
             evicted += 1

@@ -188,7 +188,8 @@ def _mask(text: str, secrets: Sequence[_Secret]) -> str:
 
 
 def _replace(text: str, replacements: Iterable[tuple[_Secret, str]]) -> str:
-    pieces, position = [], 0
+    pieces = []
+    position = 0
     for secret, replacement in replacements:
         pieces += [text[position : secret.start], replacement]
         position = secret.end
@@ -233,8 +234,10 @@ def _in_header(name: str, value: str) -> list[_Secret]:
         return _in_target(value) if is_url else _merged(_in_text(value, _DEPTH))
     if "signature" in name and (parts := [_Secret(*part.span()) for part in _SIGNATURE.finditer(value)]):
         return parts
+    if not value:
+        return []
     scheme = _SCHEME.match(value) if "authorization" in name else None
-    return [_Secret(scheme.end() if scheme else 0, len(value))] if value else []
+    return [_Secret(scheme.end() if scheme else 0, len(value))]
 
 
 def _in_target(target: str) -> list[_Secret]:
@@ -332,7 +335,8 @@ def _in_yaml_blocks(text: str) -> Iterator[_Secret]:
             # The items of a list may have the indentation of their key.
             if len(line[1]) + bool(line[2]) <= len(key[1]):
                 break
-            start, end = start if start >= 0 else line.start(3), line.end()
+            start = start if start >= 0 else line.start(3)
+            end = line.end()
         if 0 <= start < end:
             yield _Secret(start, end, key[2])
 
@@ -368,7 +372,8 @@ def _in_escaped(text: str, escaping: _Escaping, depth: int) -> Iterator[_Secret]
     if not secrets:
         return
     # Where each escaped character is in the plain text, and how much longer the text is before and after it.
-    places, longer = [], [0]
+    places = []
+    longer = [0]
     for found in escaping.sequence.finditer(text):
         places.append(found.start() - longer[-1])
         longer.append(longer[-1] + len(found[0]) - 1)

@@ -172,8 +172,10 @@ class FrameReader(MessageReader):
         """Parse a frame header and return the offset of the payload; -1 if the header is incomplete or invalid."""
         if len(data) < pos + 2:
             return -1
-        first, second = data[pos], data[pos + 1]
-        opcode, length = first & OPCODE, second & LENGTH
+        first = data[pos]
+        second = data[pos + 1]
+        opcode = first & OPCODE
+        length = second & LENGTH
         mask = pos + 2
         if length >= IN_16_BITS:
             mask += 2 if length == IN_16_BITS else 8

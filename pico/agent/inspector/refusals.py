@@ -57,16 +57,18 @@ def explain_refusal(entry: Entry, rules: Rules) -> Refusal:
     # A rule for the address of a webhook's sender would also admit the author of a forged request.
     advice, line = _suggest(entry, rules, decision) if webhook is None else ("", "")
     auth_methods = decision.rule.auth_methods if decision.rule is not None else ()
+    results = []
+    for place, rule in enumerate(rules.rules):
+        if place < decisive:
+            result = RuleResult(origin=rule.origin, rule=str(rule), result="differs", verdict="")
+        elif place == decisive:
+            verdict = decision.verdict.name.lower()
+            result = RuleResult(origin=rule.origin, rule=str(rule), result="decides", verdict=verdict)
+        else:
+            result = RuleResult(origin=rule.origin, rule=str(rule), result="not reached", verdict="")
+        results.append(result)
     return Refusal(
-        rules=[
-            RuleResult(
-                origin=rule.origin,
-                rule=str(rule),
-                result="differs" if place < decisive else "decides" if place == decisive else "not reached",
-                verdict=decision.verdict.name.lower() if place == decisive else "",
-            )
-            for place, rule in enumerate(rules.rules)
-        ],
+        rules=results,
         advice=advice,
         line=line,
         needed=" or ".join(dict.fromkeys(auth_method.needed for auth_method in auth_methods)),
@@ -79,7 +81,8 @@ def _suggest(entry: Entry, rules: Rules, decision: Decision) -> tuple[str, str]:
 
     The suggestion is tested against the request first, because other rules might prevent it from matching.
     """
-    client, path = client_of(entry), mask_target(target_of(entry)).partition("?")[0]
+    client = client_of(entry)
+    path = mask_target(target_of(entry)).partition("?")[0]
     if not client or _PLAIN.fullmatch(path) is None:
         return "", ""
     accounts = next(
@@ -94,11 +97,13 @@ def _suggest(entry: Entry, rules: Rules, decision: Decision) -> tuple[str, str]:
     if decision.verdict is Verdict.DENY and accounts and all(":" in rule.origin for rule in rules.rules):
         paths = [str(each) for each in decision.rule.paths] if decision.rule is not None else [path]
         new = AccessRule(login=tuple(accounts), path=tuple(paths))
-        who, text = "people in who log in", f"- login: {json.dumps(accounts)}"
+        who = "people in who log in"
+        text = f"- login: {json.dumps(accounts)}"
         text += f"\n  path: {json.dumps(paths)}" if paths else ""
     elif decision.verdict in (Verdict.DENY, Verdict.ASK):
         new = AccessRule(allow=(client,), path=(path,))
-        who, text = "this client in", f"- allow: {client}\n  path: {path}"
+        who = "this client in"
+        text = f"- allow: {client}\n  path: {path}"
     else:
         return "", ""
     first = make_rule(new)

@@ -96,10 +96,12 @@ def _make_request(entry: Entry, target: ReplayTarget, edit: Edit, now: float) ->
     method = edit.method.strip().encode("utf-8") if edit.method is not None else entry.method
     if TOKEN.fullmatch(method) is None:
         raise CannotReplay(f"{edit.method!r} is no method, such as GET or POST")
-    sent, lines = entry.target, entry.asked or ()
+    sent = entry.target
+    lines = entry.asked or ()
     if entry.head is not None and not sent:
         sent, lines = target.rewrite(entry.head)
-    path, body = entry.path, entry.request.data
+    path = entry.path
+    body = entry.request.data
     webhook = webhook_of(entry, target.rules)
 
     def signature(fields: Fields) -> Signature:
@@ -118,7 +120,8 @@ def _make_request(entry: Entry, target: ReplayTarget, edit: Edit, now: float) ->
         if edit.headers is not None:
             lines = edit_headers(edit.headers, lines)
         if edit.body is not None:
-            original, kind = content_of(entry, "request", secrets=True), header(request_headers(entry), "content-type")
+            original = content_of(entry, "request", secrets=True)
+            kind = header(request_headers(entry), "content-type")
             body = edit_body(edit.body, original, kind, split_headers(lines))
         return _parse(method, sent, lines, body, entry.number, signature)
     except ValueError as error:
@@ -203,7 +206,8 @@ class _Replay(Requester):
 
     def connected(self, client: HTTPClientProtocol) -> None:
         self._client = client
-        request, head = self._request, self.head
+        request = self._request
+        head = self.head
         if head.fields.logs_in:
             client.private = EndpointKey(DEFAULT_TENANT, self._entry.endpoint)
         client.send_request(self, head.method, head.path, request.lines, length=len(request.body))
@@ -233,7 +237,8 @@ class _Replay(Requester):
         self._end(None)
 
     def response_failed(self, kind: FailureKind, unprocessed: bool) -> None:
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         stale = client is not None and client.carried > 1 and kind is FailureKind.LOST and self.attempts == 1
         if client is not None:
             client.backend.release(client)
@@ -261,7 +266,8 @@ class _Replay(Requester):
 
     def _end(self, failure: FailureKind | None) -> None:
         self._deadline.cancel()
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         if client is not None:
             client.backend.release(client)
         if failure is not None:

@@ -89,10 +89,12 @@ def _texts(entry: Entry) -> Iterator[tuple[str, Callable[[], str]]]:
     """Return each searchable text of a recorded request, and a function that returns the same text with secrets
     masked.
     """
-    asked, answered = request_headers(entry), response_headers(entry)
+    asked = request_headers(entry)
+    answered = response_headers(entry)
 
     def first_line(secrets: bool) -> str:
-        target, error = shown_target(target_of(entry), secrets), grpc_error_of(entry, answered, secrets=secrets)
+        target = shown_target(target_of(entry), secrets)
+        error = grpc_error_of(entry, answered, secrets=secrets)
         return f"{method_of(entry)} {target} {entry.rule} {entry.failure} {error}"
 
     def masked_line(name: str, value: str) -> str:
@@ -126,7 +128,8 @@ def no_filter_in(query: str) -> str:
 
 
 def _parse_word(text: str) -> Word:
-    excludes, word = text.startswith("-"), text.removeprefix("-")
+    excludes = text.startswith("-")
+    word = text.removeprefix("-")
     name, colon, value = word.partition(":")
     name = name.lower()
     known = {

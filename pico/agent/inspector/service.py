@@ -222,7 +222,8 @@ class Inspector:
         return None
 
     def close(self) -> Deferred[None]:
-        ports, self._ports = self._ports, []
+        ports = self._ports
+        self._ports = []
         if sys.platform == "win32" and self._socket_path is not None:
             self._socket_path.unlink(missing_ok=True)
         return gatherResults([maybeDeferred(port.stopListening) for port in ports]).addCallback(lambda _: None)

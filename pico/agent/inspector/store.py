@@ -345,7 +345,8 @@ class Store:
         if not entry.kept:
             return
         held = reader.held()
-        cost, reader.charged = held - reader.charged, held
+        cost = held - reader.charged
+        reader.charged = held
         if found:
             from_client, from_service = entry.counts
             if reader.from_client:
@@ -390,7 +391,8 @@ class Store:
         """Save memory by dropping the parsed head of a recorded request if the header lines sent to the service are
         stored anyway. Return the bytes of memory that the request's path and headers still take.
         """
-        head, asked = entry.head, entry.asked
+        head = entry.head
+        asked = entry.asked
         if head is None:
             return 0
         section = head.fields.rest or head.fields
@@ -433,7 +435,8 @@ class Store:
         """Add the memory of a recorded request that is not counted yet to the total, and evict the oldest requests
         until the total is within the limit.
         """
-        due, entry._due = entry._due, 0
+        due = entry._due
+        entry._due = 0
         if entry.kept:
             entry.cost += due
             self.used += due

@@ -111,7 +111,8 @@ class InspectedExchange(Exchange):
         super().response_head(head)
 
     def response_data(self, data: bytes) -> None:
-        tap, entry = self._tap, self.entry
+        tap = self._tap
+        entry = self.entry
         tap.store.add_data(entry, False, data)
         if self._events is not None:
             tap.store.add_messages(entry, self._events, data, tap.seconds() - self.started)
@@ -127,7 +128,8 @@ class InspectedExchange(Exchange):
         super()._respond(response)
 
     def _protocol_for(self, end: SpliceEnd, from_client: bool) -> IProtocol:
-        upgrade, store = self.head.upgrade, self._tap.store
+        upgrade = self.head.upgrade
+        store = self._tap.store
         reader: FrameReader | None = None
         if upgrade is not None and upgrade.lower() == b"websocket":
             reader = FrameReader(from_client, store.max_body)
@@ -185,7 +187,8 @@ class _InspectedEnd(Sender):
         self._send_waiting()
 
     def _send_waiting(self) -> None:
-        reader, frame = self._reader, self._waiting
+        reader = self._reader
+        frame = self._waiting
         if frame and reader is not None and reader.between_messages:
             self._waiting = b""
             reader.own = True

@@ -263,7 +263,8 @@ def short_type(content_type: str) -> str:
 
 
 def summarize(entry: Entry, *, secrets: bool = False) -> Summary:
-    method, answered = method_of(entry), response_headers(entry)
+    method = method_of(entry)
+    answered = response_headers(entry)
     switched = method == "WS" and entry.status == 101
     return Summary(
         number=entry.number,
@@ -294,7 +295,8 @@ def describe(entry: Entry, replays: Sequence[int] = (), *, access: str = "", sec
     :param access: where the access rule that allowed the request is defined.
     :param secrets: whether to show secrets instead of masking them.
     """
-    asked, switched = request_headers(entry), entry.status == 101
+    asked = request_headers(entry)
+    switched = entry.status == 101
     summary = msgspec.structs.asdict(summarize(entry, secrets=secrets))
     response = _part(response_headers(entry), entry.response, secrets, switched, split_headers(entry.trailers))
     return Detail(

@@ -114,7 +114,8 @@ class Application(ProgramPart):
         return self._stopped.wait() if self._running else succeed(None)
 
     def _finish(self) -> None:
-        worker, self._worker = self._worker, None
+        worker = self._worker
+        self._worker = None
         for connection in list(self._connections):
             client = getattr(connection, "protocol", None)
             if isinstance(client, HTTPClientProtocol):  # not upgraded meanwhile

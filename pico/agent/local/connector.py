@@ -91,7 +91,8 @@ class ServiceConnector:
         self._endpoints = [plain]
         if service.scheme == "https":
             trust = make_trust(config.tls, f"{config.endpoint_id}: tls", legacy=config.tls.legacy)
-            names, protocols = config.server_names(service), (b"h2",) if config.http2 else ()
+            names = config.server_names(service)
+            protocols = (b"h2",) if config.http2 else ()
             optional = not needs_close_notify(config.tls)
             self._endpoints = [
                 TLSEndpoint(plain, name, clock, config.timeout, trust, protocols, names, self._tls_failed, optional)

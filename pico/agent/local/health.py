@@ -118,7 +118,8 @@ class HealthCheck:
         self._cancel_check()
 
     def _cancel_check(self) -> None:
-        checking, self._checking = self._checking, None
+        checking = self._checking
+        self._checking = None
         if checking is not None:
             checking.addErrback(lambda _: None).cancel()
 
@@ -168,7 +169,10 @@ class _Probe(Protocol):
         # As lenient as with the responses for clients.
         version, _, status = line.upper().replace(b"\t", b" ").partition(b" ")
         status = status.lstrip(b" ")
-        if len(self._received) < (_MAX_INTERIM if status[:1] == b"1" else 0 if end else _MAX_LINE):
+        is_interim = status[:1] == b"1"
+        if is_interim and len(self._received) < _MAX_INTERIM:
+            return
+        if not is_interim and not end and len(self._received) < _MAX_LINE:
             return
         if not version.startswith(b"HTTP/1.") or not status[:3].isdigit():
             self._end("the response is not valid HTTP/1.1")
@@ -225,7 +229,8 @@ class ServiceProbe:
         if not self._needs_link:
             return False
         link = urlsplit(url)
-        provisional, self._provisional = self._provisional, False
+        provisional = self._provisional
+        self._provisional = False
         self._origins = [(link.scheme, link.netloc), *([] if certain else [(link.scheme, self._service.authority)])]
         return provisional
 

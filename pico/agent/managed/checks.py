@@ -100,7 +100,8 @@ class Checks:
             [Deferred.fromCoroutine(each.run(self._reactor, self._clock)) for each in tests[:_MAX_TESTED]],
             consumeErrors=True,
         )
-        token, now = self._check_in.token, self._clock.seconds()
+        token = self._check_in.token
+        now = self._clock.seconds()
         connect = token.member.connect
         proxy = find_proxy(parse_node_url(connect.url[0]), connect.proxy_url, token.environment)
         times = [tunnel.session.rtt for listener in token.listeners for tunnel in listener.tunnels]
@@ -163,7 +164,8 @@ class _Test:
             await self._try(reactor, clock)
         except (NotAllowed, DNSLookupError, TimedOut, PicoError) as error:
             self._failed(error)
-        now, worked_at = clock.seconds(), self._state.worked_at.get(self._route) if self._state is not None else None
+        now = clock.seconds()
+        worked_at = self._state.worked_at.get(self._route) if self._state is not None else None
         last_worked = None if worked_at is None else max(0, int(now - worked_at))
         return replace(self._result, milliseconds=max(0, round((now - began) * 1000)), last_worked=last_worked)
 
@@ -173,7 +175,8 @@ class _Test:
             self._guard = Guard(self._limits, service)
             self._guard.check()
         else:
-            config, service = self._subject, parse_service_of(self._subject.protocol, self._subject.addr)
+            config = self._subject
+            service = parse_service_of(self._subject.protocol, self._subject.addr)
         if config.protocol == UDP:  # Only the service's own protocol could tell more.
             resolver = IReactorPluggableNameResolver(reactor).nameResolver
             found = await look_up(resolver, service.host, service.port, "UDP").addTimeout(TIMEOUT, clock)
@@ -209,7 +212,11 @@ class _Test:
             self._failed(error)
 
     def _failed(self, error: BaseException) -> None:
-        step = "limits" if isinstance(error, NotAllowed) else "tls" if isinstance(error, TLSFailed) else ""
+        step = ""
+        if isinstance(error, NotAllowed):
+            step = "limits"
+        elif isinstance(error, TLSFailed):
+            step = "tls"
         error = LookupTimeout() if isinstance(error, TimedOut) else error
         problem = str(error) if step == "limits" else describe_failure(error)
         self._result = replace(self._result, step=step or self._result.step, problem=shown(problem))

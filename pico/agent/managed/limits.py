@@ -109,7 +109,8 @@ class Guard:
 
     def check(self) -> None:
         """Raise :class:`NotAllowed` if the service is outside the limits, whatever its name resolves to."""
-        service, limits = self._service, self._limits
+        service = self._service
+        limits = self._limits
         if is_ip(service.host):
             is_possible = limits.permits(service, service.host)
         else:

@@ -151,7 +151,8 @@ class OwnerLink:
     def _tick(self) -> None:
         with _log.failuresHandled("following the administrator's targets failed"):
             self._read()
-            now, former = Moment(self._time_of_day(), self._clock.seconds()), self._records
+            now = Moment(self._time_of_day(), self._clock.seconds())
+            former = self._records
             self._records = advance(former, self._approvals, now)
             timed = tuple(each.timed for each in self._records.values() if not each.timed.ended)
             written = tuple(dict.fromkeys((*self._targets, *(each.target for each in timed))))
@@ -184,12 +185,15 @@ class OwnerLink:
             targets = written
         except PicoError as error:
             problems += str(error).splitlines()
-        may_be_written, self._has_failed = bool(problems) and not self._has_failed, bool(problems)
+        may_be_written = bool(problems) and not self._has_failed
+        self._has_failed = bool(problems)
         if may_be_written:
             return
         if problems and self._problem != "; ".join(problems):
             _log.error("{problem}; until that is corrected, the file allows nothing", problem="; ".join(problems))
-        self._targets, self._approvals, self._problem = targets, approvals, "; ".join(problems)
+        self._problem = "; ".join(problems)
+        self._targets = targets
+        self._approvals = approvals
         self._versions = None if problems else versions
         if is_missing(self._folder):
             self.on_removed()

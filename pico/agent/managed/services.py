@@ -148,14 +148,16 @@ class ManagedServices:
     # InstructionHandler
 
     def follow(self, instructions: Instructions) -> None:
-        unused, entries = list(self._entries), []
+        unused = list(self._entries)
+        entries = []
         for service in instructions.services:
             entry = next((each for each in unused if _is_same(each.service, service)), None)
             if entry is not None:
                 unused.remove(entry)
                 entry.service = service
             entries.append(entry or _Entry(service))
-        former, self._entries = self._entries, entries
+        former = self._entries
+        self._entries = entries
         for entry in unused:
             self._close(entry)
             self._log_end(entry, instructions.by)
@@ -187,10 +189,12 @@ class ManagedServices:
         if self._logged_targets != self._limits.targets.written:
             self._logged_targets = targets = self._limits.targets.written
             _log.info("the fleet's operator may open services to: {targets}", targets=", ".join(targets) or "nothing")
-        now, delays = self._check_in.node_time(), [_RETRY]
+        now = self._check_in.node_time()
+        delays = [_RETRY]
         taken = {each.config.endpoint_id.lower(): "a listener of its own" for each in self._endpoints.current}
         for entry in self._entries:
-            name, expires = entry.service.endpoint.lower(), entry.service.expires
+            name = entry.service.endpoint.lower()
+            expires = entry.service.expires
             if expires and expires <= now:
                 self._give_up(entry, FAILED, "it has expired")
             elif name in taken:
@@ -258,7 +262,9 @@ class ManagedServices:
             self._endpoints.add_managed(entry.endpoint)
 
     def _wants_own_host(self, entry: _Entry, host: bytes) -> bool:
-        service, names, port = entry.service, self._check_in.node_names, self._check_in.instructions.proxy_port
+        service = entry.service
+        names = self._check_in.node_names
+        port = self._check_in.instructions.proxy_port
         return service.own_host and only_names_node(host, service.endpoint, names, port)
 
     def _give_up(self, entry: _Entry, state: str, problem: str) -> None:
@@ -266,7 +272,9 @@ class ManagedServices:
         self._set_state(entry, state, problem)
 
     def _close(self, entry: _Entry) -> None:
-        endpoint, entry.endpoint, entry.guard = entry.endpoint, None, None
+        endpoint = entry.endpoint
+        entry.endpoint = None
+        entry.guard = None
         if entry.lookup is not None:
             entry.lookup.cancel()
         if endpoint is not None:
@@ -300,7 +308,8 @@ class ManagedServices:
     def _set_state(self, entry: _Entry, state: str, problem: str) -> None:
         if (entry.state, entry.problem) == (state, shown(problem)):
             return
-        entry.state, entry.problem = state, shown(problem)
+        entry.problem = shown(problem)
+        entry.state = state
         if state == APPLIED:
             _log.info("{service} is connected", service=entry.text, log_always=True)
         elif state:

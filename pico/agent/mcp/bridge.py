@@ -341,7 +341,8 @@ class ServerLog:
             _log.info("{program}: {text}", program=self._program, text=cut(text, MAX_LINE), log_always=True)
 
     def _window_ended(self) -> None:
-        more, self._lines = self._lines - MAX_LINES, 0
+        more = self._lines - MAX_LINES
+        self._lines = 0
         if more > 0:
             _log.warn("{program}: {count} more lines are not logged", program=self._program, count=more)
 

@@ -187,7 +187,8 @@ class Calls(Generic[_Stream]):
             raise ValueError("id must be a string or an integer")
         if len(self._calls) >= MAX_CALLS:
             raise ValueError(f"{MAX_CALLS} calls are in progress; try again later")
-        number, token = own, request.read_params().metadata.progress_token
+        number = own
+        token = request.read_params().metadata.progress_token
         if self._shared:
             self._last_id += 1
             number = self._last_id

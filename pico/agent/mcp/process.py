@@ -264,7 +264,8 @@ class ServerProcess(Protocol):
         except ValueError as error:
             stream.fail(400, str(error), -32600)
             return
-        stream.method, stream.process = str(request.method), self
+        stream.method = str(request.method)
+        stream.process = self
         self._idle.clear()
         stream.wait()
         self._write(line)
@@ -282,13 +283,15 @@ class ServerProcess(Protocol):
         """From now on, send the MCP server's messages that belong to no client request, such as notifications, to
         ``stream``.
         """
-        former, self._listener = self._listener, stream
+        former = self._listener
+        self._listener = stream
         if former is not None:
             former.end()
         stream.process = self
         self._idle.clear()
         stream.begin()
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         for message in waiting:
             stream.send(message, final=False)
 
@@ -306,7 +309,8 @@ class ServerProcess(Protocol):
 
     def end_listening(self) -> None:
         """End the streams that clients keep open only to receive notifications."""
-        listener, self._listener = self._listener, None
+        listener = self._listener
+        self._listener = None
         if listener is not None:
             listener.end()
         for stream in self._calls.streams:

@@ -300,7 +300,8 @@ class _Connection(AcceptedStream):
 
     def connectionLost(self, reason: Failure) -> None:
         """The client is gone; stop connecting."""
-        connecting, self._connecting = self._connecting, None
+        connecting = self._connecting
+        self._connecting = None
         if connecting is not None:
             self._record(499, FailureKind.CLIENT_GONE.value)
             connecting.cancel()

@@ -151,7 +151,8 @@ class ServiceSocket(DatagramProtocol):
 
     def use(self, stream: DatagramStream) -> None:
         """Send the service's reply datagrams over this tunnel stream from now on, and close the previous stream."""
-        former, self._stream = self._stream, stream
+        former = self._stream
+        self._stream = stream
         self._deadline.clear()
         if former is not None:
             former.close()
@@ -185,7 +186,8 @@ class ServiceSocket(DatagramProtocol):
         if self._listener.sockets.pop(self._key, None) is None:
             return
         self._listener.disconnected(self.own_address)
-        stream, self._stream = self._stream, None
+        stream = self._stream
+        self._stream = None
         if stream is not None:
             stream.close()
         cast(IUDPTransport, self.transport).stopListening()
@@ -275,5 +277,6 @@ class _Connection(AcceptedStream):
     def _ended(self, reason: Failure) -> None:
         self._socket.stream_lost(self._datagrams, reason)
         self._listener.clients.pop(self.stream, None)
-        received, sent = self._datagrams.bytes_received, self._datagrams.bytes_sent
+        received = self._datagrams.bytes_received
+        sent = self._datagrams.bytes_sent
         self._listener.record(Kind.UDP, self.stream, self._preamble, self._started, received=received, sent=sent)

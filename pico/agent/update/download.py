@@ -148,7 +148,8 @@ class Downloader:
         get = _Get(node.url, download_path(version, name), token, start)
         head, transport = await NodeClient(node, reactor=self._reactor, clock=self._clock).exchange(get)
         hand_over(transport, get)
-        limit, is_slow = MAX_MANIFEST_BYTES if size is None else size, False
+        limit = MAX_MANIFEST_BYTES if size is None else size
+        is_slow = False
         try:
             position = _position_of(head, name, start, size)
             while not is_slow and (get.body or not get.has_ended):
@@ -159,7 +160,8 @@ class Downloader:
                         await arrived
                     except DeferredTimeout:
                         is_slow = True  # What has arrived is still stored, so that every attempt makes progress.
-                piece, get.body = bytes(get.body), bytearray()
+                piece = bytes(get.body)
+                get.body = bytearray()
                 if position + len(piece) > limit:
                     raise BadRelease(f"the node sends more than the {limit} bytes that {name} may have")
                 if not get.has_ended:

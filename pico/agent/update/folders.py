@@ -102,7 +102,9 @@ def _rename(scratch: Path, folder: Path) -> None:
 
 
 def _write(entries: Iterator[_Entry], folder: Path) -> None:
-    links, made, total = {}, {folder}, 0
+    links = {}
+    made = {folder}
+    total = 0
     for name, mode, size, content in entries:
         if not _PATH.fullmatch(name) or (isinstance(content, str) and not _PATH.fullmatch(content)):
             raise BadRelease(f"the archive's entry {name[:80]!r} leads out of its folder")
@@ -130,7 +132,11 @@ def _write(entries: Iterator[_Entry], folder: Path) -> None:
 def _tar_entries(path: Path) -> Iterator[_Entry]:
     with tarfile.open(path, "r:gz") as archive:
         for each in archive:
-            content = each.linkname if each.issym() else archive.extractfile(each) if each.isfile() else None
+            content: IO[bytes] | str | None = None
+            if each.issym():
+                content = each.linkname
+            elif each.isfile():
+                content = archive.extractfile(each)
             yield each.name, stat.S_IFDIR if each.isdir() else each.mode & 0o777, each.size, content
 
 

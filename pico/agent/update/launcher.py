@@ -167,7 +167,9 @@ class Launcher(Service):
     # The versions on the disk
 
     def _read(self) -> Versions:
-        installed, directory, keys = self._installation.version, self._installation.directory, self._installation.keys
+        installed = self._installation.version
+        directory = self._installation.directory
+        keys = self._installation.keys
 
         def is_usable(version: str) -> bool:
             with suppress(OSError, ValueError):
@@ -179,8 +181,11 @@ class Launcher(Service):
 
         with suppress(OSError, ValueError):
             stored = msgspec.json.decode((directory / VERSIONS_FILE).read_bytes(), type=Versions)
-            current, previous, *_ = *filter(is_usable, (stored.current, stored.previous)), "", ""
-            return Versions(current or installed, previous, max(stored.floor or installed, installed, key=version_key))
+            usable = [version for version in (stored.current, stored.previous) if is_usable(version)]
+            current = usable[0] if usable else ""
+            previous = usable[1] if len(usable) > 1 else ""
+            floor = max(stored.floor or installed, installed, key=version_key)
+            return Versions(current or installed, previous, floor)
         return Versions(installed, floor=installed)
 
     def _store(self, versions: Versions) -> None:
@@ -237,7 +242,9 @@ class Launcher(Service):
                 child.process.kill()
 
     def _heard(self, child: _Child, pulse: Pulse) -> None:
-        was_connected, child.heard, child.pulse = child.is_connected, self._now, pulse
+        was_connected = child.is_connected
+        child.heard = self._now
+        child.pulse = pulse
         if child.is_connected != was_connected:
             child.since = self._now
         if child is self._trial and pulse.started and pulse.online and not self._missing(child):
@@ -286,8 +293,11 @@ class Launcher(Service):
 
     def _failed(self, problem: str, status: int, *, is_final: bool = False, has_started: bool = False) -> None:
         """Restart the serving version, or go back to the version before it."""
-        version, installed = self._versions.current, self._installation.version
-        trial, self._serving, self._trial = self._trial, None, None
+        version = self._versions.current
+        installed = self._installation.version
+        trial = self._trial
+        self._serving = None
+        self._trial = None
         if trial is not None:  # It may have taken the memory. The serving version limits the repetitions.
             self._dismiss(trial)
         else:
@@ -304,7 +314,9 @@ class Launcher(Service):
             if not is_final:
                 problem += " soon after its trial" if self._now < self._probation_end else " and has failed repeatedly"
             self._versions = replace(self._versions, current=self._versions.previous or installed, previous="")
-            self._failures, self._probation_end, self._is_last_attempt = [], 0, False
+            self._failures = []
+            self._probation_end = 0
+            self._is_last_attempt = False
             _log.warn(
                 "version {version} {problem}; going back to {former}",
                 version=version,
@@ -326,7 +338,9 @@ class Launcher(Service):
 
     def _compare(self) -> None:
         """Give up a version that stays without a connection while the version before it gets one."""
-        serving, other, installed = self._serving, self._comparison, self._installation.version
+        serving = self._serving
+        other = self._comparison
+        installed = self._installation.version
         if serving is None:
             return
         if other is None:
@@ -358,14 +372,16 @@ class Launcher(Service):
         return self._serving.pulse.endpoints - trial.pulse.endpoints if self._serving is not None else frozenset()
 
     def _end_trial(self, version: str, problem: str, *, unconnected: bool = False) -> None:
-        trial, self._trial = self._trial, None
+        trial = self._trial
+        self._trial = None
         if trial is not None:
             self._dismiss(trial)
         if self._serving is not None:
             self._brief(self._serving, SERVING, version, problem, unconnected)
 
     def _promote(self, trial: _Child) -> None:
-        current, floor = self._versions.current, self._versions.floor
+        current = self._versions.current
+        floor = self._versions.floor
         previous = current if version_key(current) < version_key(trial.version) else ""
         try:
             self._store(Versions(trial.version, previous, max(floor, previous or floor, key=version_key)))
@@ -373,8 +389,12 @@ class Launcher(Service):
             self._end_trial(trial.version, f"cannot be recorded in {self._installation.directory}: {reason_of(error)}")
             return
         _log.info("version {version} has passed its trial, and takes over", version=trial.version)
-        former, self._serving, self._trial = self._serving, trial, None
-        trial.deadline, self._failures, self._probation_end = float("inf"), [], self._now + PROBATION
+        former = self._serving
+        self._serving = trial
+        self._trial = None
+        trial.deadline = float("inf")
+        self._failures = []
+        self._probation_end = self._now + PROBATION
         if former is not None:
             self._brief(former, RETIRED)
             self._dismiss(former)

@@ -64,7 +64,8 @@ def spawn(command: Sequence[str], environment: Mapping[str, str]) -> tuple[subpr
 
     :raises OSError: its program cannot be run.
     """
-    (its_input, outgoing), (incoming, its_output) = os.pipe(), os.pipe()
+    (its_input, outgoing) = os.pipe()
+    (incoming, its_output) = os.pipe()
     try:
         if sys.platform == "win32":
             handles = [msvcrt.get_osfhandle(each) for each in (its_input, its_output)]

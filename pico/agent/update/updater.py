@@ -190,7 +190,8 @@ class Updater:
         return agent.ready_endpoints - self._stale
 
     def briefed(self, briefing: LauncherBriefing) -> None:
-        former, self._briefing = self._briefing, briefing
+        former = self._briefing
+        self._briefing = briefing
         if (former.role, briefing.role) == (TRIAL, SERVING):
             self._begin_serving()
             self.follow(self._check_in.instructions)
@@ -202,7 +203,8 @@ class Updater:
 
     def _begin_serving(self) -> None:
         """Record what has become of the latest attempt."""
-        attempt, briefing = self._attempt, self._briefing
+        attempt = self._attempt
+        briefing = self._briefing
         if attempt.version == self._version:
             self._report(attempt, APPLIED)
         elif attempt.version and attempt.version == briefing.ended:
@@ -222,7 +224,8 @@ class Updater:
         # Stored instructions may have been withdrawn long ago.
         if self._briefing.role != SERVING or not self._check_in.has_checked_in:
             return
-        former, self._request = self._request, instructions.update and replace(instructions.update, by="")
+        former = self._request
+        self._request = instructions.update and replace(instructions.update, by="")
         if self._work is None:
             self._work = Deferred.fromCoroutine(self._run())
             background(self._work, _log, "updating the agent")
@@ -230,7 +233,8 @@ class Updater:
             self._step.cancel()
 
     def add_to(self, report: Report) -> Report:
-        keys, briefing = tuple(key.fingerprint for key in self._limits.keys), self._briefing
+        keys = tuple(key.fingerprint for key in self._limits.keys)
+        briefing = self._briefing
         previous = briefing.previous if briefing.previous == briefing.floor else ""
         return replace(
             report, update=replace(self._attempt, keys=keys, installed=briefing.installed, previous=previous)
@@ -247,7 +251,8 @@ class Updater:
             return
         if attempt.attempt != self._attempt.attempt:
             self._interruptions = 0
-        self._attempt, self._needs_download = attempt, state not in (APPLIED, REFUSED, FAILED)
+        self._attempt = attempt
+        self._needs_download = state not in (APPLIED, REFUSED, FAILED)
         log = _log.warn if state in (REFUSED, FAILED) else _log.info
         log("update to {version!r}: {state}", version=request.version, state=f"{state}: {problem}".removesuffix(": "))
         self._check_in.changed()
@@ -307,14 +312,17 @@ class Updater:
                 self._report(request, FAILED, f"internal error: {type(error).__name__}")
 
     async def _update(self, request: UpdateRequest) -> None:
-        version, briefing, self._delay = request.version, self._briefing, _FIRST_DELAY
+        version = request.version
+        briefing = self._briefing
+        self._delay = _FIRST_DELAY
         if version_key(version) < version_key(briefing.installed):
             raise BadRelease(f"the agent does not go below its installed version, {briefing.installed}")
         if version_key(version) < version_key(self._version) and version != briefing.previous:
             raise BadRelease(f"the agent did not run {version} just before {self._version}, so it does not go back")
         if version_key(version) < version_key(briefing.floor or version):
             raise BadRelease(f"the agent has been updated from {briefing.floor}, so it does not go below that version")
-        is_unpacked, nodes_left = version == briefing.previous, self._tools.downloader.node_count
+        is_unpacked = version == briefing.previous
+        nodes_left = self._tools.downloader.node_count
         while True:
             try:
                 if not is_unpacked:
@@ -348,8 +356,10 @@ class Updater:
 
     async def _fetch(self, request: UpdateRequest) -> None:
         """Download, verify and unpack a version."""
-        version, name = request.version, archive_name(system_name())
-        downloader, in_thread = self._tools.downloader, self._tools.in_thread
+        version = request.version
+        name = archive_name(system_name())
+        downloader = self._tools.downloader
+        in_thread = self._tools.in_thread
         self._report(request, DOWNLOADING)
         files = [await self._interruptible(request, downloader.read(version, each)) for each in (MANIFEST, SIGNATURE)]
         manifest = verify(files[0], files[1], self._limits.keys)

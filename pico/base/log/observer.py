@@ -314,7 +314,8 @@ class LogWriter:
         if self._gathering is not None:
             self._gathering.cancel()
             self._gathering = None
-        pending, self._pending = self._pending, []
+        pending = self._pending
+        self._pending = []
         if pending:
             self._write([each if isinstance(each, str) else self._line_of(each) for each in pending])
 

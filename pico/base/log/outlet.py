@@ -142,7 +142,8 @@ class Outlet:
     def replace(self, target: Target) -> None:
         """Flush and close the current target, and send the remaining and future lines to a new target."""
         self.flush()
-        old, self._target = self._target, target
+        old = self._target
+        self._target = target
         old.close()
         self._stop_trying()
         self._try()
@@ -171,7 +172,8 @@ class Outlet:
             self._retry = None
 
     def _report_dropped(self) -> None:
-        count, self.dropped = self.dropped, 0
+        count = self.dropped
+        self.dropped = 0
         data = self._note(count).encode() + b"\n"
         self._lines.append(data)
         self._size += len(data)

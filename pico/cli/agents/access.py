@@ -196,7 +196,8 @@ def test(
     if named_file is not None and url is not None:
         raise click.UsageError(f"two files given: {file} and {named_file}")
     if named_file is not None:
-        file, url = named_file, file
+        url = file
+        file = named_file
     if url is None:
         raise click.UsageError("Missing argument 'URL'.")
     parts = _read_url(url)

@@ -318,7 +318,8 @@ def mcp(endpoint: str, addr: str | None, **values: object) -> None:
         # Clients use the path of the server. A path that is added here would lead to redirects.
         base, slashes, rest = addr.rpartition("://")
         host, slash, own = rest.partition("/")
-        addr, path = base + slashes + host, slash + own or MCP_PATH
+        addr = base + slashes + host
+        path = slash + own or MCP_PATH
     program = MCPServer(command) if command else None
     run_listener("http", endpoint, addr or "http://localhost", values, path=path, program=program)
 
@@ -426,7 +427,8 @@ def run_listener(
 
 def _check_rules_are_kept(config: AgentConfig, listener: ListenerConfig, unnamed: bool) -> None:
     """Refuse a listener without access rules whose endpoint has rules in the file, also by way of ``{name}``."""
-    configured, given = config.listeners, (listener,)
+    configured = config.listeners
+    given = (listener,)
     if configured and config.connect.identity:
         from pico.agent.connect.identity import Identity, read_identity
         from pico.agent.endpoints.own_name import with_own_name

@@ -51,7 +51,8 @@ def sign_in(login: AdminURL) -> staff.IssuedToken:
 
     :raises PicoError: the user has cancelled, has no access, or has taken too long.
     """
-    state, verifier = secrets.token_urlsafe(16), secrets.token_urlsafe(32)
+    state = secrets.token_urlsafe(16)
+    verifier = secrets.token_urlsafe(32)
     challenge = staff.challenge_of(verifier)
     with _Loopback(state) as server:
         link = (
@@ -124,11 +125,14 @@ class _Redirect(BaseHTTPRequestHandler):
         state = arguments.get("state", "").encode()
         is_ours = path == staff.SIGNED_IN and secrets.compare_digest(state, self.server.state.encode())
         if not is_ours:
-            heading, text = "This link is not valid", "Open the link that pico login has printed last."
+            heading = "This link is not valid"
+            text = "Open the link that pico login has printed last."
         elif "code" in arguments:
-            heading, text = "Return to your terminal", "You can close this page."
+            heading = "Return to your terminal"
+            text = "You can close this page."
         else:
-            heading, text = "You are not signed in", f"Reason: {arguments.get('error', 'unknown')}."
+            heading = "You are not signed in"
+            text = f"Reason: {arguments.get('error', 'unknown')}."
         page = link_page("pico login", heading, text)
         lines = [b"HTTP/1.0 %d -" % (200 if is_ours else 404), *PAGE_LINES, b"Content-Length: %d" % len(page)]
         try:

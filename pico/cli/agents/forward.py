@@ -129,5 +129,9 @@ def start(**values: object) -> None:
 
 # Each command accepts only the flags that it uses.
 for _command in (tcp, udp, http, gateway, start):
-    _unused = [f"{PREFIX}ports"] * (_command is not start) + [f"{PREFIX}gateway"] * (_command is not gateway)
+    _unused = []
+    if _command is not start:
+        _unused.append(f"{PREFIX}ports")
+    if _command is not gateway:
+        _unused.append(f"{PREFIX}gateway")
     _command.params = [param for param in _command.params if not str(param.name).startswith(tuple(_unused))]

@@ -71,7 +71,8 @@ def join(words: Sequence[str], replace: bool, output: str, **values: object) -> 
     member = asyncio.run(join_fleet(connect, replace, lambda text: warn([text])))
     if member.unsaved:
         raise PicoError(f"{member.unsaved}; correct that, and run this command again")
-    identity, url = member.identity, parse_node_url(member.connect.url[0])
+    identity = member.identity
+    url = parse_node_url(member.connect.url[0])
     data = {name: getattr(identity, name) for name in ("id", "tenant", "name", "endpoints")}
     joined = f"joined {url.authority.decode()} as {identity.full_name}"
     print_result(output, joined, {**data, "url": url.text, "identity": connect.identity})

@@ -8,7 +8,8 @@ from pico.cli.command import Decorated, option
 from pico.runtime.agent import OutputOptions
 
 #: Keys in click's ``Context.meta`` for the output flags, which may come before or after a subcommand.
-_OUTPUT, _QR = "pico.output", "pico.qr"
+_OUTPUT = "pico.output"
+_QR = "pico.qr"
 
 
 def output_flags(command: Decorated) -> Decorated:

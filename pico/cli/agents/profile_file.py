@@ -30,7 +30,8 @@ class ProfileFile:
     def __init__(self, path: str, name: str) -> None:
         from pico.base.state_files import is_missing
 
-        self.path, self.name = path, name
+        self.path = path
+        self.name = name
         try:
             is_new = not os.path.isabs(path) or is_missing(os.path.realpath(path))
             self._text = "" if is_new else read_text(path, MAX_CONFIG)[0]

@@ -83,9 +83,11 @@ def _status(entry: Entry) -> str:
     text = str(entry["status"] or entry["failure"] or "…")
     color = STATUS_COLORS.get(entry["status"] // 100)
     if entry.get("grpc_error"):
-        text, color = f"gRPC {printable(entry['grpc_error'])}", STATUS_COLORS.get(5)
+        text = f"gRPC {printable(entry['grpc_error'])}"
+        color = STATUS_COLORS.get(5)
     elif entry["status"] and entry["failure"] and not entry["own"]:
-        text, color = f"{text}, {entry['failure']}", STATUS_COLORS.get(5)
+        text = f"{text}, {entry['failure']}"
+        color = STATUS_COLORS.get(5)
     return f"\x1b[{color}m{text}\x1b[0m" if color and use_color_on(sys.stdout) else text
 
 
@@ -93,10 +95,13 @@ def _print_list(entries: Sequence[Entry]) -> None:
     width = max((len(entry["target"]) for entry in entries), default=0)
     for entry in entries:
         at = time.strftime("%H:%M:%S", time.localtime(entry["at"]))
-        about = (
-            f"  replay of {entry['replay_of']}" if entry["replay_of"] else f"  {entry['rule']}" * bool(entry["rule"])
-        )
-        about += f"  route {printable(entry['route'])}" if entry.get("route") else ""
+        about = ""
+        if entry["replay_of"]:
+            about = f"  replay of {entry['replay_of']}"
+        elif entry["rule"]:
+            about = f"  {entry['rule']}"
+        if entry.get("route"):
+            about += f"  route {printable(entry['route'])}"
         click.echo(
             f"{entry['number']:5}  {at}  {entry['method']:6}  {printable(entry['target']):{min(width, 60)}}  "
             f"{_status(entry)}  {_duration(entry['took']):>7}{about}"
@@ -224,7 +229,8 @@ def replay(what: str, last: int, diff: bool, all_methods: bool, endpoint: str, o
     if not what:
         raise click.UsageError("the argument is empty; write the number of a request, or the name of an endpoint")
     if what.isdecimal():
-        agent, numbers = _find_agent(endpoint), [int(what)]
+        agent = _find_agent(endpoint)
+        numbers = [int(what)]
         former = json.loads(agent.ask(f"/requests/{what}"))
         if former["rule"] and former["own"]:
             click.echo(f"request {what} was refused ({former['rule']}); sending it to the service anyway", err=True)
@@ -274,18 +280,17 @@ def _replay_and_compare(agent: LocalAgent, numbers: Sequence[int], all_methods: 
     sys.exit(1 if different else 0)
 
 
+def _kind_of_comparison(result: Mapping[str, Any]) -> str:
+    if result["differences"]:
+        return "different"
+    if result.get("incomplete"):
+        return "part"
+    return "noise" if result["noise"] else "same"
+
+
 def _print_comparisons(results: Sequence[Mapping[str, Any]]) -> None:
     """Print how many responses differ, where they differ, and what was ignored or not compared."""
-    kinds = Counter(
-        "different"
-        if each["differences"]
-        else "part"
-        if each.get("incomplete")
-        else "noise"
-        if each["noise"]
-        else "same"
-        for each in results
-    )
+    kinds = Counter(map(_kind_of_comparison, results))
     differ = f"{kinds['different']} differ{'s' if kinds['different'] == 1 else ''}"
     in_part = f", {kinds['part']} compared only in part" if kinds["part"] else ""
     click.echo(f"{kinds['same']} the same, {kinds['noise']} only in time or ids, {differ}{in_part}")

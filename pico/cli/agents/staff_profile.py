@@ -52,7 +52,11 @@ class StaffProfile:
         """
         sections = self._file.sections
         known = [each["tls"] for each in sections.values() if each.get("url") == url and each.get("tls")]
-        tls = {"tls": {"root_cas": os.path.abspath(root_cas)} if root_cas else known[0]} if root_cas or known else {}
+        tls = {}
+        if root_cas:
+            tls["tls"] = {"root_cas": os.path.abspath(root_cas)}
+        elif known:
+            tls["tls"] = known[0]
         node = parse_node_url(url, PROXY_PORT)
         try:
             address = self._load({"url": attrs.evolve(node, path="").text, **tls})
@@ -65,13 +69,14 @@ class StaffProfile:
             return False
         if "server" in self._file.with_tokens() and not self._token_file("server"):
             raise PicoError(f"the profile {self._file.name!r} has an operator's token; choose another with --profile")
-        former, path = sections["server"].get("url"), self._token_file("server")
+        former = sections["server"].get("url")
+        path = self._token_file("server")
         if path and former != str(login) and _issued_tokens(path):
             raise PicoError(f"you are signed in at {former}; run pico logout first, or choose another --profile")
         issued = sign_in(login)
         # Another command may have changed the file meanwhile.
         self._file = file = ProfileFile(self._file.path, self._file.name)
-        name = login.host + f"-{file.name}" * (file.name != DEFAULT)
+        name = login.host if file.name == DEFAULT else f"{login.host}-{file.name}"
         path = os.path.join(os.path.dirname(file.path), f"staff-{quote(name, safe='')}.token")
         # The token goes only to the host that has issued it, because any node can name another cluster's login host.
         is_same = login.host == node.host or (is_own_name(login.host) and is_own_name(node.host))
@@ -89,7 +94,8 @@ class StaffProfile:
 
     def sign_out(self) -> bool:
         """End the tokens of staff, and delete them. Return ``False`` if the profile has none."""
-        file, path = self._file, self._token_file("server")
+        file = self._file
+        path = self._token_file("server")
         if not path or _read(path) == [SIGNED_OUT]:
             return False
         try:
@@ -103,8 +109,10 @@ class StaffProfile:
         with suppress(FileNotFoundError):
             os.remove(path + _ISSUED)
         names = [name for name in ("forward", "server") if self._token_file(name)]
-        others = "; run pico logout again to remove the other token too" * (file.with_tokens() != names)
-        click.echo(("signed out on all nodes" if ended and all(ended) else f"removed the token from {path}") + others)
+        message = "signed out on all nodes" if ended and all(ended) else f"removed the token from {path}"
+        if file.with_tokens() != names:
+            message += "; run pico logout again to remove the other token too"
+        click.echo(message)
         return True
 
     def _token_file(self, section: str) -> str:

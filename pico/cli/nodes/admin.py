@@ -93,7 +93,8 @@ def parse_admin_url(text: str) -> AdminURL:
     """
     try:
         parts = urlsplit(complete_url(text, ADMIN_PORT))
-        host, port = parts.hostname, parts.port
+        host = parts.hostname
+        port = parts.port
     except ValueError as error:
         raise ValueError(f"{error}; write a URL such as http://localhost:8002") from None
     if parts.scheme not in ("http", "https") or not host:
@@ -158,7 +159,8 @@ def find_admin_port(flags: Mapping[str, str], *, for_staff: bool = False) -> Adm
     loaded = read(profiles=read_profiles(profile, os.environ), read_secret=read_secret)
     advice = _CHECK_URL
     if loaded.config.server.url.endswith(ROOT) and not for_staff:
-        loaded, advice = read(read_secret=read_secret), _NOT_FOR_STAFF
+        loaded = read(read_secret=read_secret)
+        advice = _NOT_FOR_STAFF
     server = loaded.config.server
     url = parse_admin_url(server.url)
     warn(loaded.warnings)
@@ -210,11 +212,12 @@ def fetch(url: AdminURL, path: str, timeout: float, method: str = "GET", content
     """
     # Browsers resolve these names themselves, but glibc does not.
     is_below_localhost = url.host.endswith(".localhost") and not url.secure
-    connection = (
-        http.client.HTTPSConnection(url.host, url.port, timeout=timeout, context=url.tls)
-        if url.secure
-        else http.client.HTTPConnection("localhost" if is_below_localhost else url.host, url.port, timeout=timeout)
-    )
+    connection: http.client.HTTPConnection
+    if url.secure:
+        connection = http.client.HTTPSConnection(url.host, url.port, timeout=timeout, context=url.tls)
+    else:
+        host = "localhost" if is_below_localhost else url.host
+        connection = http.client.HTTPConnection(host, url.port, timeout=timeout)
     try:
         headers = {"Accept": "application/json", "Connection": "close"}
         if url.token:
@@ -291,7 +294,8 @@ def _refusal(status: int, found: Mapping[str, object]) -> str:
         if "endpoints" in found:
             return "not ready: the agent is stopping, or not all endpoints are connected; its log gives the reason"
         return "not ready: the node is starting, draining or stopping; its log gives the reason"
-    error, detail = found.get("error"), found.get("detail")
+    error = found.get("error")
+    detail = found.get("detail")
     text = printable(": ".join(each[:_MAX_ERROR] for each in (error, detail) if isinstance(each, str)))
     if status == 400 and ("needs TLS" in text or error == "invalid request"):
         return text

@@ -80,8 +80,10 @@ def _own(flags: dict[str, str]) -> DatabaseAddress:
 
 
 def _given(flag: str, text: str) -> DatabaseAddress:
+    if text and "://" not in text:
+        text = f"sqlite://{Path(text).absolute()}"
     try:
-        address = parse_database(text if "://" in text else f"sqlite://{Path(text).absolute()}" if text else "")
+        address = parse_database(text)
     except ValueError as error:
         raise click.UsageError(f"{flag}: {error}") from None
     if address is None:

@@ -262,12 +262,14 @@ def invitations(tenant: str, everything: bool, url: AdminURL, output: str) -> No
 def _invitation_row(each: Invitation) -> list[str]:
     name = each.name if each.name and each.uses == 1 else f"{each.name or 'HOST'}-*"
     labels = ", ".join(f"{label}={value}" for label, value in each.labels.items())
-    used, expires = f"{each.used} of {each.uses}", format_time(each.expires)
+    used = f"{each.used} of {each.uses}"
+    expires = format_time(each.expires)
     return [each.id, full_name(each.tenant, name), each.state, used, expires, _endpoints(each), labels]
 
 
 def _endpoints(invitation: Invitation) -> str:
-    return ", ".join(invitation.endpoints) + " (private)" * invitation.private
+    endpoints = ", ".join(invitation.endpoints)
+    return f"{endpoints} (private)" if invitation.private else endpoints
 
 
 @fleet.command("withdraw", cls=FleetCommand)
@@ -331,7 +333,11 @@ def change(
         print_json(changed)
         return
     shown = ", ".join(f"{label}={value}" for label, value in changed.labels.items()) or "none"
-    public = ", only for clients with a token" if changed.private else ", also on public ports" * changed.ports
+    public = ""
+    if changed.private:
+        public = ", only for clients with a token"
+    elif changed.ports:
+        public = ", also on public ports"
     click.echo(printable(f"{full_name(changed.tenant, name)} may serve {_scope(changed)}{public}; labels: {shown}"))
 
 

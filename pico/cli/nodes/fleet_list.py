@@ -89,7 +89,9 @@ def fetch_agents(url: AdminURL, filters: Mapping[str, object]) -> list[ListedAge
 
 
 def _row(agent: ListedAgent) -> list[str]:
-    name = full_name(agent.tenant, agent.name) + " (not joined)" * (agent.joined is None)
+    name = full_name(agent.tenant, agent.name)
+    if agent.joined is None:
+        name += " (not joined)"
     return [name, _state(agent), agent.progress, agent.system, agent.address, ", ".join(agent.serves)]
 
 
@@ -115,8 +117,19 @@ def show(agent: str, tenant: str, url: AdminURL, output: str) -> None:
         print_json(found)
         return
     label = host_of_key(EndpointKey(TenantId(found.tenant), "x")).partition(".")[2]
+    agent = full_name(found.tenant, found.name)
+    if found.ephemeral:
+        agent += " (ephemeral)"
+    may_serve = ", ".join(found.endpoints)
+    if found.ports:
+        may_serve += ", also on public ports"
+    targets = ", ".join(found.targets)
+    if not targets and found.managed:
+        targets = "none"
+    elif not targets and found.since is not None:
+        targets = "none, so it cannot be managed"
     facts = {
-        "agent": full_name(found.tenant, found.name) + " (ephemeral)" * found.ephemeral,
+        "agent": agent,
         "hostnames": f"ENDPOINT.{label}, for the gateway and SSH" if label not in ("", found.tenant) else "",
         "state": _state(found),
         "host": found.host,
@@ -126,10 +139,9 @@ def show(agent: str, tenant: str, url: AdminURL, output: str) -> None:
         "version": found.version,
         "update": found.update.describe() if found.update else "",
         "joined": format_time(found.joined) if found.joined else "",
-        "may serve": ", ".join(found.endpoints) + ", also on public ports" * found.ports,
-        "private": "yes, so only clients with a token reach its endpoints" * found.private,
-        "targets": ", ".join(found.targets)
-        or ("none" if found.managed else "none, so it cannot be managed" * (found.since is not None)),
+        "may serve": may_serve,
+        "private": "yes, so only clients with a token reach its endpoints" if found.private else "",
+        "targets": targets,
         "labels": ", ".join(f"{name}={value}" for name, value in found.labels.items()),
         "id": found.id,
     }

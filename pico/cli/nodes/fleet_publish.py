@@ -91,7 +91,7 @@ def _sign(release: CheckedRelease, folder: Path, key: str) -> CheckedRelease:
 def _describe(version: str, folder: str, status: ReleaseStatus, changed: bool) -> Iterator[str]:
     where = "at the address in fleet.releases" if status.is_remote else f"in {Path(status.directory, version)}"
     yield f"Pico {version} is {'now' if changed else 'already'} published {where}."
-    flag = f" --release {version}" * (version != status.node_version)
+    flag = "" if version == status.node_version else f" --release {version}"
     yield f"'pico fleet invite{flag}' prints a line that installs it."
     if status.signed_by:
         yield f"It is signed by {' and '.join(status.signed_by)}, so 'pico fleet update {version}' can roll it out."

@@ -63,7 +63,8 @@ def events(tenant: str, agent: str | None, after: int | None, follow: bool, url:
         if problem or not page.more:
             time.sleep(_POLL_INTERVAL)
         try:
-            page, problem = show(after=page.cursor, limit=PAGE), ""
+            page = show(after=page.cursor, limit=PAGE)
+            problem = ""
         except PicoError as error:
             if not follow:
                 raise
@@ -119,7 +120,8 @@ def usage(month: str, tenant: str, endpoint: str, url: AdminURL, output: str) ->
         path = route("fleet", "usage", month=month, tenant=tenant, endpoint=endpoint, after=after, limit=PAGE)
         page = call(url, "GET", path, UsagePage)
         found += page.usage
-        after, month = page.next, found[0].day[:7] if found else month
+        after = page.next
+        month = found[0].day[:7] if found else month
     if output == "json":
         print_json({"usage": found})
     elif output == "csv":

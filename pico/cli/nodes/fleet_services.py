@@ -62,7 +62,9 @@ def _selection_flags(command: Decorated) -> Decorated:
 
 def as_url(address: str) -> str:
     """Complete the address of an HTTP service that is given as a port, or as a host and a port."""
-    return address if "://" in address else f"http://{'localhost:' * address.isdecimal()}{address}"
+    if "://" in address:
+        return address
+    return f"http://localhost:{address}" if address.isdecimal() else f"http://{address}"
 
 
 @click.command("expose", cls=FleetCommand)
@@ -219,7 +221,7 @@ def _change(
         try:
             outcomes += call(url, "POST", route("fleet", "services"), ServiceOutcomes, body).outcomes
         except PicoError as error:
-            done = f"; at least {start:,} agents were changed before, so run the command again" * bool(start)
+            done = f"; at least {start:,} agents were changed before, so run the command again" if start else ""
             raise PicoError(f"{error}{done}") from None
     if terms is None and not is_single:
         outcomes = [
@@ -270,20 +272,25 @@ def _how_to_allow(outcome: ServiceOutcome, service: ServiceStatus) -> str:
 
 
 def _sentence(outcome: ServiceOutcome, endpoint: str) -> str:
-    agent, service, kind = full_name(outcome.tenant, outcome.name), outcome.service, _kind(outcome)
+    agent = full_name(outcome.tenant, outcome.name)
+    service = outcome.service
+    kind = _kind(outcome)
     if service is None:
         return printable(outcome.detail or outcome.error or f"{endpoint.replace(OWN_NAME, outcome.name)} is closed")
     terms = describe_terms(service.public, format_time(service.expires) if service.expires else "")
-    *others, last = outcome.targets or ["nothing"]
-    allows = f" It allows {', '.join(others)}{' and ' * bool(others)}{last}." * ("does not allow" in service.problem)
-    if allows:
-        allows += f" {_how_to_allow(outcome, service)} To withdraw the request, use 'pico fleet unexpose'."
+    allows = ""
+    if "does not allow" in service.problem:
+        *others, last = outcome.targets or ["nothing"]
+        targets = f"{', '.join(others)} and {last}" if others else last
+        allows = f" It allows {targets}. {_how_to_allow(outcome, service)}"
+        allows += " To withdraw the request, use 'pico fleet unexpose'."
     if service.public and not service.address.startswith("http"):
         terms += "; 'pico status proxy ports' shows its port, if the agent was invited with --ports"
+    if service.problem:
+        terms += f"; {service.problem}"
     return printable(
         {
-            "connected": f"{service.endpoint} \N{RIGHTWARDS ARROW} {service.address} is connected, {terms}"
-            + f"; {service.problem}" * bool(service.problem),
+            "connected": f"{service.endpoint} \N{RIGHTWARDS ARROW} {service.address} is connected, {terms}",
             "offline": f"{agent} is offline; the change will apply when it connects",
             "refused": f"{agent} {service.problem}.{allows}",
             "failed": f"{agent} cannot connect {service.endpoint}: {service.problem}",
@@ -321,7 +328,7 @@ def check(agent: str, address: str | None, endpoint: str, tenant: str, url: Admi
         error = abs(found.clock_error)
         clock = f"{duration(error)} {'ahead' if found.clock_error > 0 else 'behind'}"
         facts = [
-            ("omitted", f"{found.omitted} results" * bool(found.omitted)),
+            ("omitted", f"{found.omitted} results" if found.omitted else ""),
             ("proxy", found.proxy or "none"),
             ("clock", clock if error >= _CLOCK_TOLERANCE else "correct"),
             ("round trip", "" if found.rtt_ms is None else format_round_trip(found.rtt_ms)),
@@ -337,5 +344,5 @@ def _result(result: CheckResult) -> str:
         worked = "" if result.last_worked is None else f"; last worked {duration(result.last_worked)} ago"
         return result.problem + worked
     what = f"HTTP {result.status}" if result.status else {"name": "the name resolves"}.get(result.step, "connected")
-    advice = "; it rejects the Host, which --host-header changes" * (result.status == 421)
+    advice = "; it rejects the Host, which --host-header changes" if result.status == 421 else ""
     return f"{what} in {result.milliseconds} ms{advice}"

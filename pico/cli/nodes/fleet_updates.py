@@ -127,7 +127,8 @@ def _fetch(url: AdminURL, tenant: str) -> list[Rollout]:
     after: int | None = 0
     while after is not None:
         page = call(url, "GET", route("fleet", "rollouts", tenant=tenant, after=after), RolloutPage)
-        found, after = found + page.rollouts, page.next
+        found = found + page.rollouts
+        after = page.next
     return found
 
 
@@ -136,8 +137,10 @@ def _print(rollouts: Sequence[Rollout], output: str) -> None:
         print_json({"rollouts": rollouts})
         return
     for each in rollouts:
-        state = "" if each.state == "running" else f", {each.state}" + f" ({each.reason})" * bool(each.reason)
-        owner = f" of {each.tenant}" * bool(each.tenant)
+        state = ""
+        if each.state != "running":
+            state = f", {each.state} ({each.reason})" if each.reason else f", {each.state}"
+        owner = f" of {each.tenant}" if each.tenant else ""
         lines = [
             f"{each.title}: {describe_progress(each.agents)}",
             f"  rollout {each.id}{owner}, started {format_time(each.created)}{state}",

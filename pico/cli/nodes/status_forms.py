@@ -271,11 +271,14 @@ def _member(record: dict[str, object]) -> dict[str, object]:
 
 
 def _gossip_status(member: Mapping[str, object]) -> str:
-    return "left" if member.get("left") else "unreachable" if member.get("unreachable") else "alive"
+    if member.get("left"):
+        return "left"
+    return "unreachable" if member.get("unreachable") else "alive"
 
 
 def _truncated(field: str, advice: str, document: object) -> str:
-    shown, total = len(records(_field(document, field))), _field(document, "total")
+    shown = len(records(_field(document, field)))
+    total = _field(document, "total")
     return f"showing {shown} of {total} {field}; {advice}" if isinstance(total, int) and total > shown else ""
 
 

@@ -72,7 +72,8 @@ def watch(
             asked = clock()
             after = form.counters(document)
             grown = rates(before, after, asked - asked_before)
-            before, asked_before = after, asked
+            before = after
+            asked_before = asked
             screen.show(Sample(attrs.evolve(reply, value=document), "", grown))
         sleep(max(0.0, begin + interval - clock()))
 

@@ -70,13 +70,15 @@ def keys(name: str, algorithm: str, output: str) -> None:
     from pico.node.tokens.keys import make_keys
 
     made = make_keys(algorithm)
-    private, public = Path(f"{name}.key").absolute(), Path(f"{name}.pub").absolute()
+    private = Path(f"{name}.key").absolute()
+    public = Path(f"{name}.pub").absolute()
     if made.public and public.exists():
         raise PicoError(f"{public} exists already; choose another name")
     _write(private, made.private, is_private=True)
     if made.public:
         _write(public, made.public, is_private=False)
-    setting, verifying = _SETTINGS.get(algorithm, "ecdsa_public_key_file"), public if made.public else private
+    setting = _SETTINGS.get(algorithm, "ecdsa_public_key_file")
+    verifying = public if made.public else private
     text = (
         f"{private}: signs tokens; keep it secret\n"
         f"{verifying}: verifies them; on each node, set it as {setting} in upstream.auth for agents, proxy.auth for "
@@ -172,7 +174,8 @@ def issue(
         "exp": now + int(expires) if expires else None,
         "pico": {name: value for name, value in grant.items() if value},
     }
-    is_chosen, path = bool(path), path or _default_key("token.key")
+    is_chosen = bool(path)
+    path = path or _default_key("token.key")
     text = _read(path)
     claims = {name: value for name, value in claims.items() if value}
     try:

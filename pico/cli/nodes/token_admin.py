@@ -167,7 +167,8 @@ def revoke(subject: str, tenant: str, url: AdminURL, output: str) -> None:
 def _matched(result: _Result) -> str:
     if result.matched_tokens is None:
         return ""
-    tokens, closed = result.matched_tokens, result.closed_connections
+    tokens = result.matched_tokens
+    closed = result.closed_connections
     return (
         f"matched {tokens} token{'' if tokens == 1 else 's'}, closed {closed} connection{'' if closed == 1 else 's'}; "
     )

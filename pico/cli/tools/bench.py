@@ -159,7 +159,7 @@ def http(
                 opened["lost"] = tunnels.lost
         _print(load.lines(interrupted=run.interrupted), output)
         _print_json({**load.data(interrupted=run.interrupted), "upstreams": opened}, output)
-        return 130 if run.interrupted else 1 if load.tally.failed else 0
+        return _exit_status(interrupted=run.interrupted, failed=bool(load.tally.failed))
 
     _run(measure)
 
@@ -209,7 +209,7 @@ def upstreams(
         await run.close(load)
         _print([f"lost        {load.lost:,}"], output)
         _print_json(data, output)
-        return 130 if interrupted else 1 if load.lost or load.tally.failed else 0
+        return _exit_status(interrupted=interrupted, failed=bool(load.lost or load.tally.failed))
 
     _run(measure)
 
@@ -294,6 +294,12 @@ def _check_spread(endpoints: int, upstreams: int) -> None:
 def _print(lines: list[str], output: str) -> None:
     if output == "text":
         click.echo("\n".join(lines))
+
+
+def _exit_status(*, interrupted: bool, failed: bool) -> int:
+    if interrupted:
+        return 130
+    return 1 if failed else 0
 
 
 def _print_json(data: Mapping[str, object], output: str) -> None:

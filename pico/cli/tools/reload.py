@@ -37,7 +37,10 @@ def reload(process: int | None, agent: bool) -> None:
       pico reload --agent
     """
     name, kind = (AGENT_NAME, "agent") if agent else (NAME, "node")
-    processes = find_processes(name) if process is None else agents_of(process) if agent else [process]
+    if process is None:
+        processes = find_processes(name)
+    else:
+        processes = agents_of(process) if agent else [process]
     outcomes = name_processes({each: outcome for each in processes if (outcome := ask(each, name, kind)) is not None})
     if not outcomes:
         raise PicoError(_explain_nothing_found(process, agent))

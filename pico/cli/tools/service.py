@@ -126,11 +126,13 @@ def _account_for(
     """Return the account of a service, the variables from which it inherits, and the service that it replaces."""
     from pico.tools.service.install import NETWORK, InvokingUser, network_variables, read_service
 
-    caller, former = InvokingUser.find(os.environ), read_service(UNIT_NAMES[program], manager)
+    caller = InvokingUser.find(os.environ)
+    former = read_service(UNIT_NAMES[program], manager)
     own: Mapping[str, str] = os.environ
     if (name := user or (former.user if former else "")) not in ("", caller.name):
         # The caller's variables would lead to the caller's files.
-        caller, own = InvokingUser.find({}, name), former.environment if former and former.user == name else {}
+        caller = InvokingUser.find({}, name)
+        own = former.environment if former and former.user == name else {}
     others = {name: value for name, value in own.items() if name not in NETWORK}
     return caller, {**others, **network_variables(os.environ, former.environment if former else {})}, former
 
@@ -189,13 +191,12 @@ def _arguments_for(file: str) -> Sequence[str]:
     if not os.path.exists(file):
         raise PicoError(f"there is no {file}; create it, or name a command: pico service install agent http shop 3000")
     program = gather({FILE_LEAVES[0].dotted: file}, {}).detect_program()
-    start = (
-        ["forward", "start"]
-        if program is FORWARD
-        else ["agent", "start"]
-        if program.tree is AgentConfig
-        else ["server"]
-    )
+    if program is FORWARD:
+        start = ["forward", "start"]
+    elif program.tree is AgentConfig:
+        start = ["agent", "start"]
+    else:
+        start = ["server"]
     return [*start, FILE_LEAVES[0].flag, os.path.abspath(file)]
 
 
@@ -265,7 +266,8 @@ def status(program: str | None, output: str) -> None:
     elif own_installation() is None:
         with suppress(PicoError):  # There is no other service.
             others = _describe(None)
-    records, lines = [*others], [*map(_one_line, others)]
+    records = [*others]
+    lines = [*map(_one_line, others)]
     for each in installations:
         record = describe_unit(each)
         told = each.status() if record["state"] == "active" else None

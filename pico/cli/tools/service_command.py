@@ -65,7 +65,9 @@ class _Parsed:
 
 
 def _parse(arguments: Sequence[str], root: click.Context) -> _Parsed:
-    contexts, before, after = [root], list[str](), list(arguments)
+    contexts = [root]
+    before = list[str]()
+    after = list(arguments)
     rest = after
     while rest and isinstance(group := contexts[-1].command, click.Group):
         own = after[: len(after) - len(rest)]
@@ -86,16 +88,19 @@ def examine(arguments: Sequence[str], root: click.Context, environment: Mapping[
     """
     parsed = _parse(arguments, root)
     _refuse_secrets(parsed, arguments)
-    flags, directory = dict(parsed.flags), configuration_directory(environment, os.path.exists)
+    flags = dict(parsed.flags)
+    directory = configuration_directory(environment, os.path.exists)
     file = flags.get(FILE_LEAVES[0].dotted, "")
     is_agent = arguments[0] == "agent"
     if not file and is_agent and parsed.name == "start":
         file = flags[FILE_LEAVES[0].dotted] = os.path.join(directory, AGENT_FILE)
-    config, secret_files = None, list[str]()
+    config = None
+    secret_files = list[str]()
     if is_agent:
         with suppress(ConfigError):  # The service reports this when it starts, as the user that it really runs as.
             loaded = gather(flags, environment).load(AgentConfig)
-            config, secret_files = loaded.config, list(loaded.files.values())
+            config = loaded.config
+            secret_files = list(loaded.files.values())
     server = list(parsed.after[parsed.after.index("--") + 1 :]) if parsed.name == "mcp" and "--" in parsed.after else []
     paths = [*_paths(parsed), *([file] if file else [])]
     helpers = [server, *(map(shlex.split, [config.connect.token_command]) if config else ())]

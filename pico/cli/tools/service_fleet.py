@@ -136,7 +136,10 @@ def allow(target: str, duration: str | None) -> None:
             raise ValueError(f"{duration!r} must be from 1s to {MAX_DURATION // 86_400}d, as in 2h")
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--for") from None
-    installation = _to_change(f"allow {target}" + f" --for {format_duration(seconds)}" * bool(seconds))
+    command = f"allow {target}"
+    if seconds:
+        command += f" --for {format_duration(seconds)}"
+    installation = _to_change(command)
     approval, others = installation.allow(target, seconds)
     if approval is None:
         _confirm(installation, f"allowed {target}", lambda now: parse_target(target) in map(parse_target, now.targets))
@@ -201,7 +204,8 @@ def activate(folder: str) -> None:
         _restart_shared_service(folder)
         return
     setup.activate(installation)
-    config, command = read_settings(installation.folder)[1], installation.command
+    config = read_settings(installation.folder)[1]
+    command = installation.command
     account = f"the account {installation.service}" if installation.is_system else "you, without root's rights"
     click.echo(f"installed in {folder}; the agent runs as {account}")
     updates = "it installs the fleet's signed updates" if config.update_key else "it never updates itself"
@@ -229,7 +233,8 @@ def _restart_shared_service(folder: str) -> None:
         windows.restart()
         describe = windows.describe
     else:
-        manager, unit = Manager(is_root()), UNIT_NAMES["agent"]
+        manager = Manager(is_root())
+        unit = UNIT_NAMES["agent"]
         manager.run("restart", unit)
         describe = lambda: manager.describe(unit)  # noqa: E731
     click.echo(f"repaired the program in {folder}; the service pico-agent keeps its account and its limits")

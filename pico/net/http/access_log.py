@@ -139,7 +139,8 @@ class AccessLogger:
 
     def record(self, exchange: Exchange, now: float, route: Route) -> AccessRecord:
         """Make the record of an exchange; see :meth:`write`."""
-        response, caller = exchange.response, exchange.caller
+        response = exchange.response
+        caller = exchange.caller
         return AccessRecord(
             client=route.client,
             method=_method_of(exchange),
@@ -326,7 +327,8 @@ class RequestMetrics:
             self._failures[exchange.failure].value += 1
 
     def _add(self, kind: tuple[int, bytes]) -> tuple[Number, Histogram]:
-        status, method = status_label(kind[0]), method_label(kind[1])
+        status = status_label(kind[0])
+        method = method_label(kind[1])
         labels = (status, method, *self._labels)
         series = (self._families.totals[labels], self._families.latencies[labels])
         if OTHER not in (status, method):

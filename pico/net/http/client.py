@@ -380,7 +380,8 @@ class HTTPClientProtocol(metaclass=ABCMeta):
         requester.flush_response()
 
     def _fail(self, kind: FailureKind, unprocessed: bool) -> None:
-        requester, self._requester = self._requester, None
+        requester = self._requester
+        self._requester = None
         self.use = _CLOSED
         self.transport.abortConnection()
         if requester is not None:

@@ -536,7 +536,8 @@ class Exchange(Requester):
 
     def response_end(self, trailers: Sequence[Header]) -> None:
         """End the response and the exchange."""
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         if client is not None:
             if not self._request_ended:
                 # The rest of the request cannot be sent any more, so the connection is not reusable.
@@ -557,7 +558,8 @@ class Exchange(Requester):
 
     def response_failed(self, kind: FailureKind, unprocessed: bool) -> None:
         """Retry the request, or truncate the response if it has begun."""
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         stale = False
         if client is not None:
             stale = client.carried > 1 and kind is FailureKind.LOST
@@ -688,7 +690,8 @@ class Exchange(Requester):
             lines = [*lines, b"Connection: Upgrade", b"Upgrade: " + head.upgrade]
         server.send_head(101, head.reason, lines, length=None)
         splice = self.splice = Splice(self._splice_ended)
-        left, right = self._protocol_for(splice.left, True), self._protocol_for(splice.right, False)
+        left = self._protocol_for(splice.left, True)
+        right = self._protocol_for(splice.right, False)
         from_client = server.switch(left)
         from_backend = client.switch(right)
         if from_client:
@@ -705,7 +708,8 @@ class Exchange(Requester):
     def _splice_ended(self, from_client: int, from_backend: int) -> None:
         self.bytes_in += from_client
         self.bytes_out += from_backend
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         if client is not None:
             client.backend.release(client)
         self._end()
@@ -713,7 +717,8 @@ class Exchange(Requester):
 
     def _drop_backend(self) -> None:
         """Abort the connection to the backend, or stop waiting for a connection."""
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         if client is not None:
             client.abort()
             client.backend.release(client)

@@ -106,7 +106,8 @@ def client_scheme(headers: Sequence[Header]) -> bytes:
 
 def received_id(head: RequestHead) -> bytes:
     """The id that a request came with; empty if there is none, more than one, or an invalid one."""
-    first, rest = head.headers[0] if head.headers else None, head.fields.rest
+    first = head.headers[0] if head.headers else None
+    rest = head.fields.rest
     if first is not None and first.name == REQUEST_ID and rest is not None and not rest.value(REQUEST_ID):
         found = [first.value]  # usually; the other headers come again and again
     else:

@@ -190,7 +190,8 @@ class HTTPServerProtocol(metaclass=ABCMeta):
         self.phase = _CLOSED
         self.known = None
         self._deadline.cancel()
-        handler, self._handler = self._handler, None
+        handler = self._handler
+        self._handler = None
         if handler is not None:
             handler.client_lost()
         self.keep_private(None)
@@ -285,7 +286,8 @@ class HTTPServerProtocol(metaclass=ABCMeta):
         """Reserve a backend connection for this client alone, as NTLM authentication needs, and stop reusing the
         previously reserved connection.
         """
-        former, self.private = self.private, client
+        former = self.private
+        self.private = client
         if former is not None and former is not client:
             former.retire()
 
@@ -311,7 +313,8 @@ class HTTPServerProtocol(metaclass=ABCMeta):
 
         After :meth:`switch`, the new protocol loses the connection.
         """
-        handler, self._handler = self._handler, None
+        handler = self._handler
+        self._handler = None
         if self.phase is not _CLOSED:
             self.phase = _CLOSED
             self._deadline.clear()
@@ -378,7 +381,8 @@ class HTTPServerProtocol(metaclass=ABCMeta):
         """Whether the head of the response was sent."""
 
     def _malformed(self, status: int, reason: str) -> None:
-        handler, self._handler = self._handler, None
+        handler = self._handler
+        self._handler = None
         if handler is not None:
             # The body is malformed; the handler knows whether a response has begun.
             handler.client_failed(status, reason)

@@ -211,7 +211,8 @@ class HTTP1ServerProtocol(HTTPServerProtocol):
             self._watch.cancel()
         self.keep_private(None)
         leftover = self._core.take_leftover()
-        paused, self._paused = self._paused, 0
+        paused = self._paused
+        self._paused = 0
         hand_over(self.transport, protocol)
         if paused:
             self.transport.resumeProducing()

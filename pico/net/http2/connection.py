@@ -353,7 +353,8 @@ class HTTP2Connection(StreamHost):
     # Streams
 
     def _deliver(self) -> None:
-        delivering, self._delivering = self._delivering, {}
+        delivering = self._delivering
+        self._delivering = {}
         for stream in delivering:
             if stream.number not in self.streams:
                 continue
@@ -384,7 +385,8 @@ class HTTP2Connection(StreamHost):
             self.stream_closed()
 
     def _lose_streams(self, reason: Failure) -> None:
-        streams, self.streams = self.streams, {}
+        streams = self.streams
+        self.streams = {}
         self._sending.clear()
         self._delivering.clear()
         self._aborted.clear()
@@ -403,7 +405,8 @@ class HTTP2Connection(StreamHost):
         if self.closing:
             return
         self._deliver()
-        aborted, self._aborted = self._aborted, {}
+        aborted = self._aborted
+        self._aborted = {}
         for stream, code in aborted.items():
             self._finish(stream, code)
         for stream in self._send():

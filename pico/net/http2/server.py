@@ -273,7 +273,8 @@ class HTTP2ServerConnection(HTTP2Connection):
             self._unread_bodies.update(self, unread)
 
     def processed(self) -> None:
-        size, memory = self.session.unfinished_head, self.server_settings.head_memory
+        size = self.session.unfinished_head
+        memory = self.server_settings.head_memory
         if size:
             memory.hold(self, self.peer_host, size, self._settings.max_header_bytes, self._evict)
         elif memory.total:

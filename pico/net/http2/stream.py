@@ -210,7 +210,10 @@ class HTTP2Stream:
         head = self.protocol.read_head(section, ended)
         if isinstance(head, RequestHead | ResponseHead):
             framing = head.framing
-            self._left = head.content_length if framing is LENGTH else 0 if framing is NO_BODY else -1
+            if framing is LENGTH:
+                self._left = head.content_length
+            else:
+                self._left = 0 if framing is NO_BODY else -1
         self._events.append(head)
         if isinstance(head, ResponseHead) and head.framing is NO_BODY and not head.informational:
             # Complete, whether or not the stream goes on.
@@ -237,10 +240,13 @@ class HTTP2Stream:
         if self.paused or self.protocol is None:
             return 0
         # If the message is malformed, nothing of it may be left to deliver.
-        events, self._events = self._events, []
-        end, self._end = self._end, None
+        events = self._events
+        self._events = []
+        end = self._end
+        self._end = None
         if self._body:
-            body, self._body = bytes(self._body), bytearray()
+            body = bytes(self._body)
+            self._body = bytearray()
             if self._left >= 0:
                 self._left -= len(body)
                 if self._left < 0:
@@ -250,7 +256,8 @@ class HTTP2Stream:
             if self._left > 0:
                 raise RemoteProtocolError(400, "body shorter than its content-length")
             events.append(self.protocol.read_trailers(end) if end else END)
-        taken, self.unread = self.unread, 0
+        taken = self.unread
+        self.unread = 0
         if events:
             self.protocol.events_received(events)
         return taken
@@ -303,7 +310,8 @@ class HTTP2Stream:
         self.closing = True
         self._queue.clear()
         # They refer to each other.
-        protocol, self.protocol = self.protocol, None
+        protocol = self.protocol
+        self.protocol = None
         if protocol is not None:
             protocol.connectionLost(reason)
 

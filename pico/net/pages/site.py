@@ -323,7 +323,8 @@ class _Handler:
         server = self._server
         server.set_deadline(0)
         path, _, query = self._head.path.decode("ascii", "replace").partition("?")
-        peer, local = server.peer_host, host_of(server.transport.getHost())
+        peer = server.peer_host
+        local = host_of(server.transport.getHost())
         request = PageRequest(
             method=self._head.method.decode("ascii", "replace"),
             target=self._head.path,

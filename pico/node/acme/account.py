@@ -200,7 +200,9 @@ class Account:
         """Return the ACME account's key, URL and issuer names, after registering the account with the CA and saving it
         if necessary.
         """
-        key, directory, url = self.key, await self.directory(), self._saved.url
+        key = self.key
+        directory = await self.directory()
+        url = self._saved.url
         if not url:
             payload: dict[str, object] = {"termsOfServiceAgreed": True}
             if self._config.email:
@@ -243,7 +245,8 @@ class Account:
     async def _post(self, url: str, payload: object, account: str) -> Document:
         headers = {"Content-Type": "application/jose+json"}
         for _ in range(_NONCE_ATTEMPTS):
-            nonce, self._nonce = self._nonce or await self._new_nonce(), ""
+            nonce = self._nonce or await self._new_nonce()
+            self._nonce = ""
             document = await self._request("POST", url, headers, sign(self.key, url, nonce, payload, account))
             self._nonce = document.header("replay-nonce")
             try:

@@ -53,16 +53,19 @@ _Resource = TypeVar("_Resource", Order, Authorization)
 _ORDER_TIMEOUT = 300.0
 
 #: The minimum and maximum seconds between two polls of an order.
-_MIN_POLL, _MAX_POLL = 0.25, 10.0
+_MIN_POLL = 0.25
+_MAX_POLL = 10.0
 
 #: The minimum and maximum backoff in seconds after a CA has failed. The backoff doubles with each failure.
-_MIN_BACKOFF, _MAX_BACKOFF = 15.0, 3600.0
+_MIN_BACKOFF = 15.0
+_MAX_BACKOFF = 3600.0
 
 #: The longest wait in seconds that a failing CA can request. The limit keeps renewals from coming too late.
 _MAX_PAUSE = 86_400.0
 
 #: The timeouts in seconds for connecting to a CA, and for keeping an idle connection.
-_CONNECT_TIMEOUT, _IDLE_TIMEOUT = 10.0, 5
+_CONNECT_TIMEOUT = 10.0
+_IDLE_TIMEOUT = 5
 
 #: Maximum size of a response in bytes. A certificate with its chain has less than 10,000.
 _MAX_RESPONSE = 262_144
@@ -125,7 +128,8 @@ class Authority:
             except PicoError as error:
                 raise self._failed(error, refusals) from None
             else:
-                self._succeeded, self._failures = kind, 0
+                self._succeeded = kind
+                self._failures = 0
                 return files
         # Report the first refusal of a challenge type that the CA offered.
         raise self._failed(max(refusals, key=lambda refusal: refusal.offered))
@@ -137,11 +141,14 @@ class Authority:
         """
         if isinstance(error, Refused):
             self._failures = 0
-            wait, fault = error.retry_after, Fault.LIMIT if error.problem.kind == "rateLimited" else Fault.NAME
+            wait = error.retry_after
+            fault = Fault.LIMIT if error.problem.kind == "rateLimited" else Fault.NAME
         else:
             asked = min(error.retry_after, _MAX_PAUSE) if isinstance(error, Unavailable) else 0
-            wait, fault = max(asked, min(_MIN_BACKOFF * 2**self._failures, _MAX_BACKOFF)), Fault.AUTHORITY
-            self._resume, self._problem = self._clock.seconds() + wait, str(error)
+            wait = max(asked, min(_MIN_BACKOFF * 2**self._failures, _MAX_BACKOFF))
+            fault = Fault.AUTHORITY
+            self._resume = self._clock.seconds() + wait
+            self._problem = str(error)
             self._failures += 1
         reasons = [str(refusal) for refusal in refusals if refusal.offered][:1]
         return OrderFailed(". Then: ".join([*reasons, str(error)]), wait, Fault.NAME if reasons else fault)
@@ -277,14 +284,16 @@ class Authorities:
         :param replaces: the chain of the certificate that is renewed, if there is one.
         :raises OrderFailed: with the reason of each authority, and what to do next.
         """
-        reasons, failures = [], []
+        reasons = []
+        failures = []
         for authority in self._authorities:
             try:
                 return await authority.order(names, responder, replaces)
             except OrderFailed as error:
                 reasons.append(f"{authority.name} issued no certificate for {', '.join(names)}: {error}")
                 failures.append(error)
-        wait, fault = min(each.retry_after for each in failures), min(each.fault for each in failures)
+        wait = min(each.retry_after for each in failures)
+        fault = min(each.fault for each in failures)
         raise OrderFailed(". ".join(reasons), wait, fault)
 
     async def renew_at(self, chain: bytes) -> float:

@@ -56,11 +56,14 @@ _MAX_PENDING = 256
 _FIND_TIMEOUT = 3.0
 
 #: The limits for TCP: the number of connections, the queries per connection, and a connection's lifetime in seconds.
-_MAX_CONNECTIONS, _MAX_QUERIES, _MAX_DURATION = 128, 8, 10
+_MAX_CONNECTIONS = 128
+_MAX_QUERIES = 8
+_MAX_DURATION = 10
 
 #: Masks for the header flags: the QR and opcode bits, which must be zero in a standard query, and the RD bit, which the
 #: response echoes.
-_NO_QUERY, _RECURSION = 0xF800, 0x0100
+_NO_QUERY = 0xF800
+_RECURSION = 0x0100
 
 _log = Logger(namespace="acme")
 
@@ -150,7 +153,8 @@ def _listen(
     try:
         # Both have the same port, also if the system has chosen it.
         bound = cast(IPv4Address, streams.getHost()).port
-        udp, datagrams = IReactorUDP(reactor), _Datagrams(server)
+        udp = IReactorUDP(reactor)
+        datagrams = _Datagrams(server)
         # Longer datagrams are truncated, and must not look valid then.
         return listen_udp(udp, host, bound, datagrams, setting=setting, max_size=_MAX_SIZE + 1), streams
     except PicoError:

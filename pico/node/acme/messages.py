@@ -418,12 +418,14 @@ _ALWAYS = (datetime(2000, 1, 1, tzinfo=UTC), datetime(2099, 1, 1, tzinfo=UTC))
 
 #: The default renewal window, as fractions of the lifetime. A short-lived certificate is renewed earlier, because fewer
 #: days remain to fix a problem.
-_RENEWAL, _SHORT_RENEWAL = (0.65, 0.7), (0.45, 0.5)
+_RENEWAL = (0.65, 0.7)
+_SHORT_RENEWAL = (0.45, 0.5)
 _SHORT = timedelta(days=10)
 
 #: The earliest and latest renewal, as fractions of the lifetime, whatever the CA suggests. Always suggesting immediate
 #: renewal would cause an endless loop, and the CA may be down just before expiry.
-_EARLIEST_RENEWAL, _LATEST_RENEWAL = 0.01, 0.8
+_EARLIEST_RENEWAL = 0.01
+_LATEST_RENEWAL = 0.8
 
 
 def make_key() -> EllipticCurvePrivateKey:
@@ -507,7 +509,8 @@ def renewal_time(leaf: Certificate, suggested: Window | None) -> float:
 
     :param suggested: the renewal window that the CA suggests, if any.
     """
-    begin, lifetime = leaf.not_valid_before_utc, leaf.not_valid_after_utc - leaf.not_valid_before_utc
+    begin = leaf.not_valid_before_utc
+    lifetime = leaf.not_valid_after_utc - leaf.not_valid_before_utc
     parts = _SHORT_RENEWAL if lifetime < _SHORT else _RENEWAL
     window = suggested or Window(*(begin + lifetime * part for part in parts))
     chosen = window.start + (window.end - window.start) * Random(leaf.signature).random()

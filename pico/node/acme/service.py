@@ -70,7 +70,8 @@ _CHECK_INTERVAL = 6 * 3600.0
 _CHECKED = 20
 
 #: The minimum and maximum seconds between two batches of checks.
-_LEAST_PAUSE, _MOST_PAUSE = 1.0, 60.0
+_LEAST_PAUSE = 1.0
+_MOST_PAUSE = 60.0
 
 #: Seconds after which a failure is forgotten if no client has asked for the name again.
 _FORGOTTEN = 3600.0
@@ -269,7 +270,8 @@ class AutomaticCertificates:
                 await ordered.addTimeout(_BUSY, self._clock, lambda *_: None)
             if name in self._ordering:
                 return CertificateAnswer(busy=True)
-        held, problem = self._held.get(name), self._problems.get(name)
+        held = self._held.get(name)
+        problem = self._problems.get(name)
         reason = problem.reason if problem is not None else ""
         if held is not None and not self._expired(held):
             return CertificateAnswer(held.issued.chain, held.issued.key, reason=reason)
@@ -393,7 +395,8 @@ class AutomaticCertificates:
 
     async def _order(self, permission: Permission) -> None:
         """Order a certificate on behalf of the cluster, unless another node already has a current copy."""
-        name, invented = permission.certificate, permission.invented
+        name = permission.certificate
+        invented = permission.invented
         refusal = self._limits.refusal(name, self._time_of_day(), new=name not in self._held, invented=invented)
         if refusal and invented:
             # Requests to other nodes cost much more than the client's handshake.
@@ -402,7 +405,8 @@ class AutomaticCertificates:
         await self._collect(name)
         if not self._due(name):
             return
-        now, held = self._time_of_day(), self._held.get(name)
+        now = self._time_of_day()
+        held = self._held.get(name)
         refusal = self._limits.refusal(name, now, new=held is None, invented=invented)
         if refusal:
             known = self._problems.get(name)
@@ -435,8 +439,10 @@ class AutomaticCertificates:
 
         :param held: the certificate that was to be renewed.
         """
-        name, invented = permission.certificate, permission.invented
-        now, wait = self._time_of_day(), failure.retry_after
+        name = permission.certificate
+        invented = permission.invented
+        now = self._time_of_day()
+        wait = failure.retry_after
         if failure.fault is Fault.AUTHORITY:
             self._limits.postponed(name, now, str(failure), wait, new=held is None, invented=invented)
             return wait

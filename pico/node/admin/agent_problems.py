@@ -53,7 +53,9 @@ def _offline(transaction: Transaction) -> list[Problem]:
     if count == 1:
         link = "Check its machine and its network, or see the list of agents", AGENTS
         return [Problem(f"agent {names} is offline", "check its machine and its network", link=link, unserved=unserved)]
-    what = f"{count:,} agents are offline: {names}" + f" and {count - _NAMED:,} more" * (count > _NAMED)
+    what = f"{count:,} agents are offline: {names}"
+    if count > _NAMED:
+        what += f" and {count - _NAMED:,} more"
     link = "See the list of agents", AGENTS
     return [Problem(what, "'pico fleet list --state offline' lists them", link=link, unserved=unserved)]
 

@@ -137,7 +137,8 @@ class Dashboard:
                 HTTPStatus.SERVICE_UNAVAILABLE, "too many viewers", "close other pages, and reload this one"
             )
         shared = self._shared_by(request)
-        frame, selection = self._frame(request), Selection.of(request.arguments)
+        frame = self._frame(request)
+        selection = Selection.of(request.arguments)
         seen = request.header("last-event-id") or request.arguments.get("last", "")
         sent: Mapping[str, str] = {}
 

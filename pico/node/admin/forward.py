@@ -141,7 +141,8 @@ class AdminForwarder:
         """
 
         async def ask_one(node: NodeId) -> _T | None:
-            target, status = f"{path}?{urlencode({**arguments, ARGUMENT: node})}", self._view.node(node)
+            target = f"{path}?{urlencode({**arguments, ARGUMENT: node})}"
+            status = self._view.node(node)
             if status is None:
                 return None
             response = await self._forward(status, attrs.evolve(request, method="GET", target=target.encode("ascii")))

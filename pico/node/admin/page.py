@@ -74,7 +74,8 @@ class Selection:
 
     @classmethod
     def of(cls, arguments: Mapping[str, str]) -> Selection:
-        sort, start = arguments.get("sort", ""), arguments.get("from", "")
+        sort = arguments.get("sort", "")
+        start = arguments.get("from", "")
         return cls(
             arguments.get("q", "").strip()[:100],
             sort if sort in _SORTS else "requests",
@@ -187,10 +188,11 @@ def parts(overview: Overview, frame: Frame, selection: Selection) -> Mapping[str
 
 def _top(overview: Overview, frame: Frame, *, needs: bool) -> str:
     mark = _MARK.replace('"mark"', '"mark needs"') if needs else _MARK
+    sign_out = _SIGN_OUT if frame.signed_in else ""
     return (
         f'<header id="top" class="bar">{mark}{_name(frame.title)}{_NAVIGATION}'
         f'<p class="dim end wide">answered by {escape(overview.node)} at {_clock(overview.now)} UTC</p>'
-        f"{_SIGN_OUT * frame.signed_in}</header>"
+        f"{sign_out}</header>"
     )
 
 
@@ -204,8 +206,9 @@ def _state(overview: Overview, found: Sequence[Problem]) -> str:
     if not overview.requests:  # a tenant sees only its endpoints
         requests, errors = zip(*(row.totals for row in served), strict=True) if served else ((), ())
         counted = sum(requests), sum(errors)
+    nodes = f"{active} of {len(present)}" if active < len(present) else f"{active}"
     totals = {
-        "Nodes": (f"{active} of {len(present)}" if active < len(present) else f"{active}") if present else "",
+        "Nodes": nodes if present else "",
         "Endpoints": f"{len(served) + overview.unlisted_totals[0]:,}",
         **_agent_total(served, overview.unlisted_totals[1]),
         "Requests": _rate(overview.requests[-1] / INTERVAL if overview.requests else sum(row.rate for row in served)),
@@ -255,7 +258,8 @@ def _strip(overview: Overview) -> str:
     minutes = _window(len(overview.requests) * INTERVAL / 60)
     width = minutes * 60 // INTERVAL * 4
     peak = _rate(max(overview.requests) / INTERVAL)
-    requests, errors = sum(overview.requests), sum(overview.errors)
+    requests = sum(overview.requests)
+    errors = sum(overview.errors)
     label = f"Requests in the last {minutes} minutes: {requests:,}, of which {errors:,} failed"
     strokes = _strokes(overview.requests, overview.errors, width=width, step=4, bottom=48, height=42)
     times = "".join(f"<span>{minutes * fifths // 5} min ago</span>" for fifths in range(5, 0, -1))
@@ -286,7 +290,8 @@ def _last(minutes: int) -> str:
 def _strokes(requests: Sequence[int], errors: Sequence[int], *, width: int, step: int, bottom: int, height: int) -> str:
     """Render right-aligned bars as SVG paths. The failed share of a bar is red, with a dot above the bar."""
     highest = max(requests, default=0) or max(errors, default=0)
-    fine, bad = [], []
+    fine = []
+    bad = []
     for index, (count, failed) in enumerate(zip_longest(reversed(requests), reversed(errors), fillvalue=0)):
         if not count and not failed:
             continue
@@ -414,14 +419,7 @@ def _list(overview: Overview, frame: Frame, selection: Selection) -> str:
     start = selection.start if selection.start < len(found) else 0
     shown = found[start : start + PAGE_SIZE]
     minutes = _spark_window(shown)
-    heads = "".join(
-        f'<th scope="col"{" class=n" if name in ("requests", "errors") else ""}'
-        f"{(' aria-sort=' + ('ascending' if name == 'name' else 'descending')) if name == selection.sort else ''}>"
-        f'<a href="{escape(selection.link(name))}">{title}</a></th>'
-        + (f'<th scope="col" class="wide">{_last(minutes)}</th>' if name == "requests" else "")
-        + ('<th scope="col" class="wide n">Round trip, peak rate</th>' if name == "errors" else "")
-        for name, (title, _) in _SORTS.items()
-    )
+    heads = "".join(_column_heads(name, title, selection, minutes) for name, (title, _) in _SORTS.items())
     rows = "".join(_endpoint(row, frame, minutes, nodes=bool(overview.nodes)) for row in shown)
     sort = f'<input type="hidden" name="sort" value="{selection.sort}">' if selection.sort != "requests" else ""
     table = (
@@ -456,8 +454,24 @@ def _pages(total: int, start: int, selection: Selection) -> str:
     return f'<nav class="pages" aria-label="Pages of endpoints">{" ".join(links)}</nav>'
 
 
+def _column_heads(name: str, title: str, selection: Selection, minutes: int) -> str:
+    """Return the head of a column that can be sorted, and of the column that follows it on wide screens."""
+    attributes = ""
+    if name in ("requests", "errors"):
+        attributes += " class=n"
+    if name == selection.sort:
+        attributes += " aria-sort=ascending" if name == "name" else " aria-sort=descending"
+    heads = f'<th scope="col"{attributes}><a href="{escape(selection.link(name))}">{title}</a></th>'
+    if name == "requests":
+        heads += f'<th scope="col" class="wide">{_last(minutes)}</th>'
+    elif name == "errors":
+        heads += '<th scope="col" class="wide n">Round trip, peak rate</th>'
+    return heads
+
+
 def _endpoint(row: EndpointRow, frame: Frame, minutes: int, *, nodes: bool) -> str:
-    url, name = frame.url_of(row.name), escape(row.name)
+    url = frame.url_of(row.name)
+    name = escape(row.name)
     link = f'<a href="{escape(url)}">{name}</a>' if url else name
     if row.offline is not None:
         agents = f"{icon('off')} offline for {span(row.offline)}"
@@ -466,15 +480,19 @@ def _endpoint(row: EndpointRow, frame: Frame, minutes: int, *, nodes: bool) -> s
         agents = _agents(row) + on if row.tunnels or not row.down else ""
         if row.down:
             down = "service down" if not row.tunnels else f"{len(row.down):,} down"
-            agents += f'{" " * bool(agents)}<span class="bad">{icon("fail")} {down}</span>'
-    failing = row.failing >= _FAILING
-    errors = f"{icon('fail')} " * failing + _percent(row.failing)
+            mark = f'<span class="bad">{icon("fail")} {down}</span>'
+            agents = f"{agents} {mark}" if agents else mark
+    errors = _percent(row.failing)
+    errors_class = "n"
+    if row.failing >= _FAILING:
+        errors = f"{icon('fail')} {errors}"
+        errors_class = "n bad"
     quiet = row.offline is not None and not any(row.totals)
     return (
         f'<tr id="endpoint-{name}"><td>{link}</td>'
         f'<td class="n">{_NONE if row.offline is not None else _rate(row.rate)}</td>'
         f'<td class="wide">{_spark(row, minutes)}</td>'
-        f'<td class="n{" bad" * failing}">{_NONE if quiet else errors}</td>'
+        f'<td class="{errors_class}">{_NONE if quiet else errors}</td>'
         f'<td class="wide n">{_speeds(row)}</td><td>{agents}</td></tr>'
     )
 

@@ -138,7 +138,8 @@ class AdminAccess:
             log_refusal("admin", request.peer, error.reason, error.detail, sender=error.sender or identity)
             return error_page(error.code, error.reason, error.detail)
         path = route.decode("latin-1")[:MAX_SHOWN]
-        node, account = request.arguments.get(ARGUMENT, ""), request.header(ACCOUNT_HEADER) if request.own else ""
+        node = request.arguments.get(ARGUMENT, "")
+        account = request.header(ACCOUNT_HEADER) if request.own else ""
         log_command(f"{request.method} {path}", request.peer, identity, node[:MAX_SHOWN], unquote(account)[:MAX_SHOWN])
         return request
 
@@ -235,7 +236,8 @@ def make_admin_site(
         member = next((member for member in members() if member.id == node_id(request)), None)
         if gossip is None or member is None:
             return unknown_node(request.name, "/status/gossip/nodes")
-        keys, now = gossip.keys(member.id) or (), time_of_day()
+        keys = gossip.keys(member.id) or ()
+        now = time_of_day()
         return _paged(request, DEFAULT_KEYS, MAX_KEYS, lambda after, limit: _member(member, keys, after, limit, now))
 
     def list_tunnels(request: PageRequest) -> Response:
@@ -339,7 +341,9 @@ def _node_summary(node: NodeStatus) -> dict[str, object]:
 def _tunnel_status(tunnel: TunnelStatus) -> str:
     if tunnel.of_previous_process:
         return "previous process"
-    return "service down" if tunnel.problem else "leaving" if tunnel.leaving else "active"
+    if tunnel.problem:
+        return "service down"
+    return "leaving" if tunnel.leaving else "active"
 
 
 def _tunnel(tunnel: TunnelStatus, now: float) -> dict[str, object]:

@@ -158,7 +158,8 @@ class DashboardSessions:
 
     def _call_api(self, request: PageRequest) -> Answer:
         """Pass a request of the console's own page to the fleet's API, with the session's token."""
-        session, key = self._session(request), request.header(_KEY_HEADER)
+        session = self._session(request)
+        key = request.header(_KEY_HEADER)
         if not key or _is_foreign(request):
             return error_page(HTTPStatus.FORBIDDEN, "not permitted", "this is for the console; programs use /fleet")
         has_key = session is not None and hmac.compare_digest(session.key.encode(), key.encode())
@@ -241,7 +242,8 @@ def _is_foreign(request: PageRequest) -> bool:
     """Return whether a page of another origin may have sent the request. Following a link to the dashboard is
     allowed.
     """
-    origin, site = request.header("origin"), request.header("sec-fetch-site")
+    origin = request.header("origin")
+    site = request.header("sec-fetch-site")
     if request.method in ("GET", "HEAD") and request.path in _PAGES and not origin:
         return False
     if site:

@@ -137,12 +137,15 @@ class Traffic:
         """
         self.intervals.append((totals[0] - self._totals[0], totals[1] - self._totals[1]))
         self._totals = totals
-        self._minute, counted, sent = int(now // 60), {}, dict.fromkeys(self._active, 0)
+        self._minute = int(now // 60)
+        counted = {}
+        sent = dict.fromkeys(self._active, 0)
         for upstream, key, requests in upstreams:
             counted[upstream] = requests
             if new := requests - self._before.get(upstream, 0):
                 sent[key] = sent.get(key, 0) + new
-        self._before, self._active = counted, [key for key, requests in sent.items() if requests]
+        self._active = [key for key, requests in sent.items() if requests]
+        self._before = counted
         # Only endpoints for which something has happened are touched, because most of a large fleet is idle.
         for key, requests in sent.items():
             history = self._history(key)

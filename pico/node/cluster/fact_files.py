@@ -89,7 +89,8 @@ class FactFile:
 
     def _catch_all(self, modified: float) -> _Content | None:
         """Assume the worst about a damaged file: that it had a fact for every name."""
-        loss, now = _AFTER_DAMAGE[self.kind], ceil(self._time_of_day())
+        loss = _AFTER_DAMAGE[self.kind]
+        now = ceil(self._time_of_day())
         _log.warn("{path} is damaged, so {consequence}", path=str(self._file.path), consequence=loss.consequence)
         return {FactKey(self.kind, None, CATCH_ALL): Period(now, now + loss.seconds)}
 
@@ -164,7 +165,8 @@ class FormerSessionFile(FactFile):
             self._facts.learn({key: period for key, period in stored.items() if key.name not in known})
 
     def _decode(self, data: bytes) -> _Content:
-        found, now = msgspec.json.decode(data, type=dict[str, int]), ceil(self._time_of_day())
+        found = msgspec.json.decode(data, type=dict[str, int])
+        now = ceil(self._time_of_day())
         return {FactKey(self.kind, None, name): Period(now, found[name]) for name in found if name != CATCH_ALL}
 
     def _encode(self, known: _Content) -> bytes:

@@ -319,7 +319,8 @@ class Link:
         _log.info("link to node {node} lost: {reason}", node=self.peer.id, reason=reason)
         connected_for = self.clock.seconds() - lost.session.opened_at
         delay = self._policy.after_loss(connected_for, self._rng.random())
-        lost_early, self._lost_early = self._lost_early, connected_for < STABLE
+        lost_early = self._lost_early
+        self._lost_early = connected_for < STABLE
         if lost_early and self._lost_early:
             self._back_off(delay)
         self._replace_session()
@@ -411,7 +412,8 @@ class Link:
 
     def _replace_session(self, new: _LinkSession | None = None) -> None:
         """Open no more streams over the current session, and leave its streams to end."""
-        replaced, self._current = self._current, new
+        replaced = self._current
+        self._current = new
         if replaced is not None:
             self._old[replaced] = None
             for user in list(self.users):

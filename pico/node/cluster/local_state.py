@@ -124,7 +124,8 @@ class LocalState:
 
     def take_changes(self) -> Iterable[Change]:
         """Return and clear the changes since the last call. A value of ``None`` means that the key must be deleted."""
-        changes, self._changes = self._changes, {}
+        changes = self._changes
+        self._changes = {}
         return changes.items()
 
     def _publish(self, key: EndpointKey, served: Served) -> bool:

@@ -328,7 +328,8 @@ class MemberTable:
         valid = [port for port in ports if re.fullmatch("[0-9]{1,5}", port) and int(port) < 65_536]
         # A node with a single process has no tag, whatever others publish.
         if tag and tag == self.own_tag and len(ports) == len(valid) == 2:
-            entry.host, entry.port, entry.udp_port = LOCAL_HOST, *map(int, ports)
+            entry.host = LOCAL_HOST
+            entry.port, entry.udp_port = map(int, ports)
 
     def _set_served(self, entry: Entry, key: EndpointKey, served: Served | None, changes: EndpointChanges) -> None:
         former = entry.served.get(key)

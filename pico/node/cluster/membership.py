@@ -313,7 +313,8 @@ class Membership:
 
     def close(self) -> Deferred[None]:
         """Stop gossip."""
-        port, self._port = self._port, None
+        port = self._port
+        self._port = None
         if port is None:
             return defer.succeed(None)
         self._ticking.stop()

@@ -62,7 +62,8 @@ class Processes(DatagramProtocol):
         return f"{self._table.own_tag} {self.port} {port_of(udp.getHost())}"
 
     async def close(self) -> None:
-        ports, self._ports = self._ports, []
+        ports = self._ports
+        self._ports = []
         await DeferredList([maybeDeferred(port.stopListening) for port in ports], consumeErrors=True)
 
     def _pass_on(self, datagram: bytes, source: Address) -> bool:

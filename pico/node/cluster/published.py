@@ -154,7 +154,8 @@ class UnknownGossipKey(ValueError):
 
 def may_be_published(key: EndpointKey) -> bool:
     """Return whether an endpoint's tenant and name can be encoded in a gossip key."""
-    tenant, endpoint = key.tenant.encode("utf-8", "replace"), key.endpoint.encode("utf-8", "replace")
+    tenant = key.tenant.encode("utf-8", "replace")
+    endpoint = key.endpoint.encode("utf-8", "replace")
     return len(tenant) <= MAX_NAME and 0 < len(endpoint) <= MAX_NAME and b"\0" not in tenant + endpoint
 
 
@@ -201,8 +202,15 @@ def write_served(served: Served) -> bytes:
     """Encode how this node serves an endpoint (tunnels, load, protocol and so on) as a gossip value of space-separated
     fields.
     """
-    rules = "rules " if served.rules else "rules open" if served.addresses else " "  # always two words
-    port, replicas = served.public_port or "", write_replicas(served.replicas)
+    # Always two words, which may be empty.
+    if served.rules:
+        rules = "rules "
+    elif served.addresses:
+        rules = "rules open"
+    else:
+        rules = " "
+    port = served.public_port or ""
+    replicas = write_replicas(served.replicas)
     words = [served.tunnels, served.load, served.machine, served.protocol, port, served.owner, rules, replicas]
     words = [*([f"private:{served.private}"] if served.private else []), *words, "callers" if served.callers else ""]
     return " ".join(map(str, words)).rstrip().encode()
@@ -250,7 +258,10 @@ def write_fact(key: FactKey, period: Period | None, stored: bool) -> Iterator[Ch
     if key.tenant is not None and may_be_published(EndpointKey(TenantId(key.tenant), key.name or "*")):
         name = b"%b%b\0%b" % (_PREFIXES[key.kind], key.tenant.encode(), key.name.encode())
         times = [b"%d" % each for each in period or ()][: 1 if key.kind is FactKind.REVOKED_SUBJECT else 2]
-        yield name, b" ".join(times) + (b" stored" if stored else b"") if times else None
+        value = b" ".join(times)
+        if stored:
+            value += b" stored"
+        yield name, value if times else None
     former = b"-" + key.name.encode("ascii", "replace")
     if key.kind is FactKind.ENDED_SESSION and _SESSION.fullmatch(former):
         mark = b"" if key.tenant is None else b"0"
@@ -265,7 +276,8 @@ def read_period(key: FactKey, value: bytes) -> Period | None:
     :raises UnknownGossipKey: the value does not consist of times.
     """
     is_revocation = key.kind is FactKind.REVOKED_SUBJECT
-    times = [b"0", value] if key.tenant is None else value.split(b" ")[: 1 if is_revocation else 2]
+    count = 1 if is_revocation else 2
+    times = [b"0", value] if key.tenant is None else value.split(b" ")[:count]
     if (len(times) < 2 and not is_revocation) or not all(each.isdigit() and len(each) <= _MAX_DIGITS for each in times):
         raise UnknownGossipKey
     if is_revocation:

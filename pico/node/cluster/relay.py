@@ -210,7 +210,8 @@ class Relay(AcceptedStream):
         if self._upstream is None:
             return
         if self._upstream.private and self.preamble.caller is None and not self._tried:
-            client, detail = split_client(self.preamble.client)[0], "another node has taken the endpoint for public"
+            client = split_client(self.preamble.client)[0]
+            detail = "another node has taken the endpoint for public"
             log_refusal("gossip", client, "token required", detail, endpoint=self.preamble.key.name)
         self._tried.append(self._upstream)
         self._verdict = _VERDICTS.get(kind, Verdict.FAILED)
@@ -229,7 +230,8 @@ class Relay(AcceptedStream):
             self._host.notify(NoticeType.STALLED, self.stream.id)
 
     def _try_next(self) -> None:
-        preamble, tried = self.preamble, self._tried
+        preamble = self.preamble
+        tried = self._tried
         upstream = self._upstreams.choose(preamble.key, tried, preamble.replica) if len(tried) < ATTEMPTS else None
         self._upstream = upstream
         if upstream is None:

@@ -185,7 +185,8 @@ class RemoteUpstream(StreamPool):
         over a new link.
         """
         now = self._clock.seconds()
-        tunnel, self._blamed = self._blamed, 0
+        tunnel = self._blamed
+        self._blamed = 0
         if tunnel == _LINK:
             self._link_lost_until = now + AVOID
             if self.link.session is None:
@@ -366,11 +367,13 @@ class RemoteUpstreams:
         self._stopped = True
         self._sweep_deadline.cancel()
         # Closing makes requests fail over and look up upstreams again, and they must find none.
-        known, self._known = self._known, {}
+        known = self._known
+        self._known = {}
         for _, upstreams in known.values():
             for upstream in upstreams:
                 self._close(upstream)
-        links, self._links = self._links, {}
+        links = self._links
+        self._links = {}
         for link in links.values():
             link.stop()
 

@@ -287,7 +287,8 @@ class Probes:
     def start(self, number: int, token: bytes, now: float) -> None:
         """Register a ping that was sent, and start its timeouts."""
         scale = 1 + self.health_score
-        retry_at, timeout_at = now + self._timing.ack_timeout * scale, now + self._timing.probe_timeout * scale
+        retry_at = now + self._timing.ack_timeout * scale
+        timeout_at = now + self._timing.probe_timeout * scale
         self._pending[number] = Probe(number, token, now, retry_at, timeout_at)
 
     def ack(self, number: int) -> Probe | None:

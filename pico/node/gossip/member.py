@@ -259,7 +259,8 @@ class Member:
 
     def _finish(self, now: float) -> list[Event]:
         """Do the work that ends each call into the member: reschedule the timer, and return the collected events."""
-        events, self.peers.events = self.peers.events, []
+        events = self.peers.events
+        self.peers.events = []
         for event in events:
             if isinstance(event, Joined | BecameReachable):
                 self._failure_detector.add(event.peer)
@@ -292,7 +293,8 @@ class Member:
         """Answer a datagram from an unverified sender with a cookie, which the sender must echo to prove its address.
         If a newer process has taken over the sender's member ID, tell the sender that instead.
         """
-        token, address = datagram.token, datagram.address
+        token = datagram.token
+        address = datagram.address
         intro = next((each for each in datagram.messages if isinstance(each, Intro)), None)
         response: list[Message] = []
         response += [Echo(each.cookie) for each in datagram.messages if isinstance(each, Cookie)][:1]

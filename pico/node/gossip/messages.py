@@ -196,7 +196,11 @@ MAX_INCARNATION = 2**32 - 1
 #: Bytes of tokens, cookies and hashes.
 TOKEN_SIZE = 8
 
-_INTRO, _DIGEST, _DELTA_REQUEST, _DELTA, _ID_IN_USE = 3, 9, 10, 11, 15
+_INTRO = 3
+_DIGEST = 9
+_DELTA_REQUEST = 10
+_DELTA = 11
+_ID_IN_USE = 15
 
 #: Messages of fixed size: type, class and format.
 _FIXED: list[tuple[int, Callable[..., Message], Struct]] = [
@@ -291,7 +295,8 @@ def _write_delta(delta: Delta) -> bytes:
 
 def _write_member(intro: Intro) -> bytes:
     host, port = intro.address
-    id_bytes, host_bytes = intro.id.encode(), host.encode()
+    id_bytes = intro.id.encode()
+    host_bytes = host.encode()
     header = _MEMBER.pack(intro.generation, intro.incarnation, len(id_bytes), len(host_bytes), port)
     return header + id_bytes + host_bytes
 
@@ -392,7 +397,8 @@ def _read_member(data: bytes, pos: int) -> tuple[Intro, int]:
     if end > len(data) or not id_length or not host_length or not port:
         raise Malformed("a member has no ID or address, or is truncated")
     try:
-        id_text, host = data[pos:middle].decode(), data[middle:end].decode()
+        id_text = data[pos:middle].decode()
+        host = data[middle:end].decode()
     except UnicodeDecodeError:
         raise Malformed("an ID or a host is not UTF-8") from None
     if not id_text.isprintable() or not host.isprintable():

@@ -22,7 +22,8 @@ def parse_seed(text: str, default_port: int) -> Address:
 
     :raises ValueError: it is none of these.
     """
-    host, port = text.strip(), str(default_port)
+    host = text.strip()
+    port = str(default_port)
     if host.startswith("["):
         host, bracket, rest = host[1:].partition("]")
         if not bracket or not _is_ipv6(host) or (rest and not rest.startswith(":")):

@@ -104,7 +104,8 @@ def add_deltas(builder: DatagramBuilder, deltas: Iterable[PendingDelta], limit: 
 
 
 def _add_delta(builder: DatagramBuilder, pending: PendingDelta, limit: int, counters: Counters) -> bool:
-    peer, keys = pending.peer, pending.peer.keys
+    peer = pending.peer
+    keys = pending.peer.keys
     after = max(pending.after, keys.floor)
     records = keys.since(after)
     while True:
@@ -122,7 +123,8 @@ def _add_delta(builder: DatagramBuilder, pending: PendingDelta, limit: int, coun
             if room < 0:
                 break
             count += 1
-        added, records = records[:count], records[count:]
+        added = records[:count]
+        records = records[count:]
         up_to = added[-1][1] if records else keys.version
         complete = keys.complete and not records
         builder.add(Delta(peer.token, keys.floor, after, up_to, complete, intro, added))

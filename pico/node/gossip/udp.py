@@ -88,7 +88,8 @@ class NameResolver:
 
     def stop(self) -> None:
         """Cancel all lookups."""
-        lookups, self._lookups = self._lookups, {}
+        lookups = self._lookups
+        self._lookups = {}
         for lookup in lookups.values():
             lookup.cancel()
 
@@ -310,7 +311,8 @@ class Gossip(DatagramProtocol):
             self._events += events
 
     def _notify(self) -> None:
-        events, self._events = self._events, []
+        events = self._events
+        self._events = []
         for event in events:
             if isinstance(event, Joined):
                 self._joined.notify(None)

@@ -224,7 +224,9 @@ class VersionedMap:
     def _count(self, record: Record, sign: int) -> None:
         key, _, value = record
         self.size += sign * (len(key) + len(value or b""))
-        self.deleted += sign * (value is None)
+        if value is None:
+            self.deleted += sign
         if key.startswith(INTERNAL):
             self.internal += sign
-            self.deleted_internal += sign * (value is None)
+            if value is None:
+                self.deleted_internal += sign

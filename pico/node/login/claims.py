@@ -97,7 +97,8 @@ def make_person(
     :param trusted: the domains whose email addresses the operator trusts.
     :raises LoginFailed: the claims prove neither an email address nor membership in one of the ``asked`` groups.
     """
-    email, subject = str(claims.get("email")), claims.get("sub")
+    email = str(claims.get("email"))
+    subject = claims.get("sub")
     if not isinstance(subject, str) or not subject:
         raise LoginFailed("the provider did not say whose account it is (sub)")
     found = read_groups(claims, groups_claim)

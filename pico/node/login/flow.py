@@ -314,7 +314,8 @@ class Flow:
 
         :param cookie: the login host's cookie. The login is removed from it, so that it cannot be used twice.
         """
-        login_state, logins = login.note, self._logins(cookie)
+        login_state = login.note
+        logins = self._logins(cookie)
         pending = tuple(each for each in logins.pending if each != login)
         changed = self._cookie(BrowserLogins(pending, logins.known), random)
         # Without an endpoint, it is a login of staff, and only the node learns who they are.

@@ -33,7 +33,8 @@ def read_groups(claims: Mapping[str, object], name: str) -> set[str]:
 
 def groups_problem(claims: Mapping[str, object], name: str) -> str:
     """Explain why the claims say nothing about groups, or return an empty string if they do."""
-    found, elsewhere = find_claim(claims, name), claims.get("_claim_names")
+    found = find_claim(claims, name)
+    elsewhere = claims.get("_claim_names")
     if found is None and (claims.get("hasgroups") or (isinstance(elsewhere, dict) and name in elsewhere)):
         return (
             f"the provider left out the claim {name!r}, because the person is in too many groups; let it send only "

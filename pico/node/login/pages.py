@@ -115,7 +115,8 @@ class LoginPages:
             email = session.person.label
             page = account_page(scope.host, email, "?" + LOGIN_PARAMETER.decode())
             return make_answer(exchange, 403, "access denied", f"{email} has no access; use another account", page)
-        scheme, port = urlsplit(self._flow.callback).scheme, (head.host or b"").rpartition(b":")[2]
+        scheme = urlsplit(self._flow.callback).scheme
+        port = (head.host or b"").rpartition(b":")[2]
         host = f"{scope.host}:{port.decode()}" if port.isdigit() else scope.host
         url = f"{scheme}://{host}{without_parameter(head.path, LOGIN_PARAMETER).decode('ascii')}"
         return self.ask(exchange, scope, url, tuple(dict.fromkeys((*known, *groups))), again=complete)
@@ -158,7 +159,8 @@ class LoginPages:
         return self._wait(exchange, host, self._enter(exchange, arguments, host))
 
     async def _log_in(self, exchange: Exchange, arguments: Mapping[str, str]) -> Response:
-        cookie, now = _cookie(exchange, LOGIN_COOKIE), self._time_of_day()
+        cookie = _cookie(exchange, LOGIN_COOKIE)
+        now = self._time_of_day()
         if "yes" in arguments:
             return _redirect(self._flow.agree(arguments["yes"], cookie, now, self._random_bytes))
         login, state, changed = self._flow.begin(arguments.get("note", ""), cookie, now, self._random_bytes)
@@ -182,7 +184,8 @@ class LoginPages:
             if "code" not in arguments:
                 error = _ERROR.fullmatch(arguments.get("error", ""))
                 raise PicoError(f"{self._accounts.name} answered {error[0] if error is not None else 'without a code'}")
-            code, issuer = arguments["code"], arguments.get("iss", "")
+            code = arguments["code"]
+            issuer = arguments.get("iss", "")
             person, id_token = await self._accounts.identify_with_token(login, code, issuer)
         except PicoError as error:
             _log.warn("{host}: a login has failed: {reason}", host=login.note.host, reason=str(error))
@@ -209,7 +212,8 @@ class LoginPages:
         return _page(200, page, cookies)
 
     async def _enter(self, exchange: Exchange, arguments: Mapping[str, str], host: str) -> Response:
-        cookie, now = _cookie(exchange, VISIT_COOKIE), self._time_of_day()
+        cookie = _cookie(exchange, VISIT_COOKIE)
+        now = self._time_of_day()
         return _redirect(self._flow.enter(arguments.get("ticket", ""), host, cookie, now, self._random_bytes))
 
     def _log_out(self, exchange: Exchange, host: str) -> Response | Literal[Stage.PENDING]:

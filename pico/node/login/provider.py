@@ -140,7 +140,8 @@ class OpenIDProvider(IdentityProvider):
         return (await self.identify_with_token(login, code, issuer))[0]
 
     async def identify_with_token(self, login: PendingLogin, code: str, issuer: str) -> tuple[Person, str]:
-        config, metadata = self._config, await self._discover()
+        config = self._config
+        metadata = await self._discover()
         if issuer != metadata.issuer and (issuer or metadata.authorization_response_iss_parameter_supported):
             raise LoginFailed(f"the answer is from {issuer!r}, not from {metadata.issuer!r} (iss)")
         tokens = await self._exchange(metadata, login, code)
@@ -157,7 +158,8 @@ class OpenIDProvider(IdentityProvider):
 
     def _person(self, claims: Mapping[str, object], login: PendingLogin) -> Person:
         """Return the person that the claims describe, and log any problems with the groups or the email address."""
-        config, login_state = self._config, login.note
+        config = self._config
+        login_state = login.note
         claim = config.groups_claim
         if login_state.groups and (
             problem := groups_problem(claims, claim) or spelling_problem(claims, claim, login_state.groups)
@@ -249,7 +251,8 @@ class OpenIDProvider(IdentityProvider):
 
     async def _exchange(self, metadata: Metadata, login: PendingLogin, code: str) -> _Tokens:
         """Exchange the code for tokens (RFC 6749 section 4.1.3)."""
-        config, methods = self._config, metadata.token_endpoint_auth_methods_supported
+        config = self._config
+        methods = metadata.token_endpoint_auth_methods_supported
         fields = {
             "grant_type": "authorization_code",
             "code": code,

@@ -120,7 +120,8 @@ class Plan:
         self._is_reload = True
         if is_new or not self.serving:
             return self._start(now + START_TIMEOUT)
-        self._state, self.deadline = _State.RELOADING, now + RELOAD_TIMEOUT
+        self._state = _State.RELOADING
+        self.deadline = now + RELOAD_TIMEOUT
         return [Step(Do.RELOAD, self.serving)]
 
     def reloaded(self, number: int, result: Reloaded, text: str, now: float) -> Sequence[Step]:
@@ -172,7 +173,9 @@ class Plan:
 
     def stop(self) -> Sequence[Step]:
         """Stop all processes gracefully. A second call stops them immediately."""
-        again, self._state, self.deadline = self.is_stopping, _State.STOPPING, inf
+        again = self.is_stopping
+        self._state = _State.STOPPING
+        self.deadline = inf
         return [Step(Do.CUT if again else Do.STOP, each) for each in self._left] or [Step(Do.EXIT, 0)]
 
     def handle_timer(self, now: float) -> Sequence[Step]:
@@ -193,12 +196,18 @@ class Plan:
 
     def _start(self, deadline: float) -> Sequence[Step]:
         self._last += 1
-        self._state, self._starting, self._reason, self.deadline = _State.STARTING, self._last, "", deadline
+        self._state = _State.STARTING
+        self._starting = self._last
+        self._reason = ""
+        self.deadline = deadline
         return [Step(Do.START, self._last)]
 
     def _serve(self, report: Do, text: str) -> list[Step]:
-        self._state, self.deadline, self._was_refused = _State.SERVING, inf, report is Do.REFUSE
-        reported, self._is_reload = self._is_reload, False
+        self._state = _State.SERVING
+        self.deadline = inf
+        self._was_refused = report is Do.REFUSE
+        reported = self._is_reload
+        self._is_reload = False
         return [Step(report, text=text)] if reported else []
 
     def _explain(self, status: int, reason: str) -> str:
@@ -212,7 +221,9 @@ class Plan:
         # The configuration that was refused is still in the file. Clients would wait while one start follows another.
         fails_again = self._was_refused and self._state is _State.STARTING and status > 0
         if not self._is_proven or status == _BAD_CONFIG or fails_again:
-            self._state, self.deadline, self._status = _State.STOPPING, inf, status
+            self._state = _State.STOPPING
+            self.deadline = inf
+            self._status = status
             text = (
                 f"the node stops, because its last reload was refused and {self._explain(status, reason)}; "
                 "correct the configuration and start the node again"
@@ -221,8 +232,10 @@ class Plan:
             return [Step(Do.SAY, text=text), *ending] if fails_again else ending
         is_reloading = self._state is _State.RELOADING
         self._failures = 0 if now - self._since > _PROVEN else self._failures + 1
-        self._state, self._since = _State.PAUSING, inf
+        self._state = _State.PAUSING
+        self._since = inf
         self.deadline = now + (min(_LONGEST_PAUSE, 2.0 ** (self._failures - 1)) if self._failures else 0.0)
-        reported, self._is_reload = self._is_reload, False
+        reported = self._is_reload
+        self._is_reload = False
         text = "the process has ended; another one starts" if is_reloading else self._explain(status, reason)
         return [Step(Do.REFUSE, text=text)] if reported else []

@@ -271,7 +271,8 @@ class Parent:
             self._do(self._plan.handle_timer(now))
         for each in self._processes.values():
             if now >= each.silent_at:
-                each.failure, each.silent_at = f"it did not respond for {self._watchdog:g}s", inf
+                each.failure = f"it did not respond for {self._watchdog:g}s"
+                each.silent_at = inf
                 os.kill(each.pid, signal.SIGKILL)
 
     # Reloads
@@ -348,7 +349,8 @@ class Parent:
         environment = dict(os.environ)
         others = [each.gossip for each in self._processes.values() if each.gossip]
         address = "@" + self._notifications.getsockname()[1:].decode("ascii")
-        join, replaces = others[-1] if others else "", bool(self._plan.serving)
+        join = others[-1] if others else ""
+        replaces = bool(self._plan.serving)
         Briefing(address, os.getpid(), self._state.secret, join, self._notice, replaces).add_to(environment)
         self._notice = ""
         environment["NOTIFY_SOCKET"] = address
@@ -374,7 +376,8 @@ class Parent:
 
     def _keep(self, sockets: list[Kept]) -> None:
         """Keep these sockets for the next process, and release the others."""
-        before, self._sockets = self._sockets, sockets
+        before = self._sockets
+        self._sockets = sockets
         self._release(before)
 
     def _release(self, sockets: Iterable[Kept]) -> None:
@@ -389,7 +392,8 @@ class Parent:
             self._answer(Outcome(False, "the node stops"))
         # Once the process has closed its ports, clients are refused.
         for each in self._processes.values():
-            before, each.sockets = each.sockets, []
+            before = each.sockets
+            each.sockets = []
             self._release(before)
         self._keep([])
         self._do(self._plan.stop())
@@ -455,7 +459,8 @@ class Parent:
                 message, ancillary, _, _ = self._notifications.recvmsg(_MAX_MESSAGE, space, socket.MSG_CMSG_CLOEXEC)
             except BlockingIOError:
                 return
-            sender, descriptors = 0, array.array("i")
+            sender = 0
+            descriptors = array.array("i")
             for _, kind, data in ancillary:
                 if kind == _CREDENTIALS:
                     sender = struct.unpack("3i", data)[0]

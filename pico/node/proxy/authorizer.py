@@ -137,7 +137,9 @@ class Authorizer:
 
     def authenticate(self, attempt: Attempt) -> Refusal | None:
         """Find out who a client is, and so which tenant it reaches. Refuse it if its credentials do not suffice."""
-        policy, route, credentials = self.policy, attempt.route, attempt.credentials
+        policy = self.policy
+        route = attempt.route
+        credentials = attempt.credentials
         request = attempt if isinstance(attempt, RequestAttempt) else None
         attempt.oauth_key = policy.oauth_key_of(route) if request is not None and policy.resources else None
         resource = policy.resources[attempt.oauth_key] if attempt.oauth_key is not None else None
@@ -209,7 +211,8 @@ class Authorizer:
         """Return what to tell a client instead of "no agent serves this endpoint": that its token has expired, is
         revoked, or is for several tenants but not for this. The result does not depend on whether the endpoint exists.
         """
-        optional, route = self.policy.optional, attempt.route
+        optional = self.policy.optional
+        route = attempt.route
         if optional is None or attempt.token is not None:
             return None
         found = optional.verify(route.tenant, attempt.header)
@@ -230,7 +233,8 @@ class Authorizer:
 
         :raises RemoteProtocolError: it does not cover the endpoint, or another endpoint that the host belongs to.
         """
-        name, alone = attempt.route.endpoints[0], attempt.oauth_key is not None and self.policy.required
+        name = attempt.route.endpoints[0]
+        alone = attempt.oauth_key is not None and self.policy.required
         check_permitted(identity, name)
         if isinstance(attempt, RequestAttempt) and (alone or identity.endpoints is not None):
             check_other_site(identity, self.other_site(attempt, identity.tenant, name), alone=alone)
@@ -245,7 +249,9 @@ class Authorizer:
         :return: false if the token is meant for this endpoint of a tenant, but is not valid. The client must not reach
             the public endpoint of the same name instead.
         """
-        optional, owner, name = self.policy.optional, attempt.route.tenant, attempt.route.endpoints[0]
+        optional = self.policy.optional
+        owner = attempt.route.tenant
+        name = attempt.route.endpoints[0]
         if optional is None or (owner and not self._needs_token(attempt)):
             return True
         found = optional.verify(owner, attempt.header)
@@ -281,7 +287,8 @@ class Authorizer:
 
     def _stream_rule(self, attempt: Attempt, key: EndpointKey) -> str:
         """Return the rule or setting of this node that refuses a TCP or UDP client; empty if there is none."""
-        policy, has_token = self.policy, attempt.token is not None
+        policy = self.policy
+        has_token = attempt.token is not None
         # An agent of *.previews also serves names that have rules of their own.
         for each in dict.fromkeys((key, attempt.route.keys_in(key.tenant)[0])):
             rule = "proxy.oauth" if each in policy.resources else policy.stream_rule(each, attempt.client, has_token)
@@ -334,7 +341,8 @@ class Authorizer:
         """
         attempt = _attempt_of(connection)
         attempt.is_watched = True
-        identity, expires = attempt.token or _ANONYMOUS, expires and self.policy.ends_with_token
+        identity = attempt.token or _ANONYMOUS
+        expires = expires and self.policy.ends_with_token
         verified = connection.started if isinstance(connection, Exchange) else inf
         self._watched.add(connection, key_of(identity.tenant, ""), identity, expires=expires, verified=verified)
 
@@ -392,7 +400,9 @@ class Authorizer:
 
     def _verify_again(self, attempt: Attempt) -> None:
         """Check that an admitted client still has a token that the current settings accept, or needs none."""
-        policy, route, token = self.policy, attempt.route, attempt.token
+        policy = self.policy
+        route = attempt.route
+        token = attempt.token
         # A long-lived connection cannot rely on a token that was passed over, because its expiry is not watched.
         header = (token or _ANONYMOUS).header if token is not None or attempt.is_watched else attempt.header
         resource = policy.resources.get(attempt.key) or policy.resources.get(attempt.oauth_key or attempt.key)
@@ -448,7 +458,8 @@ class Authorizer:
         :param key: the endpoint; by default, the first candidate.
         """
         if not attempt.is_logged:
-            attempt.is_logged, sender = True, refusal.sender or attempt.token
+            sender = refusal.sender or attempt.token
+            attempt.is_logged = True
             key = key or attempt.route.keys_in(attempt.tenant)[0]
             shows_tenant = sender is None and (key in self.private or isinstance(attempt.credentials, AllowList))
             name = key.name if shows_tenant else key.endpoint

@@ -182,7 +182,8 @@ class PortList(metaclass=ABCMeta):
     async def close(self) -> None:
         """Accept no more clients."""
         self._is_open = False
-        listening, self._listening = self._listening, {}
+        listening = self._listening
+        self._listening = {}
         stopping = [port.stopListening() for port in listening.values()]
         await DeferredList([stopped for stopped in stopping if stopped is not None], consumeErrors=True)
 
@@ -261,17 +262,22 @@ class TCPPorts(PortList, ConnectedClients):
 
     def _accept(self, port: int, transport: IStreamTransport) -> None:
         """Connect a new client to the port's endpoint, or reset the connection if the client is refused."""
-        client, key, rule = transport.getPeer(), self._endpoint_of(port), self._rules.get(port)
+        client = transport.getPeer()
+        key = self._endpoint_of(port)
+        rule = self._rules.get(port)
         host = str(getattr(client, "host", ""))
         if rule is None or key is None:
-            reason, detail = "no endpoint", "no agent has this port"
+            reason = "no endpoint"
+            detail = "no agent has this port"
         elif self._streams.authorizer.authenticate(attempt := rule.attempt(key, Kind.TCP, f"port {port}", host)):
             transport.abortConnection()
             return
         elif self._by_port[port] >= rule.max_connections:
-            reason, detail = "too many connections", f"{rule.max_connections} (max_connections in {TCP_SETTING})"
+            reason = "too many connections"
+            detail = f"{rule.max_connections} (max_connections in {TCP_SETTING})"
         elif not self._reserve_slot(key.tenant, self.max_connections):
-            reason, detail = "too many connections", f"{self.max_connections} (proxy.http.max_connections)"
+            reason = "too many connections"
+            detail = f"{self.max_connections} (proxy.http.max_connections)"
         else:
             connection = TCPClient(
                 self._streams,
@@ -393,7 +399,8 @@ class UDPPorts(PortList):
 
     def _admits(self, port: int, host: str) -> bool:
         """Return whether a client may start a session. Refusals are silent, because the address may be spoofed."""
-        key, rule = self._endpoint_of(port), self._rules.get(port)
+        key = self._endpoint_of(port)
+        rule = self._rules.get(port)
         if rule is not None and key is not None:
             return self._streams.authorizer.authenticate(rule.attempt(key, Kind.UDP, f"port {port}/udp", host)) is None
         log_refusal(f"port {port}/udp", host, "no endpoint", "no agent has this port")

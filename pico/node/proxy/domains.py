@@ -173,7 +173,8 @@ class Domains:
         it.
         """
         for host in filter(None, candidates):
-            route, name = self.find(host), name_of_host(host)
+            route = self.find(host)
+            name = name_of_host(host)
             if route.tenant == key.tenant and (key.endpoint == route.literal or key.endpoint in route.endpoints):
                 name = name if route.literal in (None, key.endpoint) else split_device_host(name)[0]
                 port = host.partition(b":")[2]

@@ -73,7 +73,8 @@ class Logouts(Middleware):
         if not ended:
             return None
         exchange.rule = "logged out"
-        host, again = name_of_host(exchange.head.host or b""), Link("Continue", "")
+        host = name_of_host(exchange.head.host or b"")
+        again = Link("Continue", "")
         page = link_page(host, "You are logged out", "This request was not received.", [again])
         response = make_answer(exchange, 401, "logged out", "this session has ended; log in again", page)
         lines = [line for line in response.lines if not line.startswith(b"WWW-Authenticate:")]

@@ -178,7 +178,9 @@ class ErrorResponses:
 
     def unauthorized(self, exchange: Exchange, refusal: Refusal) -> Response:
         """Answer a request that the authorizer has refused. A CORS preflight request without a token is allowed."""
-        status, reason, detail = refusal.status, refusal.reason, refusal.detail
+        status = refusal.status
+        reason = refusal.reason
+        detail = refusal.detail
         if refusal is PROTECTED_HOST or refusal.rule:
             exchange.rule = refusal.rule
             return self.refusal(exchange, status, reason, detail, label="authorization" if refusal.rule else "endpoint")

@@ -86,7 +86,8 @@ class Passthrough(ConnectedClients):
             self._known.add(key)
 
     def _attempt(self, transport: IStreamTransport, host: str) -> Attempt:
-        keys, address = self._endpoints_of(host), str(getattr(transport.getPeer(), "host", ""))
+        keys = self._endpoints_of(host)
+        address = str(getattr(transport.getPeer(), "host", ""))
         route = HostRoute(keys[0].tenant, [key.endpoint for key in keys])
         return Attempt(Kind.TCP, route, "proxy", address, AllowList(self._allows, _ADVICE))
 
@@ -113,7 +114,8 @@ class Passthrough(ConnectedClients):
 
     def connect(self, transport: IStreamTransport, key: EndpointKey, host: str) -> None:
         """Splice a client's connection to an endpoint's service, or abort the connection if the client is refused."""
-        client, attempt = transport.getPeer(), self._attempt(transport, host)
+        client = transport.getPeer()
+        attempt = self._attempt(transport, host)
         if self.streams.authorizer.authenticate(attempt) is not None:
             transport.abortConnection()
             return

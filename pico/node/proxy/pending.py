@@ -255,7 +255,8 @@ class PendingRequests:
             exchange.fail(kind)
 
     def _resume_announced(self) -> None:
-        announced, self._announced = self._announced, set()
+        announced = self._announced
+        self._announced = set()
         for exchange in list(self._pending):
             if exchange.endpoint in announced and exchange in self._pending:
                 self._resume(exchange)

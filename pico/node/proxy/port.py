@@ -132,7 +132,8 @@ class ProxyPort(Gateway):
         :param ids: generates the IDs of requests that arrive without an ID.
         :param shared_host: the host at which agents connect to this port. If set, tunnel paths are reserved only there.
         """
-        clock, deadlines = streams.clock, streams.deadlines
+        clock = streams.clock
+        deadlines = streams.deadlines
         self.streams = streams
         self._selector = streams.selector
         self._usage = streams.usage
@@ -396,7 +397,8 @@ class ProxyPort(Gateway):
                 exchange.resume(found)
 
     def _choose(self, exchange: Exchange, route: HostRoute) -> Backend | Response | Literal[Stage.PENDING]:
-        attempt, authorizer = attempt_of(exchange), self._authorizer
+        attempt = attempt_of(exchange)
+        authorizer = self._authorizer
         for key in route.keys_in(attempt.tenant):
             exchange.endpoint = key
             if authorizer.hides(attempt, key):
@@ -513,7 +515,8 @@ class ProxyPort(Gateway):
         lines = response_lines(head, exchange.endpoint)
         if lines is None:
             return None
-        attempt, policy = attempt_of(exchange), self._authorizer.policy
+        attempt = attempt_of(exchange)
+        policy = self._authorizer.policy
         if attempt.token is not None and head.status >= 200 and policy.optional and attempt.oauth_key is None:
             lines = private_lines(lines)
         if self._sticky_endpoints and is_final:
@@ -647,7 +650,8 @@ class ProxyPort(Gateway):
         return self.errors.refusal(exchange, 400, "missing endpoint id", detail, label="endpoint")
 
     def _at_shared_host(self, exchange: Exchange) -> Response:
-        path, domain = exchange.head.path, self._shared_host
+        path = exchange.head.path
+        domain = self._shared_host
         if path.startswith(TUNNEL_PATHS):
             # Only the first request of a connection can begin a tunnel. Agents show only the error.
             error = (

@@ -76,7 +76,8 @@ class PrivateUses:
                 self._sweeper.set(SWEEP_INTERVAL)
 
     def _sweep(self) -> None:
-        responses, self._responses = self._responses, {}
+        responses = self._responses
+        self._responses = {}
         for exchange, was_seen in responses.items():
             head = exchange.response
             if not was_seen:
@@ -95,7 +96,8 @@ class PrivateUses:
         if self._open and exchange in self._open:
             self.closed(exchange)
         elif exchange.connection is not None and self._keys and exchange.endpoint in self._keys:
-            sizes, age = (exchange.bytes_in, exchange.bytes_out), now - exchange.started
+            sizes = (exchange.bytes_in, exchange.bytes_out)
+            age = now - exchange.started
             self.observer.requested(_make_use(attempt_of(exchange), _agent_of(exchange), "http", age, lambda: sizes))
 
 

@@ -76,7 +76,8 @@ class StickyVisitors:
 
     def update(self, key: EndpointKey, replicas: Iterable[str]) -> None:
         """Record the replica names of an endpoint's tunnels at all nodes."""
-        names, former = frozenset(map(sticky_agent_of, replicas)) - {""}, self.endpoints.get(key)
+        names = frozenset(map(sticky_agent_of, replicas)) - {""}
+        former = self.endpoints.get(key)
         if names == (former.names if former is not None else frozenset()):
             return
         # Several endpoints may share a host.
@@ -114,7 +115,8 @@ class StickyVisitors:
 
     def timed_out(self, exchange: Exchange) -> None:
         """Look for the agent of a waiting request again, and move the visitor if the time is over."""
-        key, now = exchange.endpoint, self._deadlines.now
+        key = exchange.endpoint
+        now = self._deadlines.now
         agent = self._agent_of(exchange, self._cookies_of(exchange))
         upstream = self._choose_again(exchange, agent) if agent else None
         if upstream is None and now < self.waiting[exchange]:

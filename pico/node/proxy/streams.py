@@ -194,7 +194,8 @@ class ClientStream:
     def start(self) -> None:
         """Find an upstream, possibly synchronously. Call once."""
         self._streams.open[self] = None
-        streams, attempt = self._streams, self.attempt
+        streams = self._streams
+        attempt = self.attempt
         refusal = streams.authorizer.admit(self, self.endpoint.endpoint)
         key = self.endpoint = EndpointKey(attempt.tenant, self.endpoint.endpoint)
         self.preamble = attrs.evolve(self.preamble, key=key, caller=attempt.token.caller if attempt.token else None)
@@ -212,7 +213,8 @@ class ClientStream:
 
     def report(self) -> None:
         """Report an open stream if its endpoint is private."""
-        user, protocol = self.connected_user, self.preamble.kind.name.lower()
+        user = self.connected_user
+        protocol = self.preamble.kind.name.lower()
         if user is not None:
             self._streams.private.opened(self, self.attempt, self._agent, protocol, self._started, user.transferred)
 
@@ -262,7 +264,8 @@ class ClientStream:
 
     def stream_refused(self, kind: FailureKind) -> None:
         """Try another upstream, because the chosen upstream could not open the stream."""
-        upstream, self._upstream = self._upstream, None
+        upstream = self._upstream
+        self._upstream = None
         if upstream is None:
             return
         if kind is not FailureKind.WRONG_PROTOCOL:
@@ -335,7 +338,8 @@ class ClientStream:
     def _give_up(self) -> None:
         if self._stage is _Stage.PENDING:
             self._streams.pending.cancel(self)
-        upstream, self._upstream = self._upstream, None
+        upstream = self._upstream
+        self._upstream = None
         if upstream is not None:
             upstream.release_stream(self)
 
@@ -361,7 +365,8 @@ class ClientStream:
             self._log(ended, status, received, sent)
 
     def _log(self, ended: str, status: int, received: int, sent: int) -> None:
-        streams, caller = self._streams, self.preamble.caller
+        streams = self._streams
+        caller = self.preamble.caller
         record = AccessRecord(
             client=self.preamble.client,
             method=self.preamble.kind.name,

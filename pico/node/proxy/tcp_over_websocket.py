@@ -121,7 +121,8 @@ class WebSocketClient:
     def stream_opened(self, stream: TunnelStream) -> None:
         """Complete the WebSocket handshake, and connect the WebSocket to the newly opened tunnel stream."""
         self._answered = True
-        server, splice = self._server, self._splice
+        server = self._server
+        splice = self._splice
         lines = [b"Upgrade: websocket", b"Connection: Upgrade", *response_lines(self._key)]
         websocket = WebSocketTransport
         if self._can_half_close:
@@ -131,7 +132,8 @@ class WebSocketClient:
         carrier = websocket(cast(IProtocol, splice.left), ByteStream(Side.SERVER))
         leftover = server.switch(cast(IProtocol, carrier))
         stream.attach(cast(IProtocol, splice.right))
-        self._carrier, self._stream.on_abort = carrier, self._announce_cut
+        self._carrier = carrier
+        self._stream.on_abort = self._announce_cut
         self._pings.set(PING_INTERVAL)
         if leftover:
             carrier.dataReceived(leftover)
@@ -165,7 +167,8 @@ class WebSocketClient:
 
     def _announce_cut(self, reason: str) -> None:
         """Tell Pico's own clients why their connection is about to be reset. One that is not reading misses it."""
-        carrier, self._carrier = self._carrier, None
+        carrier = self._carrier
+        self._carrier = None
         if carrier is not None and self._can_half_close:
             carrier.notify(CUT + reason.encode())
 

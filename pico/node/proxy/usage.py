@@ -71,7 +71,8 @@ class UsageMeter:
             in_progress._add_progress(exchange)
         for name, received, sent in streams:
             in_progress.add_stream(name, received, sent)
-        ended, self._amounts = self._amounts, {}
+        ended = self._amounts
+        self._amounts = {}
         for name, part in in_progress._amounts.items():
             _add(ended.setdefault(name, _Amounts()), part, 1)
             _add(self._of(name), part, -1)
@@ -84,7 +85,8 @@ class UsageMeter:
         elif exchange.stage is Stage.RESPONDING:
             self.add_exchange(exchange)
         elif exchange.stage is Stage.SWITCHED and exchange.splice is not None:
-            received, sent = exchange.splice.left.received, exchange.splice.right.received
+            received = exchange.splice.left.received
+            sent = exchange.splice.right.received
             self.add_stream(exchange.endpoint.name, exchange.bytes_in + received, sent)
 
     def _of(self, name: str) -> _Amounts:

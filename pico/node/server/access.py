@@ -159,7 +159,9 @@ class Gates:
 
     def _visitor_of(self, exchange: Exchange) -> Visitor:
         """Return the client's address, and the host and scheme that the client used for a request."""
-        headers, peer, trusted = exchange.head.headers, exchange.peer_host, self._port.errors.trusted
+        headers = exchange.head.headers
+        peer = exchange.peer_host
+        trusted = self._port.errors.trusted
         host = name_of_host(exchange.head.host or b"")
         scheme = client_scheme(headers) if peer in trusted else b""
         secure = scheme == b"https" if scheme else self._secure

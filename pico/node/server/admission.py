@@ -32,7 +32,8 @@ class AcceptedSettings:
 
         :raises pico.errors.ConfigError: the configuration is invalid.
         """
-        old, new = self._config, with_addresses(with_ssh(config))
+        old = self._config
+        new = with_addresses(with_ssh(config))
         accepts_ssh = old.ssh.active
         narrowed = {
             "domain": old.domain != new.domain,
@@ -76,7 +77,8 @@ def _covers(new: str, old: str) -> bool:
     """
     if not old or not new:
         return not old
-    before, after = parse_address(old), parse_address(new)
+    before = parse_address(old)
+    after = parse_address(new)
     if before.port != after.port:
         return False  # a firewall may treat the new port differently
     is_ipv4 = before.host.replace(".", "").isdigit()

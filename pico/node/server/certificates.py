@@ -138,7 +138,9 @@ class Certificates(Part):
         watch_certificates(node.metrics, self.issued)
 
     def _make(self, permissions: Permissions, authorities: IAuthorities | None) -> AutomaticCertificates:
-        node, config, credentials = self._node, self._node.config, self._cluster.credentials
+        node = self._node
+        config = self._node.config
+        credentials = self._cluster.credentials
         state = Path(config.state_dir)
         secrets = credentials.keys if config.cluster.secret_keys else ()
         accounts = AccountFiles(state, secrets[0] if secrets else b"")

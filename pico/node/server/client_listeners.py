@@ -89,7 +89,9 @@ class ClientListeners(Part):
         self._redirect = self._make_redirect(certificates)
 
     def _make_listener(self, certificates: Certificates, ssh: IProtocolFactory | None) -> PortListener:
-        node, config, port = self._node, self._node.config, self._clients.port
+        node = self._node
+        config = self._node.config
+        port = self._clients.port
         shared: ProxyPort | SharedPort = port
         if config.domain:
             shared = SharedPort(config.domain, port, self._agents, self._clients.pending.expect_agents)
@@ -112,7 +114,8 @@ class ClientListeners(Part):
 
     def _make_redirect(self, certificates: Certificates) -> PortListener | None:
         """Create the listener that redirects plain HTTP to HTTPS, or return ``None`` if the node needs none."""
-        node, proxy = self._node, self._node.config.proxy
+        node = self._node
+        proxy = self._node.config.proxy
         is_usual = proxy.tls.auto or parse_address(proxy.bind_addr).port == HTTPS_PORT
         address = proxy.redirect_addr or (":80" if is_usual else "")
         if not address or not proxy.tls.enabled:
@@ -179,7 +182,9 @@ class ClientListeners(Part):
 
     def _publish_address(self) -> None:
         """Tell agents and other nodes where clients connect."""
-        view, agents, passthrough = self._node.view, self._agents, self._raw.listener
+        view = self._node.view
+        agents = self._agents
+        passthrough = self._raw.listener
         view.proxy_addr = self.proxy.advertised
         agents.proxy_port = getattr(self.proxy.host, "port", 0)
         if self.proxy.tls is not None:
@@ -189,7 +194,8 @@ class ClientListeners(Part):
         self._cluster.publish(NodeProperty.PROXY_ADDR, view.proxy_addr)
 
     async def _wait_for_agents(self) -> None:
-        clock, view = self._node.clock, self._node.view
+        clock = self._node.clock
+        view = self._node.view
         endpoints = 0
         began = changed = now = clock.seconds()
         while now - changed < _QUIET and now - began < _SETTLE_TIMEOUT:
@@ -197,7 +203,8 @@ class ClientListeners(Part):
             now = clock.seconds()
             # Further tunnels of an endpoint may come and go, while its agent looks for another node.
             if len(view.upstream_endpoints()) != endpoints:
-                endpoints, changed = len(view.upstream_endpoints()), now
+                endpoints = len(view.upstream_endpoints())
+                changed = now
 
     def prepare(self, config: ServerConfig) -> Callable[[], None]:
         use_certificates = self.proxy.prepare(config.proxy.tls)
@@ -246,7 +253,8 @@ def make_redirect_site(
         if not (is_host(host) and serves(host)):
             text = b"This node does not serve this host. Check proxy.domains, or else the names in proxy.tls.cert.\n"
             return Response(HTTPStatus.BAD_REQUEST, text, [b"Content-Type: text/plain; charset=utf-8"])
-        number, path = port(), request.target
+        number = port()
+        path = request.target
         target = b"https://" + host.encode("ascii") + (b"" if number == HTTPS_PORT else b":%d" % number)
         # Old programs know only 301, but after it they repeat every request as GET.
         status = HTTPStatus.MOVED_PERMANENTLY if request.method in ("GET", "HEAD") else HTTPStatus.PERMANENT_REDIRECT

@@ -85,7 +85,8 @@ class Clients(Part):
         self._domain = public.host if public else ""
         self._agents.public_port = public.port if public else 0
         self._agents.proxy_secure = public.scheme == "https" if public else config.proxy.tls.enabled
-        self._privacy, self._protection = agents.privacy, agents.protection
+        self._privacy = agents.privacy
+        self._protection = agents.protection
         self._privacy.observers.append(self._review_soon)
         self.authorizer = Authorizer(
             private=self._privacy.keys,
@@ -125,7 +126,8 @@ class Clients(Part):
         node.others_changed.observers.append(self._others_changed)
 
     def _make_port(self, errors: ErrorResponses, metrics: ProxyMetrics) -> ProxyPort:
-        node, config = self._node, self._node.config
+        node = self._node
+        config = self._node.config
         settings = proxy_settings(config)
         streams = RawStreams(
             authorizer=self.authorizer,
@@ -173,8 +175,10 @@ class Clients(Part):
 
     def _install_policy(self) -> None:
         """Give the authorizer and the proxy port the current settings, with only the middleware that they need."""
-        port, verifiers = self.port, self._verifiers
-        resources, hsts = verifiers.resources, port.server_settings.own_lines
+        port = self.port
+        verifiers = self._verifiers
+        resources = verifiers.resources
+        hsts = port.server_settings.own_lines
         required = verifiers.config.proxy.auth.for_everyone
         middleware: list[Middleware] = []
         if required or resources:
@@ -215,7 +219,8 @@ class Clients(Part):
         If the ``Host`` header names another endpoint that has access rules, the token must permit that endpoint too.
         See :class:`pico.node.tokens.authenticator.TokenHolders`.
         """
-        attempt, key = attempt_of(exchange), exchange.endpoint
+        attempt = attempt_of(exchange)
+        key = exchange.endpoint
         name = attempt.route.endpoints[0]
         check_permitted(identity, name)
         other = self.authorizer.other_site(attempt, key.tenant, key.endpoint)
@@ -228,7 +233,8 @@ class Clients(Part):
 
         :param accounts: the authenticator for access rules that require a login.
         """
-        self._login, self._accounts = login, accounts
+        self._login = login
+        self._accounts = accounts
         if self._gates is not None:
             self._gates.use_accounts(accounts)
         self._install_policy()
@@ -255,7 +261,8 @@ class Clients(Part):
         if served is None:
             self._others_changed(EndpointChanges(lost=[key]))
         else:
-            rules, addresses = [key] if served.rules else [], [key] if served.addresses else []
+            rules = [key] if served.rules else []
+            addresses = [key] if served.addresses else []
             replicas = [key] if served.replicas else []
             self._others_changed(EndpointChanges([key], rules=rules, addresses=addresses, replicas=replicas))
 
@@ -268,7 +275,8 @@ class Clients(Part):
         self.pending.lost(changes.lost)
 
     def _update_sticky(self, changes: EndpointChanges) -> None:
-        node, sticky = self._node, self.port.sticky
+        node = self._node
+        sticky = self.port.sticky
         known = [key for key in (*changes.served, *changes.lost) if key in sticky.endpoints] if sticky.endpoints else []
         for key in {*changes.replicas, *known}:
             elsewhere = [name for location in node.members.locations(key) for name, _ in location.replicas]
@@ -326,7 +334,8 @@ _MAX_PAGE = 64 * 1024
 
 
 def proxy_settings(config: ServerConfig) -> ProxySettings:
-    proxy, http = config.proxy, config.proxy.http
+    proxy = config.proxy
+    http = config.proxy.http
     hsts = proxy.hsts_max_age if proxy.tls.enabled else 0
     server = ServerSettings(
         head_timeout=http.read_header_timeout,

@@ -129,7 +129,8 @@ class Cluster(Part):
         watch_links(node.metrics, self.links, self.remotes)
         tls: TLSPortFactory | None = None
         if certificates is not None:
-            on_refused, optional = partial(log_refusal, "gossip"), config.tls.optional
+            on_refused = partial(log_refusal, "gossip")
+            optional = config.tls.optional
             tls = TLSPortFactory(certificates, self.links, node.clock, accepts_plain=optional, on_refused=on_refused)
         self._port = port = tls or self.links
         self.listener = PortListener(node, port, GOSSIP_BIND_SETTING, config.gossip.bind_addr, tls=tls)

@@ -14,7 +14,9 @@ from pico.node.proxy.access import find_rules, make_tables
 
 def find_conflicts(config: ServerConfig) -> Iterator[str]:
     """Yield a warning for each endpoint or port that its clients cannot use. The configuration must be valid."""
-    proxy, tables, login = config.proxy, make_tables(config), login_host(config)
+    proxy = config.proxy
+    tables = make_tables(config)
+    login = login_host(config)
     oauth = {EndpointKey(TenantId(each.tenant_id), each.endpoint_id): each for each in proxy.oauth}
     with_hosts = {"", *(tenant.id for tenant in config.tenants if tenant.domains)}
     domains = [*proxy.domains, *(each for tenant in config.tenants for each in tenant.domains)]

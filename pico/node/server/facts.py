@@ -127,7 +127,8 @@ class SharedFacts(Part):
         self._is_write_due = True  # What is read meanwhile needs no further write.
         for file in self._files:
             file.save()
-        self._is_write_due, self._written_at = False, self._node.clock.seconds()
+        self._written_at = self._node.clock.seconds()
+        self._is_write_due = False
         self._confirm()
 
     def _confirm(self) -> None:
@@ -166,7 +167,8 @@ class SharedFacts(Part):
     def _publish(self, keys: Iterable[FactKey]) -> None:
         published = self._published
         for key in keys:
-            period, owner = self._facts.get(key), key.tenant or ""
+            period = self._facts.get(key)
+            owner = key.tenant or ""
             # A catch-all for all tenants stands for what this node has lost. Other nodes have lost nothing.
             if period is None or period == published.get(key) or (key.tenant is None and key.name == CATCH_ALL):
                 continue

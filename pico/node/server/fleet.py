@@ -143,7 +143,8 @@ class Fleet(Part):
         self, transaction: Transaction, agent: AgentRecord, report: Report, is_new: bool
     ) -> Instructions | None:
         instructions = check_in(self.removals, note_report, transaction, agent, report, is_new)
-        names, port = _own_names(self._config), self._agents.port.public_port or self._agents.port.proxy_port
+        names = _own_names(self._config)
+        port = self._agents.port.public_port or self._agents.port.proxy_port
         return instructions and replace(instructions, node_names=names, proxy_port=port)
 
     def _facts_changed(self, keys: Sequence[FactKey]) -> None:
@@ -165,7 +166,8 @@ class Fleet(Part):
 
     def terms_of(self, tenant: str, endpoints: Sequence[str], url: str, private: bool) -> Terms:
         """Return what the node's settings mean for an invitation, or refuse it; see :class:`.Inviting`."""
-        config, destination = self._config, self._joining.destination
+        config = self._config
+        destination = self._joining.destination
         # Agents without a token have no tenant, so a node on a laptop, such as the demo's, can have both kinds.
         is_trial = tenant and is_local(parse_address(config.upstream.bind_addr).host)
         if not (config.upstream.auth.required or is_trial or any(each.auth.required for each in config.tenants)):
@@ -184,7 +186,8 @@ class Fleet(Part):
         return Terms(url, destination.ca, *_reach_of(config, tenant, endpoints, private))
 
     def public_settings(self) -> PublicSettings:
-        config, ssh = self._config, self._node.config.ssh
+        config = self._config
+        ssh = self._node.config.ssh
         port = parse_address(ssh.bind_addr).port if ssh.bind_addr else self._agents.port.public_port
         return PublicSettings(
             releases=bool(self.releases.location),
@@ -193,7 +196,8 @@ class Fleet(Part):
         )
 
     def _own_url(self) -> str:
-        config, bound = self._config, self._agents.listener.host
+        config = self._config
+        bound = self._agents.listener.host
         if config.domain:
             return parse_node_url(f"https://{config.domain}:{parse_public_url(config.proxy.public_url).port}").text
         is_specific = not parse_address(config.upstream.bind_addr).is_everywhere
@@ -211,16 +215,20 @@ class Fleet(Part):
             await wait_until(lambda: not self.ledger.is_checking or self._node.clock.seconds() >= end, self._node.clock)
 
     def prepare(self, config: ServerConfig) -> Callable[[], None]:
-        destination, releases = load_destination(config.fleet), check_location(config.fleet.releases)
+        destination = load_destination(config.fleet)
+        releases = check_location(config.fleet.releases)
 
         def commit() -> None:
-            self.releases.setting, self._downloads.bandwidth = releases, config.fleet.release_bandwidth
-            self._config, self._joining.destination = config, destination
+            self.releases.setting = releases
+            self._downloads.bandwidth = config.fleet.release_bandwidth
+            self._config = config
+            self._joining.destination = destination
 
         return commit
 
     def use_verifiers(self, verifiers: PortVerifiers) -> None:
-        cluster, secrets = self._node.config.cluster, verifiers.config.cluster.secret_keys
+        cluster = self._node.config.cluster
+        secrets = verifiers.config.cluster.secret_keys
         if cluster.secret_keys and secrets:
             self.tokens.use_cluster_keys(cluster_keys(secrets, cluster.name))
         self.tokens.listed = frozenset(verifiers.config.revoked_tokens)

@@ -30,7 +30,8 @@ class FleetAPI(Part):
     def __init__(
         self, node: Node, verifiers: PortVerifiers, facts: SharedFacts, fleet: Fleet, monitoring: Monitoring
     ) -> None:
-        ledger, flush = fleet.ledger, monitoring.flush
+        ledger = fleet.ledger
+        flush = monitoring.flush
         self.callers = Callers(node.config.state_dir, verifiers.status, verifiers.fleet, node.time_of_day)
         routes = [
             *Inviting(ledger, fleet.tokens, fleet.terms_of, fleet.releases).routes,
@@ -46,4 +47,5 @@ class FleetAPI(Part):
         self.api = API(self.callers, routes)
 
     def use_verifiers(self, verifiers: PortVerifiers) -> None:
-        self.callers.status, self.callers.fleet = verifiers.status, verifiers.fleet
+        self.callers.status = verifiers.status
+        self.callers.fleet = verifiers.fleet

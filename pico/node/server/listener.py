@@ -130,7 +130,8 @@ class PortListener:
         """Stop listening. Accepted connections stay open."""
         if self.tls is not None:
             self.tls.certificates.stop()
-        ports, self._ports = self._ports, []
+        ports = self._ports
+        self._ports = []
         stopping = [port.stopListening() for port in ports]
         await DeferredList([stopped for stopped in stopping if stopped is not None], consumeErrors=True)
 

@@ -123,7 +123,8 @@ class Logins(Part):
         from pico.node.login.provider import OpenIDProvider
         from pico.node.server.access import VisitorSecrets
 
-        login, node = config.login, self._node
+        login = config.login
+        node = self._node
         issuer = urlsplit(login.issuer)
         if issuer.scheme not in ("http", "https") or not issuer.hostname:
             raise ConfigError(f"login.issuer: {login.issuer!r} must be a URL such as https://accounts.google.com")
@@ -177,7 +178,8 @@ class Logins(Part):
         from pico.node.staff.sign_in import SignIn
         from pico.node.staff.site import StaffSite
 
-        time_of_day, answer = self._node.time_of_day, self._clients.port.decided
+        time_of_day = self._node.time_of_day
+        answer = self._clients.port.decided
         sign_in = SignIn(url, self._staff, sealer, pages, sessions, time_of_day=time_of_day, random_bytes=os.urandom)
         if self._site is None:
             self._site = StaffSite(sign_in, self._api, client_of=self._client_of, answer=answer)
@@ -202,7 +204,8 @@ class Logins(Part):
         from pico.node.login.sessions import LoginSessions
         from pico.node.proxy.login import LoginMiddleware
 
-        node, port = self._node, self._clients.port
+        node = self._node
+        port = self._clients.port
         flow, accounts, sealer = self._make(config)
         address = login_address(config)
 

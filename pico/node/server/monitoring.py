@@ -115,7 +115,8 @@ class Monitoring(Part):
             self._write_in(_BATCHING)
 
     def _use_destinations(self, destinations: Sequence[CheckedReceiver]) -> None:
-        node, former = self._node, dict(self._couriers)
+        node = self._node
+        former = dict(self._couriers)
         self._couriers.clear()
         for each in destinations:
             courier = former.pop(each.id, None) or Courier(
@@ -252,7 +253,8 @@ class Monitoring(Part):
         return commit
 
     async def close(self) -> None:
-        was_running, self._is_running = self._is_running, False
+        was_running = self._is_running
+        self._is_running = False
         if not was_running:
             return
         self._write_timer.cancel()
@@ -282,24 +284,35 @@ def _delete_old_rows(transaction: Transaction) -> tuple[bool, int]:
 
 def _who(tunnel: TunnelUpstream) -> Who:
     """Identify a tunnel's agent. The tunnels of a guest are grouped by its process, or else by its address."""
-    agent, identity, tenant = tunnel.agent, tunnel.agent.identity, tunnel.key.tenant
+    agent = tunnel.agent
+    identity = tunnel.agent.identity
+    tenant = tunnel.key.tenant
     if identity is not None and identity.member is not None:
         return Who(identity.subject, True, tenant, identity.member.name)
-    subject, details = identity.subject if identity is not None else "", _details(tunnel, "")
+    subject = identity.subject if identity is not None else ""
+    details = _details(tunnel, "")
     name = "".join(filter(str.isprintable, (subject or details.host or details.address)[:_MAX_NAME]))
     source = ascii((tenant, subject, name, agent.id or details.address))
     return Who(f"guest-{sha256(source.encode()).hexdigest()[:20]}", False, tenant, name)
 
 
 def _details(tunnel: TunnelUpstream, node: str) -> TunnelDetails:
-    agent, address = tunnel.agent, tunnel.address.rpartition(":")[0].strip("[]")
+    agent = tunnel.agent
+    address = tunnel.address.rpartition(":")[0].strip("[]")
     if tunnel.stall_check is not None:
         # The agent runs within this node, so what it says about its machine is not about the SSH client's.
         return TunnelDetails(tunnel.key.endpoint, node, address, version="ssh", problem=tunnel.problem)
     rtt = tunnel.session.rtt if tunnel.session is not None else None
     return TunnelDetails(
-        *(tunnel.key.endpoint, node, address, agent.host, agent.system, "piko" if agent.is_piko else agent.version),
-        *(agent.boot, tunnel.problem or tunnel.failure or "", None if rtt is None else round(rtt * 1000, 1)),
+        endpoint=tunnel.key.endpoint,
+        node=node,
+        address=address,
+        host=agent.host,
+        system=agent.system,
+        version="piko" if agent.is_piko else agent.version,
+        boot=agent.boot,
+        problem=tunnel.problem or tunnel.failure or "",
+        rtt_ms=None if rtt is None else round(rtt * 1000, 1),
         seen=_seen(tunnel),
         follows=CHECK_IN in tunnel.capabilities,
     )
@@ -308,4 +321,6 @@ def _details(tunnel: TunnelUpstream, node: str) -> TunnelDetails:
 def _seen(tunnel: TunnelUpstream) -> Literal["", "nothing", "success", "failure"]:
     if tunnel.problem or SERVICE_STATE not in tunnel.capabilities:
         return ""
-    return "nothing" if tunnel.failure is None else "failure" if tunnel.failure else "success"
+    if tunnel.failure is None:
+        return "nothing"
+    return "failure" if tunnel.failure else "success"

@@ -69,7 +69,9 @@ class Operators(Part):
         actions: Mapping[str, Handler],
     ) -> None:
         """:param actions: the handlers of POST requests, by absolute path."""
-        config, view, membership = node.config, node.view, cluster.membership
+        config = node.config
+        view = node.view
+        membership = cluster.membership
         trusted = bool(config.cluster.secret_keys)
         self._cluster = cluster
         self._reports = NodeReporter(node, cluster, certificates, agents, clients)
@@ -208,11 +210,15 @@ class NodeReporter:
 
         :param tenant: the tenant to restrict the report to; empty for the whole node.
         """
-        node, now, traffic = self._node, self._node.time_of_day(), self._traffic
-        endpoints, last_errors = traffic.endpoints(tenant), traffic.errors(tenant)
+        node = self._node
+        now = self._node.time_of_day()
+        traffic = self._traffic
+        endpoints = traffic.endpoints(tenant)
+        last_errors = traffic.errors(tenant)
         tunnels = self._agents.open_tunnels.notable(tenant, _MAX_TUNNELS)
         down = [DownService(each.key.name, each.name or each.address, each.problem) for each in tunnels if each.problem]
-        agents, speeds = _agent_ids(tunnels), _speeds(tunnels)
+        agents = _agent_ids(tunnels)
+        speeds = _speeds(tunnels)
         if tenant:
             return NodeOverview(
                 node.id,
@@ -255,7 +261,8 @@ class NodeReporter:
             return ""  # no host has such a name
         lines = dict(line.split(b": ", 1) for line in found)
         host, needs = (lines.get(b"x-pico-proxy-" + each, b"").decode("ascii") for each in (b"host", b"needs"))
-        port, secure = self._agents.public_port or self._agents.proxy_port, self._agents.proxy_secure
+        port = self._agents.public_port or self._agents.proxy_port
+        secure = self._agents.proxy_secure
         link = link_to(
             endpoint,
             f"http://{'localhost' if is_local(node) else node}",

@@ -47,7 +47,8 @@ class RawClients(Part):
 
     def __init__(self, node: Node, cluster: Cluster, agents: Agents, clients: Clients) -> None:
         port = clients.port
-        proxy, http = node.config.proxy, node.config.proxy.http
+        proxy = node.config.proxy
+        http = node.config.proxy.http
         self._node = node
         self._cluster = cluster
         ids = RequestIds(random.Random())
@@ -90,7 +91,8 @@ class RawClients(Part):
         self.listener: PortListener | None = None
         if proxy.tls_passthrough.bind_addr:
             factory = behind_balancers(node, "proxy", PassthroughPort(self.passthrough))
-            setting, address = f"{PASSTHROUGH}.bind_addr", proxy.tls_passthrough.bind_addr
+            setting = f"{PASSTHROUGH}.bind_addr"
+            address = proxy.tls_passthrough.bind_addr
             self.listener = PortListener(node, factory, setting, address, max_unsent=http.max_unsent_bytes)
 
         self._streams = port.streams
@@ -101,7 +103,8 @@ class RawClients(Part):
         node.others_changed.observers.append(self._others_changed)
 
     def _known_endpoints(self, agents: UpstreamPort) -> KnownEndpoints:
-        config, selector = self._node.config, self._cluster.selector
+        config = self._node.config
+        selector = self._cluster.selector
         # Without a certificate, the node cannot decrypt anything by mistake.
         remembers = config.state_dir and config.proxy.tls.enabled
         return KnownEndpoints(
@@ -192,7 +195,8 @@ class RawClients(Part):
         """Close the connections that have come through a port to which their endpoint has lost its right."""
         if not self._streams.open:
             return
-        tcp, udp = self._assigned[TCP], self._assigned[UDP]
+        tcp = self._assigned[TCP]
+        udp = self._assigned[UDP]
         lost = {f"port {port}" for key in keys if (port := tcp.lost_by(key))}
         lost |= {f"port {port}/udp" for key in keys if (port := udp.lost_by(key))}
         for stream in [each for each in self._streams.open if each.via in lost] if lost else ():

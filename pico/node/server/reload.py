@@ -52,10 +52,12 @@ def changes(old: ServerConfig, new: ServerConfig) -> Sequence[str]:
 
 def fixed_changes(old: ServerConfig, new: ServerConfig) -> Sequence[str]:
     """Return the names of the changed settings that require a restart."""
-    old, new = with_addresses(old), with_addresses(new)
+    old = with_addresses(old)
+    new = with_addresses(new)
     sections = tuple(f"{name}." for name in FIXED)
     changed = [name for name in changes(old, new) if f"{name}.".startswith(sections)]
-    before, after = _enabled_sections(old), _enabled_sections(new)
+    before = _enabled_sections(old)
+    after = _enabled_sections(new)
     return [*changed, *(name for name in before if before[name] != after[name])]
 
 
@@ -157,7 +159,8 @@ class Reloader:
         self._parts.cluster.use_secrets(config)
         for warning in warnings:
             _log.warn("{problem}", problem=warning)
-        changed, self.config = changes(self.config, config), config
+        changed = changes(self.config, config)
+        self.config = config
         return Reloaded(changed, [*differ, *fixed_changes(self._node.config, config)])
 
     def fixed_changes(self, config: ServerConfig) -> Sequence[str]:

@@ -130,7 +130,9 @@ class Shutdown:
 
     async def run(self) -> None:
         """Let requests in flight finish within the grace period, abort the rest, and close everything."""
-        agents, clients, view = self._parts.agents, self._parts.clients, self._node.view
+        agents = self._parts.agents
+        clients = self._parts.clients
+        view = self._node.view
         was_open = view.open
         _log.info("draining: {requests} in flight", requests=pluralize(agents.port.open_tunnels.in_flight, "request"))
         self._drain_manager.stopping = True
@@ -186,7 +188,8 @@ class Shutdown:
     async def _wait_for_agents(self, end: float) -> None:
         """Wait until agents have replaced their tunnels, as long as there is another active node."""
         until = min(self._drain_manager.drained_at + _MIGRATION_TIMEOUT, end)
-        moved, tunnels = False, self._parts.agents.port.open_tunnels
+        moved = False
+        tunnels = self._parts.agents.port.open_tunnels
         while not moved and not self._skips_waiting and self._node.view.has_active_others and self._left(until):
             moved = await self._wait(tunnels.when_moved, min(_CHECK_INTERVAL, self._left(until)))
 
@@ -199,7 +202,9 @@ class Shutdown:
 
     async def _leave_cluster(self, end: float) -> None:
         """Leave the cluster once other nodes have stopped sending requests to the tunnels that remain here."""
-        cluster, links, membership = self._parts.cluster, self._parts.cluster.links, self._parts.cluster.membership
+        cluster = self._parts.cluster
+        links = self._parts.cluster.links
+        membership = self._parts.cluster.membership
         quiet = await self._wait(links.when_quiet, self._left(end))
         if not quiet:
             self._log_cut(links.in_flight, "stream of other nodes")
@@ -383,7 +388,8 @@ class NodeService(Service):
 
     def _stopped(self, result: Failure | None) -> None:
         self.reloader.stop()
-        stopping, self._stopping = self._stopping, []
+        stopping = self._stopping
+        self._stopping = []
         for stopped in stopping:
             stopped.callback(result)  # a failure becomes an errback
 

@@ -153,7 +153,8 @@ class SSH(Part):
 
         :return: the factory for SSH connections that arrive on the proxy port; ``None`` if SSH has a dedicated port.
         """
-        node, address = self._node, self._node.config.ssh.bind_addr
+        node = self._node
+        address = self._node.config.ssh.bind_addr
         self._login = CredentialChecker(make_rules(node.config), self._keys, verifiers.agents, node.clock)
         self._login.clients = _client_verifier(verifiers)
         limit = node.config.proxy.http.max_connections
@@ -208,7 +209,8 @@ class SSH(Part):
             _log.info("SSH clients without Ed25519 get the ECDSA key {fingerprint}", fingerprint=other)
 
     def prepare(self, config: ServerConfig) -> Callable[[], None]:
-        (keys, has_invalid_lines), rules = load_keys(config), make_rules(config)
+        (keys, has_invalid_lines) = load_keys(config)
+        rules = make_rules(config)
 
         def commit() -> None:
             self._port.limits = SSHLimits(config.ssh.max_connections)
@@ -221,7 +223,8 @@ class SSH(Part):
         return commit
 
     def use_verifiers(self, verifiers: PortVerifiers) -> None:
-        self._login.verifier, self._login.clients = verifiers.agents, _client_verifier(verifiers)
+        self._login.verifier = verifiers.agents
+        self._login.clients = _client_verifier(verifiers)
         # A client that forwards no port has no tunnel that the port for agents could close.
         self._port.end_each(self._login.why_revoked)
 

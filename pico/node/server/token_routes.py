@@ -108,7 +108,8 @@ class TokenRoutes:
         others = await self._forwarder.ask(
             self._processes(request), request, request.path, {_ALONE: "1"}, content=_Listing, timeout=_PROCESS_TIMEOUT
         )
-        tunnels, clients = _count(self._tunnels()), _count(self._clients())
+        tunnels = _count(self._tunnels())
+        clients = _count(self._clients())
         listed = {*self._verifiers.config.revoked_tokens}
         seen = dict.fromkeys([*self._node.seen_tokens, *tunnels, *clients])
         own = [self._describe(token, tunnels[token], clients[token], listed) for token in seen]
@@ -162,7 +163,8 @@ class TokenRoutes:
         return Deferred.fromCoroutine(self._match(request, _subject_of(request))).addCallback(json_page)
 
     async def _match(self, request: PageRequest, subject: Subject) -> _Matches:
-        now, used = self._node.time_of_day(), _count([*self._tunnels(), *self._clients()])
+        now = self._node.time_of_day()
+        used = _count([*self._tunnels(), *self._clients()])
         named = [each for each in {*self._node.seen_tokens, *used} if subject.name in (each.subject, each.id)]
         own = [each for each in named if (each.tenant, each.subject) == subject]
         similar = [_Similar(each.tenant, each.subject) for each in named if (each.tenant, each.subject) != subject]

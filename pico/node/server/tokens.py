@@ -340,7 +340,8 @@ def _make_resources(
     """
     resources: dict[EndpointKey, ProtectedResource] = {}
     for number, each in enumerate(config.proxy.oauth):
-        setting, tenant = f"proxy.oauth[{number}]", TenantId(each.tenant_id)
+        setting = f"proxy.oauth[{number}]"
+        tenant = TenantId(each.tenant_id)
         # The audience says what a token is for. Its issuer knows nothing of Pico's endpoints.
         auth = Auth(audience=each.resource, issuer=each.issuer, allow_unscoped_tokens=True, jwks=each.jwks)
         verifier = make(setting, auth, "connect", tenant)

@@ -35,8 +35,13 @@ from pico.node.ssh.arguments import parse_arguments
 
 _RSA: Final = "ssh-rsa"
 _TYPES: Final = (
-    *("ssh-ed25519", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521", _RSA),
-    *("sk-ssh-ed25519@openssh.com", "sk-ecdsa-sha2-nistp256@openssh.com"),
+    "ssh-ed25519",
+    "ecdsa-sha2-nistp256",
+    "ecdsa-sha2-nistp384",
+    "ecdsa-sha2-nistp521",
+    _RSA,
+    "sk-ssh-ed25519@openssh.com",
+    "sk-ecdsa-sha2-nistp256@openssh.com",
 )
 
 #: The prefixes of all key type names, including types that are not supported.
@@ -213,12 +218,14 @@ def _parse_line(line: str) -> AuthorizedKey:
     if "\0" in line:
         raise ValueError("the line is UTF-16 without a byte order mark; save the whole file as UTF-8")
     options: dict[str, list[str]] = {}
-    pos, more = 0, not line.startswith(_ANY_TYPE)
+    pos = 0
+    more = not line.startswith(_ANY_TYPE)
     while more:
         option = _OPTION.match(line, pos)
         if option is None:
             raise ValueError(_explain_options(line[pos:]))
-        name, value = option[1].lower(), option[2]
+        name = option[1].lower()
+        value = option[2]
         _check_option(name, value is not None)
         # The last one of contrary options counts.
         options[name] = values = options.pop(name, [])
@@ -265,7 +272,8 @@ def _parse_key(text: str, options: Mapping[str, Sequence[str]]) -> AuthorizedKey
         blob = b64decode(encoded, validate=True)
         fields = _split(blob)
     except (binascii.Error, struct.error):
-        blob, fields = b"", [b""]
+        blob = b""
+        fields = [b""]
     if fields[0] != kind.encode():
         raise ValueError(f"the key after {kind} is damaged; copy the whole line of the .pub file")
     if kind == _RSA and int.from_bytes(fields[-1], "big").bit_length() < _MIN_RSA_BITS:
@@ -273,7 +281,8 @@ def _parse_key(text: str, options: Mapping[str, Sequence[str]]) -> AuthorizedKey
     misplaced = _RESTRICTION.search(comment)
     if misplaced is not None:
         raise ValueError(f"the option {misplaced[1]} is after the key, where it has no effect; move it before the key")
-    tenant, listens = _parse_tenant(options.get("tenant", ())), options.get("permitlisten", ())
+    tenant = _parse_tenant(options.get("tenant", ()))
+    listens = options.get("permitlisten", ())
     return AuthorizedKey(
         blob,
         comment.strip(),

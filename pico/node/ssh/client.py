@@ -225,7 +225,8 @@ class Client(ConnectionUser):
         request.accept(self._make_terminal)
 
     def _connect(self, request: ChannelRequest) -> None:
-        connector, transport = self._tools.connector, self._transport
+        connector = self._tools.connector
+        transport = self._transport
         if connector is None or not self._user.token:
             raise ChannelRefused(_CANNOT_CONNECT)
         connector.connect(request, self._user, transport.peer, transport.host, self._direct)
@@ -401,7 +402,8 @@ class Client(ConnectionUser):
 
     def _start(self, forward: _Forward) -> None:
         """Create and start the agent for a forwarded port."""
-        transport, tools = self._transport, self._tools
+        transport = self._transport
+        tools = self._tools
         forward.late |= self._terminal is None
         forward.service = service = ForwardedService(
             self.connection,
@@ -496,7 +498,8 @@ class Client(ConnectionUser):
         """Stop forwarding a port and stop its agent, letting requests in flight finish."""
         self._forwards.pop((forward.address, forward.port), None)
         forward.reply.refuse()
-        agent, forward.agent = forward.agent, None
+        agent = forward.agent
+        forward.agent = None
         if agent is not None:
             background(agent.stopService(), _log, "the end of an agent")
 

@@ -158,7 +158,9 @@ class ChannelRequest:
     def __init__(self, connection: Connection, fields: Fields) -> None:
         self._connection = connection
         self.kind = fields.string()
-        self.peer_id, self.window, self.max_data = fields.number(), fields.number(), fields.number()
+        self.peer_id = fields.number()
+        self.window = fields.number()
+        self.max_data = fields.number()
         self.fields = fields
         check_max_data(self.max_data)
 
@@ -370,7 +372,8 @@ class Connection:
         return True
 
     def _global_request(self, fields: Fields) -> None:
-        request, wants_reply = fields.string(), fields.flag()
+        request = fields.string()
+        wants_reply = fields.flag()
         reply = Reply(self)
         if wants_reply:
             if len(self._replies) >= _MAX_REQUESTS:
@@ -404,7 +407,8 @@ class Connection:
     def _open_failed(self, fields: Fields) -> None:
         user = self._take_opening(fields)
         del self._channels[user.channel.id]
-        code, reason = fields.number(), fields.text()
+        code = fields.number()
+        reason = fields.text()
         user.refused(ChannelRefused(reason, code))
 
     def _take_opening(self, fields: Fields) -> OwnChannelUser:
@@ -458,7 +462,8 @@ class Connection:
 
     def _channel_requested(self, fields: Fields) -> None:
         user = self._find(fields)
-        request, wants_reply = fields.string(), fields.flag()
+        request = fields.string()
+        wants_reply = fields.flag()
         granted = user.request_received(request, fields)
         if wants_reply:
             message = Message.CHANNEL_SUCCESS if granted else Message.CHANNEL_FAILURE

@@ -66,7 +66,8 @@ class Connector(ConnectedClients):
             del own[client]
             self._remove(client)
 
-        key, owner = _endpoint_of(request.fields.text()), TenantId(user.tenant or user.name)
+        key = _endpoint_of(request.fields.text())
+        owner = TenantId(user.tenant or user.name)
         if not self._reserve_slot(owner, self.max_connections):
             limit = f"too many connections: {self.max_connections} (proxy.http.max_connections)"
             raise ChannelRefused(limit, OpenFailure.SHORTAGE)

@@ -60,7 +60,8 @@ class PacketReader:
             end = self._position + 4 + length - block
             if len(data) < end + ciphers.verifyDigestSize:
                 return None
-            first, self._first = self._first, b""
+            first = self._first
+            self._first = b""
             rest = ciphers.decrypt(data[self._position : end])
             self._position = end + ciphers.verifyDigestSize
             mac = hmac.new(ciphers.inMAC.key, _SEQUENCE.pack(sequence % 2**32), ciphers.inMAC[0])

@@ -294,7 +294,8 @@ class ChannelStream(OwnChannelUser):
 
     def _deliver_end(self) -> None:
         """Tell the protocol that the client sends nothing more."""
-        closed, self._peer_end = self._peer_end is _PeerEnd.CLOSED, _PeerEnd.DELIVERED
+        closed = self._peer_end is _PeerEnd.CLOSED
+        self._peer_end = _PeerEnd.DELIVERED
         if self._life is not _Life.CONNECTED:
             return
         half = IHalfCloseableProtocol(self.protocol, None)
@@ -339,8 +340,10 @@ class ChannelStream(OwnChannelUser):
     def _lost(self) -> None:
         self._life = _Life.LOST
         self._drop_held()
-        producer, self._producer = self._producer, None
-        protocol, self.protocol = self.protocol, None
+        producer = self._producer
+        self._producer = None
+        protocol = self.protocol
+        self.protocol = None
         if producer is not None:
             producer.stopProducing()
         if protocol is not None:

@@ -110,7 +110,8 @@ class Terminal(ChannelUser):
             self._left_out += 1
             return
         if self._left_out:
-            text, self._left_out = f"({self._left_out} lines were left out)\n{text}", 0
+            text = f"({self._left_out} lines were left out)\n{text}"
+            self._left_out = 0
         for line in text.split("\n"):
             data = printable(cut(line, _MAX_LINE)) + ("\r\n" if self._raw else "\n")
             self.channel.send(data.encode("utf-8", "replace"))

@@ -124,7 +124,8 @@ class _Output:
             self._turn.at_end(self.flush)
 
     def flush(self) -> None:
-        pieces, self._pieces = self._pieces, []
+        pieces = self._pieces
+        self._pieces = []
         if pieces:
             write_all(self.below, pieces)
 
@@ -202,7 +203,10 @@ class SSHTransport(SSHServerTransport, ClientTransport, LoginTransport):
         self._expiry.cancel()
         self._port.disconnected(self)
         # Both refer back to this object, and the garbage collector runs rarely in a node.
-        auth, client, self._auth, self._client = self._auth, self._client, None, None
+        auth = self._auth
+        client = self._client
+        self._auth = None
+        self._client = None
         if auth is not None:
             auth.stop()
         if client is not None:
@@ -411,7 +415,8 @@ class SSHTransport(SSHServerTransport, ClientTransport, LoginTransport):
         """
         if not self._has_offer:
             fields = Fields(packet[16:])
-            _, algorithms = fields.string(), fields.string().split(b",")
+            _ = fields.string()
+            algorithms = fields.string().split(b",")
             if self._port.algorithms[0] not in algorithms:
                 self.supportedPublicKeys = self._port.algorithms
             self._offer()

@@ -128,7 +128,8 @@ class UserAuth:
 
     async def _handle(self, message: int, fields: Fields) -> SSHUser | None:
         """Handle a message, and return the user if that completes the login."""
-        asked, self._asked = self._asked, False
+        asked = self._asked
+        self._asked = False
         try:
             if message == LoginMessage.INFO_RESPONSE and asked:
                 return await self._check_answer(fields)
@@ -140,7 +141,10 @@ class UserAuth:
             return None
 
     async def _check_request(self, fields: Fields) -> SSHUser | None:
-        self._name, service, method = fields.text(), fields.string(), fields.string()
+        name = fields.text()
+        service = fields.string()
+        method = fields.string()
+        self._name = name
         if service != _SERVICE:
             raise RemoteProtocolError(PROTOCOL_ERROR, "this service does not exist")
         user: SSHUser | None = None
@@ -174,7 +178,9 @@ class UserAuth:
         valid; otherwise reply to the client and return ``None``. A request without a signature only asks whether the
         key is acceptable.
         """
-        signed, algorithm, blob = fields.flag(), fields.string(), fields.string()
+        signed = fields.flag()
+        algorithm = fields.string()
+        blob = fields.string()
         self._keys -= 1
         user = await self._login.check_key(self._name, blob, self._transport.peer_host)
         if user is not None and not signed:

@@ -105,7 +105,8 @@ class SignIn:
             return self._log_in(exchange, exchange.head.path.decode("ascii", "replace"))
         except RemoteProtocolError as error:
             log_refusal("proxy", client, error.reason, error.detail, sender=error.sender)
-            text, link = f"{error.detail[0].upper()}{error.detail[1:]}.", Link("Sign in again", f"{ROOT}{SIGN_IN}")
+            text = f"{error.detail[0].upper()}{error.detail[1:]}."
+            link = Link("Sign in again", f"{ROOT}{SIGN_IN}")
             return Response(403, link_page(self.host, "You have no access", text, [link]), (*_LINES, _FORGET))
         return None
 
@@ -129,7 +130,8 @@ class SignIn:
 
     def confirm(self, exchange: Exchange, arguments: Mapping[str, str], client: str) -> Response:
         """Show what a command on the person's computer asks for. Only the person's click sends it the code."""
-        query, session = _query_of(arguments), self._sessions.find(exchange, self.scope)
+        query = _query_of(arguments)
+        session = self._sessions.find(exchange, self.scope)
         if session is None or self._time_of_day() >= session.began + CODE_LIFETIME:
             link = Link("Try again", f"{ROOT}{SIGN_IN}?{query}")
             return Response(403, link_page(self.host, "You are not signed in", "This took too long.", [link]), _LINES)

@@ -142,8 +142,10 @@ class StaffSite(Middleware):
 
     def _check_origin(self, exchange: Exchange) -> None:
         """Refuse a request of any page but the console. Browsers name the origin of each request that is not a GET."""
-        value, own = exchange.head.fields.value, parse_origin(self.sign_in.url)
-        origin, site = value(b"origin").decode("latin-1"), value(b"sec-fetch-site")
+        value = exchange.head.fields.value
+        own = parse_origin(self.sign_in.url)
+        origin = value(b"origin").decode("latin-1")
+        site = value(b"sec-fetch-site")
         needs_origin = origin or exchange.head.method not in (b"GET", b"HEAD")
         if (site and site not in SAME_ORIGIN) or (needs_origin and parse_origin(origin) != own):
             raise RemoteProtocolError(403, "not permitted", "only the console can use a session; programs need a token")
@@ -152,7 +154,8 @@ class StaffSite(Middleware):
 
     def own_path(self, exchange: Exchange) -> Response | Literal[Stage.PENDING] | None:
         head = exchange.head
-        method, path = head.method.decode("latin-1"), head.path.decode("ascii", "replace").partition("?")[0]
+        method = head.method.decode("latin-1")
+        path = head.path.decode("ascii", "replace").partition("?")[0]
         if (method, path) == ("GET", ROOT + STAFF):
             return json_page(LoginHost(self.sign_in.url))
         handle = self._handler_for(method, path) if name_of_host(head.host or b"") == self.sign_in.host else None

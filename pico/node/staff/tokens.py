@@ -178,7 +178,9 @@ class StaffTokens:
         return min(claims.exp, claims.iat + self._lifetime)
 
     def _checked(self, found: Verified) -> Verified:
-        claims, sender, now = found.claims, found.identity, self._time_of_day()
+        claims = found.claims
+        sender = found.identity
+        now = self._time_of_day()
         if self._revoked and not self._revoked.isdisjoint((claims.sub, claims.account, claims.jti)):
             raise TokenRevoked(401, "invalid token", "revoked_tokens of the node lists you or this token", sender)
         if self._revocations.covers(Subject(DEFAULT_TENANT, claims.sub), claims.iat):

@@ -59,7 +59,8 @@ class TokenHolders(Authenticator[TokenAuth]):
 
         :raises RemoteProtocolError: there is no valid token of the endpoint's tenant.
         """
-        head, tenant = visit.exchange.head, visit.scope.tenant
+        head = visit.exchange.head
+        tenant = visit.scope.tenant
         if not authorization_of(head.fields.value):
             raise RemoteProtocolError(401, "token required", "send one of Pico, as in Authorization: Bearer TOKEN")
         identity = self.identify(TenantId(tenant), head.fields.value)

@@ -179,7 +179,8 @@ class AuthorizedConnections(Generic[_Connection]):
         assert self._timer is not None
         self._timer.set(CLOCK_INTERVAL)
         now = self._time_of_day()
-        former, self._ahead = self._ahead, now - self._clock.seconds()
+        former = self._ahead
+        self._ahead = now - self._clock.seconds()
         if self._ahead > former + CLOCK_INTERVAL:
             for end, expires in self._ends.values():
                 end.set(max(expires - now, 0.001))

@@ -126,7 +126,8 @@ class _KeySet(msgspec.Struct):
 def _parse_entry(entry: dict[str, object]) -> Key | None:
     # Some programs write null for what is missing.
     entry = {name: value for name, value in entry.items() if value is not None}
-    kid, algorithm = entry.get("kid", ""), entry.get("alg")
+    kid = entry.get("kid", "")
+    algorithm = entry.get("alg")
     if entry.get("kty") not in ("RSA", "EC", "OKP") or entry.get("use", "sig") != "sig" or not isinstance(kid, str):
         return None
     try:

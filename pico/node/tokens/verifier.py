@@ -161,7 +161,8 @@ def in_tenant(identity: Identity, name: bytes, problem: str) -> Identity:
     :param problem: what to say if no grant has that tenant.
     :raises TenantNotCovered: the error's ``sender`` is ``identity``.
     """
-    tenant, grants = name.decode("utf-8", "surrogateescape"), identity.grants or ()
+    tenant = name.decode("utf-8", "surrogateescape")
+    grants = identity.grants or ()
     if any(tenant in grant.tenants for grant in grants):
         endpoints = grants[0].endpoints if len(grants) == 1 else EndpointsOf(grants, tenant)
         return attrs.evolve(identity, tenant=TenantId(tenant), endpoints=endpoints)
@@ -177,7 +178,8 @@ def _summary_of(token: Token) -> SeenToken:
     """Return the claims that ``pico token list`` shows, shortened so that they need little memory."""
     names = token.endpoints.names if token.endpoints is not None else ("*",)
     endpoints = tuple(name[:_MAX_CLAIM] for name in names[:_MAX_NAMES]) + (("...",) if names[_MAX_NAMES:] else ())
-    subject, token_id = token.subject[:_MAX_CLAIM], token.id[:_MAX_CLAIM]
+    subject = token.subject[:_MAX_CLAIM]
+    token_id = token.id[:_MAX_CLAIM]
     tenants = str(token.tenants or "")[:_MAX_CLAIM]
     return SeenToken(token.tenant, subject, token_id, endpoints, token.issued, token.expires, tenants)
 

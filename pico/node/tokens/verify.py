@@ -191,14 +191,21 @@ def _token_of(claims: _Claims, policy: Policy) -> Token:
     if names is None and not policy.allow_unscoped:
         names = []
     rights = DEFAULT_RIGHTS | {Right.STATUS} if policy.allow_unscoped else DEFAULT_RIGHTS
-    tenant, tenants = claims.pico.tenant, None
+    tenant = claims.pico.tenant
+    tenants = None
     if claims.pico.rights is not None:
         rights = frozenset(right for right in Right if right.value in claims.pico.rights)
     elif not isinstance(tenant, str):
         rights = DEFAULT_RIGHTS
     if not isinstance(tenant, str):
-        tenants = Tenants(frozenset(tenant) if isinstance(tenant, list) else None if tenant.all else frozenset())
-        tenant, rights = DEFAULT_TENANT, rights & SHARED_RIGHTS
+        if isinstance(tenant, list):
+            tenants = Tenants(frozenset(tenant))
+        elif tenant.all:
+            tenants = Tenants(None)
+        else:
+            tenants = Tenants(frozenset())
+        tenant = DEFAULT_TENANT
+        rights = rights & SHARED_RIGHTS
     return Token(
         subject=claims.sub or "",
         tenant=TenantId(tenant) if policy.tenant is None else policy.tenant,
@@ -230,7 +237,8 @@ def verify_signature(token: bytes, keys: Sequence[Key], most: int = MAX_TOKEN) -
         raise RemoteProtocolError(401, "invalid token", f"its header is malformed: {error}") from None
     except (msgspec.MsgspecError, ValueError, RecursionError):
         raise RemoteProtocolError(401, "invalid token", "it is not a JSON Web Token") from None
-    algorithm, kid = header.alg, header.kid or ""
+    algorithm = header.alg
+    kid = header.kid or ""
     if header.crit is not None or header.b64 is not None:
         raise RemoteProtocolError(
             401, "invalid token", "its header has extensions (crit, b64), which are not supported"

@@ -75,11 +75,13 @@ class AssignedPorts:
 
     def ports_of(self, key: EndpointKey) -> Collection[int]:
         """Return all ports that lead to an endpoint, at any node."""
-        reserved = self._claims.reserved_for(key) if self._free else 0
-        assigned = (
-            [reserved] if reserved and not self.lost_by(key) else self._claims.ports_of(key) if self._free else ()
-        )
-        return [*self._fixed.get(key, ()), *assigned]
+        fixed = self._fixed.get(key, ())
+        if not self._free:
+            return [*fixed]
+        reserved = self._claims.reserved_for(key)
+        if reserved and not self.lost_by(key):
+            return [*fixed, reserved]
+        return [*fixed, *self._claims.ports_of(key)]
 
     def port_of(self, key: EndpointKey) -> int:
         """Return the dynamic port that an endpoint of this node has been assigned; 0 if there is none."""

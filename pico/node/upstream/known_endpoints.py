@@ -47,7 +47,8 @@ class KnownEndpoints:
         self._which = which
         self._writing: IDelayedCall | None = None
         for row in (self._file.load() if self._file is not None else None) or ():
-            tenant, endpoint, note, *_ = *row, "", "", ""
+            # Rows of earlier versions are shorter.
+            tenant, endpoint, note = [*row, "", "", ""][:3]
             key = EndpointKey(TenantId(tenant), endpoint)
             self._keys.put(owner_of(key), key, note)
 
@@ -65,7 +66,8 @@ class KnownEndpoints:
 
     def add(self, key: EndpointKey, note: str = "") -> EndpointKey | None:
         """Remember an endpoint, and return the endpoint that was evicted for it, if any."""
-        owner, evicted = self._owner_of(key), None
+        owner = self._owner_of(key)
+        evicted = None
         if self._keys.get(key) != note:
             self._write_soon()
         if key not in self._keys and len(self._keys) >= MAX_KNOWN:
@@ -80,7 +82,8 @@ class KnownEndpoints:
 
     def flush(self) -> None:
         """Write the changes that have not been written yet."""
-        writing, self._writing = self._writing, None
+        writing = self._writing
+        self._writing = None
         if writing is None or self._file is None:
             return
         if writing.active():

@@ -329,7 +329,8 @@ class OpenTunnels:
 
     def _renew(self, upstream: TunnelUpstream, authorization: bytes) -> None:
         """Apply what the new token of a joined agent grants to the agent's open tunnel."""
-        identity, former = self.authorized.renew(upstream, authorization), upstream.agent
+        identity = self.authorized.renew(upstream, authorization)
+        former = upstream.agent
         if identity is None:
             return
         ports = may_get_port(identity, former.capabilities)

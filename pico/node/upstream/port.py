@@ -295,7 +295,12 @@ class UpstreamPort(Application):
             lines = [b"Upgrade: websocket", b"Connection: Upgrade", *response_lines(check_request(head))]
             step = self._stage.value
             address = format_address(peer) if host == host_of(peer) else format_host_port((host, 0))
-            known = CAPABILITIES if key.endpoint else _OF_CONTROL if endpoint else _OF_CONTROL - {WAIT}
+            if key.endpoint:
+                known = CAPABILITIES
+            elif endpoint:
+                known = _OF_CONTROL
+            else:
+                known = _OF_CONTROL - {WAIT}
             agent = read_agent(head, address, identity, known)
             self._check_capacity(key, agent, is_internal=server in self._internal)
             if key.endpoint and not agent.has_rules:
@@ -445,12 +450,15 @@ class UpstreamPort(Application):
         if upstream.private:
             kept = [line for line in access if line.startswith(b"x-pico-proxy-host:")]
             access = [b"x-pico-proxy-needs: token", *kept]
-        port, scheme = self.public_port or self.proxy_port, "https" if self.proxy_secure else "http"
+        port = self.public_port or self.proxy_port
+        scheme = "https" if self.proxy_secure else "http"
         own_port = self.port_for(upstream) if upstream.protocol and not upstream.private else 0
         if own_port:
-            port, scheme = own_port, upstream.protocol
+            port = own_port
+            scheme = upstream.protocol
         elif upstream.protocol == TLS and not upstream.private:
-            port, scheme = self.tls_port, "https"
+            port = self.tls_port
+            scheme = "https"
         if port:
             lines += [b"x-pico-proxy-port: %d" % port, b"x-pico-proxy-scheme: " + scheme.encode(), *access]
         return lines

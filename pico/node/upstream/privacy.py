@@ -54,7 +54,8 @@ class Privacy:
 
     def tunnel_changed(self, tunnel: TunnelUpstream) -> None:
         """Process a tunnel that is about to be registered, has a new token, or has closed."""
-        key, is_open = tunnel.key, tunnel.session is not None
+        key = tunnel.key
+        is_open = tunnel.session is not None
         if not key.endpoint:
             return
         if is_open and tunnel.agent.is_private:
@@ -75,7 +76,8 @@ class Privacy:
 
     def _decide(self, key: EndpointKey, more: Sequence[TunnelUpstream] = ()) -> None:
         registered = [*self._registry.tunnels(key), *self._registry.without_rules(key)]
-        tunnels, elsewhere = [*registered, *more], self._table.privacy(key)
+        tunnels = [*registered, *more]
+        elsewhere = self._table.privacy(key)
         agents = {*(each.agent.member_id for each in self._tunnels.get(key, ())), *elsewhere} - {"", BY_OTHERS}
         if agents:
             self._holds[key] = None
@@ -100,7 +102,8 @@ class Privacy:
 
     def _is_opened(self, key: EndpointKey, tunnels: Sequence[TunnelUpstream]) -> bool:
         """Return whether one of these tunnels may make an endpoint public that has no private agent any more."""
-        now, until = self._deadlines.clock.seconds(), self._holds.get(key)
+        now = self._deadlines.clock.seconds()
+        until = self._holds.get(key)
         if until is None:
             until = self._holds[key] = now + HOLD
         if any(each.was_private or each.agent.member_id == self._known.note_of(key) for each in tunnels):
@@ -114,6 +117,7 @@ class Privacy:
         return now >= until
 
     def _check_holds(self) -> None:
-        held, self._held = self._held, set()
+        held = self._held
+        self._held = set()
         for key in held:
             self._decide(key)

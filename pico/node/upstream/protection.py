@@ -159,7 +159,8 @@ class Protection:
         """Extend the expiry of the cluster-wide record that an endpoint is protected by access rules, unless another
         node has done so. The record must last until the next renewal and :data:`HOLD` seconds beyond it.
         """
-        now, known = self._time_of_day(), self._facts.get(FactKey(_KIND, key.tenant, key.endpoint))
+        now = self._time_of_day()
+        known = self._facts.get(FactKey(_KIND, key.tenant, key.endpoint))
         if known is None or known.expires <= now + HOLD + RENEWAL_INTERVAL + 1:
             self._facts.add(_KIND, key.tenant, key.endpoint, now + _LEASE)
 
@@ -178,7 +179,8 @@ class Protection:
 
     def _hold(self, key: EndpointKey, seconds: float) -> None:
         """Keep an endpoint protected for at least ``seconds``."""
-        until, former = self._deadlines.now + seconds, self._holds.get(key)
+        until = self._deadlines.now + seconds
+        former = self._holds.get(key)
         if seconds <= 0 or self._is_stopped or (former is not None and former.until >= until):
             return
         deadline = former.deadline if former is not None else self._deadlines.watch(partial(self._end_hold, key))

@@ -77,7 +77,9 @@ class _Group:
 
     def release(self) -> None:
         """Let agents without access rules serve the endpoint again. No agent with rules may be left."""
-        self.upstreams, self.without_rules, self.turn = self.without_rules, [], 0
+        self.upstreams = self.without_rules
+        self.without_rules = []
+        self.turn = 0
         for upstream in self.upstreams:
             upstream.leave_out(False)
 
@@ -103,7 +105,9 @@ class _Group:
                 continue
             if upstream in tried:
                 continue
-            best, best_load, best_avoided = index, load, avoided
+            best = index
+            best_load = load
+            best_avoided = avoided
             if not load and not avoided:
                 break
         if best is None:
@@ -190,7 +194,8 @@ class Registry:
 
     def count_down(self, key: EndpointKey, change: int) -> None:
         """Add ``change`` (1 or -1) to the number of an endpoint's agents that report their service as down."""
-        before, now = self.down[key], self.down[key] + change
+        before = self.down[key]
+        now = self.down[key] + change
         self.down[key] = now
         if not now:
             del self.down[key]
@@ -303,9 +308,7 @@ class Registry:
             addresses=not oldest.has_rules and self.needs_addresses(key),
             replicas=count_replicas([each.replica for each in tunnels]) if key in self.with_replicas else (),
             callers=all(each.logs_callers for each in tunnels),
-            private=max(
-                each.agent.member_id if each.agent.is_private else BY_OTHERS * each.private for each in tunnels
-            ),
+            private=max(map(_privacy_mark, tunnels)),
         )
 
     def load(self, key: EndpointKey) -> int:
@@ -349,7 +352,8 @@ class Selector:
         self._turn = 0
 
     def choose(self, key: EndpointKey, tried: Sequence[object]) -> StreamPool | None:
-        remotes, named = self._remotes.of(key), self._registry.with_replicas
+        remotes = self._remotes.of(key)
+        named = self._registry.with_replicas
         if (remotes and remotes[-1].replica) or (named and key in named):
             return self.choose_agent(key, tried, "")
         return self._choose(key, tried, remotes, "") if remotes else self._registry.choose(key, tried)
@@ -359,7 +363,8 @@ class Selector:
 
         A standby qualifies only if all other agents are missing, were tried, or have just failed.
         """
-        remotes, now = self._remotes.of(key), self._clock.seconds()
+        remotes = self._remotes.of(key)
+        now = self._clock.seconds()
         found = self._choose(key, tried, remotes, agent)
         if found is not None and not found.is_avoided(now):
             return found
@@ -436,8 +441,16 @@ class Selector:
                 continue
             rank = (remote.is_avoided(now), remote.location.leaving, remote.load, remote.last_turn)
             if best is None or rank < best_rank:
-                best, best_rank = remote, rank
+                best = remote
+                best_rank = rank
         return best
+
+
+def _privacy_mark(tunnel: TunnelUpstream) -> str:
+    """Return a tunnel's value for :attr:`Served.private`."""
+    if tunnel.agent.is_private:
+        return tunnel.agent.member_id
+    return BY_OTHERS if tunnel.private else ""
 
 
 def _may_try(remote: RemoteUpstream, tried: Sequence[object], now: float) -> bool:

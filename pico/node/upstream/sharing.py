@@ -40,7 +40,8 @@ class SharingNotices:
         self._changed.update(changed)
 
     def _send(self) -> None:
-        keys, self._changed = self._changed, set()
+        keys = self._changed
+        self._changed = set()
         for key in keys:
             self._explain_protection(key)
             tunnels = self._registry.tunnels(key)[-_COMPARED:]

@@ -76,7 +76,9 @@ def measure_tunnels(bench: Bench) -> None:
     for name, program in bench.in_turn(bench.builds.items()):
         node = start_node(bench, command_of(program))
         bench.add("from start to ready, s", name, node.seconds)
-        memory, cpu, began = resident_bytes(node.program), cpu_seconds(node.program), time.perf_counter()
+        memory = resident_bytes(node.program)
+        cpu = cpu_seconds(node.program)
+        began = time.perf_counter()
         tunnels = open_tunnels(node.upstream, bench.tunnels)
         bench.add("tunnels accepted per second", name, bench.tunnels / (time.perf_counter() - began))
         bench.add("CPU per accepted tunnel, µs", name, (cpu_seconds(node.program) - cpu) * 1e6 / bench.tunnels)
@@ -89,7 +91,7 @@ def measure_tunnels(bench: Bench) -> None:
 
 def measure_load(bench: Bench, routes: Sequence[Route], connections: int, label: str = "", *flags: str) -> None:
     """Send small requests."""
-    at = f"{connections} connection{'s' * (connections > 1)}"
+    at = f"{connections} connections" if connections > 1 else "1 connection"
     for route in bench.in_turn(routes):
         load = wrk(bench, route, connections, *flags)
         bench.add(f"{label}requests/s, {at}", route.name, load.rate)
@@ -143,7 +145,10 @@ def open_tunnels(port: int, count: int) -> list[socket.socket]:
 
 def measure_gossip(bench: Bench) -> None:
     """Simulate how fast changes reach all nodes. This runs only once, because the times would be the same again."""
-    for nodes in () if bench.round else (3, 10) if bench.seconds == QUICK[0] else (3, 10, 20, 50, 100):
+    if bench.round:
+        return
+    sizes = (3, 10) if bench.seconds == QUICK[0] else (3, 10, 20, 50, 100)
+    for nodes in sizes:
         group = MemoryGroup()
         measurement = PropagationMeasurement(group, group.start_many(nodes), keys=2000 // nodes)
         measurement.fill()

@@ -79,8 +79,14 @@ def show(samples: Sequence[float], *, spread: bool = True) -> str:
 
     :param spread: whether to show the range.
     """
-    digits = 0 if median(samples) >= 100 else 1 if median(samples) >= 10 else 2
-    middle, least, most = (f"{value:,.{digits}f}" for value in (median(samples), min(samples), max(samples)))
+    typical = median(samples)
+    if typical >= 100:
+        digits = 0
+    elif typical >= 10:
+        digits = 1
+    else:
+        digits = 2
+    middle, least, most = (f"{value:,.{digits}f}" for value in (typical, min(samples), max(samples)))
     return f"{middle} ({least}…{most})" if spread and len(samples) > 1 else middle
 
 
@@ -102,7 +108,8 @@ def make_table(samples: Samples, subjects: Mapping[str, Sequence[str]]) -> str:
             continue
         row = [figure, *(show(sides[each], spread=False) if each in sides else "" for each in common)]
         for subject, others in subjects.items():
-            own, found = sides.get(subject), [sides.get(other) for other in others]
+            own = sides.get(subject)
+            found = [sides.get(other) for other in others]
             row.append(show(own, spread=not any(found)) if own else "")
             row += [show(ratios(own, other)) if own and other else "" for other in found]
         rows.append(row)

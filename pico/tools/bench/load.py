@@ -253,7 +253,9 @@ class Echo(Protocol):
         transport.registerProducer(transport, True)
 
     def dataReceived(self, data: bytes) -> None:
-        core, transport, out = self._core, cast(TunnelStream, self.transport), []
+        core = self._core
+        transport = cast(TunnelStream, self.transport)
+        out = []
         events = core.receive_data(data)
         for event in events:
             if isinstance(event, RequestHead):
@@ -316,7 +318,8 @@ class RequestLoad:
         self._clock = clock
         self._rng = rng
         self._left = plan.count
-        cache, deadlines = HeaderCache(size=256), Deadlines(clock)
+        cache = HeaderCache(size=256)
+        deadlines = Deadlines(clock)
         self._factory = Factory.forProtocol(lambda: _Connection(cache, deadlines, plan.timeout))
         self._factory.noisy = False
 
@@ -328,7 +331,8 @@ class RequestLoad:
 
     def data(self, *, interrupted: bool) -> dict[str, object]:
         """Return the HTTP benchmark's parameters, throughput, latency and errors as a dictionary for JSON output."""
-        plan, tally = self._plan, self.tally
+        plan = self._plan
+        tally = self.tally
         return {
             "kind": "http",
             "interrupted": interrupted,
@@ -347,7 +351,8 @@ class RequestLoad:
 
     def lines(self, *, interrupted: bool) -> list[str]:
         """Return the HTTP benchmark's request count, throughput, latency and errors as lines for the terminal."""
-        plan, tally = self._plan, self.tally
+        plan = self._plan
+        tally = self.tally
         volume = f", {tally.rate * plan.size / 1e6:,.1f} MB/s each way" if plan.size else ""
         done = show_progress(tally.done, plan.count, interrupted)
         return [
@@ -375,7 +380,10 @@ class RequestLoad:
 
         :param number: the client's index, which staggers the clients when the rate is limited.
         """
-        plan, clock, tally, rng = self._plan, self._clock, self.tally, self._rng
+        plan = self._plan
+        clock = self._clock
+        tally = self.tally
+        rng = self._rng
         connection: _Connection | None = None
         turn = number
         try:
@@ -429,7 +437,9 @@ class _Connection(Protocol):
         :return: a Deferred that fires when the body has been echoed, or fails with :class:`RequestFailed`.
         """
         self._answer = answer = Deferred[None]()
-        self._body, self._echoed, self._fault = body, 0, ""
+        self._body = body
+        self._echoed = 0
+        self._fault = ""
         self._deadline.set(self._timeout)
         # Both methods are idempotent, so the node may retry them.
         head = self._core.send_request(b"PUT" if body else b"GET", b"/", lines, length=len(body))
@@ -468,7 +478,8 @@ class _Connection(Protocol):
                 self._end("connection lost" if self._lost else "malformed answer")
 
     def _end(self, fault: str) -> None:
-        answer, self._answer = self._answer, None
+        answer = self._answer
+        self._answer = None
         if answer is None:
             return
         self._deadline.clear()

@@ -93,7 +93,8 @@ class Run:
         )
         dialer = Dialer(settings, reactor=self.reactor, clock=self.clock, turn=Turn(self.clock))
         load = UpstreamLoad(count, endpoints, dialer=dialer, clock=self.clock, rng=self.rng)
-        tally, opened = load.tally, load.open()
+        tally = load.tally
+        opened = load.open()
 
         def show() -> None:
             self.bar.show(tally.succeeded, count, f"{tally.succeeded:,} of {count:,} tunnels")

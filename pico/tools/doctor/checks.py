@@ -51,8 +51,12 @@ def checks_of_server(config: ServerConfig, limit: float) -> Sequence[Check]:
     config = with_addresses(config)
     # The steps of one check follow each other, and must fit into its timeout.
     step = limit / 5
-    proxy, upstream, admin, cluster = config.proxy, config.upstream, config.admin, config.cluster
-    gossip, advertise = parse_address(cluster.gossip.bind_addr), cluster.gossip.advertise_addr
+    proxy = config.proxy
+    upstream = config.upstream
+    admin = config.admin
+    cluster = config.cluster
+    gossip = parse_address(cluster.gossip.bind_addr)
+    advertise = cluster.gossip.advertise_addr
     ports = [
         Port("proxy", parse_address(proxy.bind_addr), proxy.advertise_addr),
         Port(

@@ -58,10 +58,12 @@ def _check(address: DatabaseAddress) -> list[Finding]:
 
 def _ask_node(config: ServerConfig) -> list[Finding]:
     """Report what only a running node knows: that a backup was restored, or that some of its work keeps failing."""
-    admin, headers = parse_address(config.admin.bind_addr), {"Connection": "close"}
+    admin = parse_address(config.admin.bind_addr)
+    headers = {"Connection": "close"}
     # The node is on this machine, where its certificate has another name. The token is only valid for a moment.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     kind = partial(HTTPSConnection, context=context) if config.admin.tls.enabled else HTTPConnection
     with closing(kind(admin.local_host, admin.port, timeout=_TIMEOUT)) as connection:
         try:

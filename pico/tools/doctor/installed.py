@@ -29,7 +29,9 @@ class _Results(msgspec.Struct):
 
 def check_installation(installation: FleetInstallation, unit: Mapping[str, object], timeout: str) -> Iterator[Finding]:
     """:param unit: what the service manager says about the service."""
-    subject, command, status = installation.service, installation.command, installation.status()
+    subject = installation.service
+    command = installation.command
+    status = installation.status()
     if sys.platform != "win32" and installation.is_system and not is_root():
         yield fail(subject, "only root can examine this service", f"run: {command} doctor")
         return
@@ -77,7 +79,8 @@ def check_service(service: InstalledService, manager: Manager, timeout: str) -> 
 
 
 def _judge(subject: str, unit: Mapping[str, object], command: str) -> Finding:
-    text, advice = plain(str(unit["status"])), f"see: {command} service logs"
+    text = plain(str(unit["status"]))
+    advice = f"see: {command} service logs"
     if unit["state"] != "active":
         return fail(subject, f"the service is {unit['state']}", advice)
     return fail(subject, text, advice) if "not connected to" in text else ok(subject, text or "the service runs")

@@ -86,7 +86,9 @@ def fit_connections(config: ServerConfig, limit: float) -> ServerConfig:
     clients, tunnels, handshakes, operators = (
         few + int((each - few) * share) for each, few in zip(given, least, strict=True)
     )
-    proxy, upstream, admin = config.proxy, config.upstream, config.admin
+    proxy = config.proxy
+    upstream = config.upstream
+    admin = config.admin
     return replace(
         config,
         proxy=replace(proxy, http=replace(proxy.http, max_connections=clients)),

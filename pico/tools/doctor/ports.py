@@ -135,7 +135,8 @@ def find_owner(ports: Sequence[Port], running: Callable[[], str], listener: Call
     processes = {listener(port.address.port) for port in ports if not port.udp}
     if len(processes) != 1:
         return ""
-    name, process = running(), processes.pop()
+    name = running()
+    process = processes.pop()
     if name:
         return f"node {name}"
     return str(process) if process is not None and process.command == "pico" else ""
@@ -144,7 +145,8 @@ def find_owner(ports: Sequence[Port], running: Callable[[], str], listener: Call
 def _bind(port: Port) -> socket.socket:
     """Bind a port as a node does."""
     kind = socket.SOCK_DGRAM if port.udp else socket.SOCK_STREAM
-    host, number = port.address.host, port.address.port
+    host = port.address.host
+    number = port.address.port
     if host:
         found = socket.getaddrinfo(host, number, type=kind, flags=socket.AI_PASSIVE)
         found.sort(key=lambda each: each[0] != socket.AF_INET)
@@ -184,7 +186,9 @@ def explain_bind_error(
 
     :param same: another port of the same program with this address.
     """
-    subject, host, change = port.subject, port.address.host, f"choose another address with {port.setting}"
+    subject = port.subject
+    host = port.address.host
+    change = f"choose another address with {port.setting}"
     if isinstance(error, socket.gaierror):
         return fail(subject, f"cannot look up {host}: {reason_of(error)}", change)
     if error.errno == errno.EADDRNOTAVAIL:
@@ -368,7 +372,8 @@ def judge_certificate(file: CertificateFile, chain: Sequence[Certificate], now: 
     :param chain: the certificate, followed by the issuer certificates in the same file.
     """
     certificate = chain[0]
-    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    begins = certificate.not_valid_before_utc
+    ends = certificate.not_valid_after_utc
     hosts = hosts_of(certificate)
     if now < begins:
         advice = "correct the clock of this machine, or wait"

@@ -66,11 +66,13 @@ def check_stall(settings: DialSettings, limit: float) -> Sequence[Finding]:
     :return: nothing if the handshake does not stall, or if neither another address nor smaller segments help.
     """
     # Any response will do, and nodes do not count or log requests to this path as refused tunnels.
-    settings, path = attrs.evolve(settings, token=""), CHALLENGE_PATH
+    settings = attrs.evolve(settings, token="")
+    path = CHALLENGE_PATH
     [first] = _probe_all([settings], path, limit)
     if not (isinstance(first, Stalled) or str(first).endswith(STALLED.reason)):
         return ()
-    url, address = settings.url.text, settings.order.failed[-1]
+    url = settings.url.text
+    address = settings.order.failed[-1]
     sizes = [size for size in _SMALL_SEGMENTS if sys.platform == "linux" and size < (settings.segment_size or 9000)]
     smaller = [attrs.evolve(settings, segment_size=size, order=AddressOrder()) for size in sizes]
     again, *others = _probe_all([settings, *smaller], path, limit)
@@ -95,7 +97,8 @@ def _probe_all(variants: Sequence[DialSettings], path: str, limit: float) -> Seq
     results: list[Reply | DialError | Failure] = []
 
     def start() -> None:
-        tcp, clock = cast(IReactorTCP, reactor), cast(IReactorTime, reactor)
+        tcp = cast(IReactorTCP, reactor)
+        clock = cast(IReactorTime, reactor)
         clients = [NodeClient(attrs.evolve(each, timeout=limit), reactor=tcp, clock=clock) for each in variants]
         requests = DeferredList([Deferred.fromCoroutine(_ask(each, path)) for each in clients], consumeErrors=True)
         requests.addCallback(lambda found: results.extend(result for _, result in found))

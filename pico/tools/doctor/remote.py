@@ -211,7 +211,8 @@ def _check_path(subject: str, service: ServiceAddress, limit: float) -> Finding:
 
 
 def _connect_to_node(settings: DialSettings, limit: float) -> socket.socket:
-    url, proxy = settings.url, settings.proxy
+    url = settings.url
+    proxy = settings.proxy
     files = settings.trust.tls if settings.trust else ClientTLS()
     tls = make_context(files, "connect.tls") if url.secure else None
     if proxy is None:
@@ -242,7 +243,8 @@ def _connect_to_node(settings: DialSettings, limit: float) -> socket.socket:
         problem = "" if response.status < 300 else f"responded {response.status} {shown(response.reason)}"
         advice = proxy.advice(response.status, response.headers.get_all("Proxy-Authenticate", []), url.port)
     except (OSError, http.client.HTTPException):
-        problem, advice = "did not respond to CONNECT", "check that its URL has the scheme and port of an HTTP proxy"
+        problem = "did not respond to CONNECT"
+        advice = "check that its URL has the scheme and port of an HTTP proxy"
     if problem:
         connection.close()
         raise ConnectError(fail("node", f"the proxy {address} {problem}", advice or "ask its operator for the cause"))
@@ -271,7 +273,8 @@ def nodes_of(connect: Connect) -> list[DialSettings]:
 
 def check_node(settings: DialSettings, limit: float) -> Iterator[Finding]:
     """Check that a node accepts connections, including the outbound proxy and the TLS handshake if they apply."""
-    url, proxy = settings.url, settings.proxy
+    url = settings.url
+    proxy = settings.proxy
     if found := check_stall(settings, limit):
         yield from found
         return
@@ -281,9 +284,11 @@ def check_node(settings: DialSettings, limit: float) -> Iterator[Finding]:
     except ConnectError as error:
         yield error.finding
     else:
-        where = (
-            f" through the proxy {proxy.address}" if proxy is not None else f" at {peer}" if peer != url.host else ""
-        )
+        where = ""
+        if proxy is not None:
+            where = f" through the proxy {proxy.address}"
+        elif peer != url.host:
+            where = f" at {peer}"
         yield ok("node", f"{url.text} accepts connections{where}")
 
 

@@ -120,7 +120,8 @@ class FleetInstallation:
         """What the administrator types in place of ``pico``."""
         if sys.platform == "win32":
             return f'& "{self.folder / "pico.exe"}"'
-        return "sudo " * (self.is_system and bool(shutil.which("sudo"))) + shlex.quote(str(self.folder / "pico"))
+        program = shlex.quote(str(self.folder / "pico"))
+        return f"sudo {program}" if self.is_system and shutil.which("sudo") else program
 
     @property
     def agent_arguments(self) -> list[str]:
@@ -165,7 +166,8 @@ class FleetInstallation:
 
     def write(self, name: str, content: bytes) -> None:
         """Atomically replace a file of settings, which the account can read but not change."""
-        draft, deadline = self.folder / f".{name}.new", time.monotonic() + _BUSY_TIMEOUT
+        draft = self.folder / f".{name}.new"
+        deadline = time.monotonic() + _BUSY_TIMEOUT
         write_private(draft, content)
         if sys.platform == "win32":
             let_service_read(draft, self.service)
@@ -202,7 +204,8 @@ class FleetInstallation:
 
     def status(self) -> OwnerStatus | None:
         """Return the agent's own status, which is untrusted text; ``None`` if it has given no sign of life."""
-        path, flags = self.state / OWNER_STATUS_FILE, getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_NONBLOCK", 0)
+        path = self.state / OWNER_STATUS_FILE
+        flags = getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_NONBLOCK", 0)
         with suppress(OSError, ValueError, RecursionError):
             if stat.S_ISREG(path.lstat().st_mode):
                 with os.fdopen(os.open(path, os.O_RDONLY | flags), "rb") as file:
@@ -218,7 +221,8 @@ class FleetInstallation:
         :raises PicoError: nothing was changed.
         """
         with self.changing():
-            (text, config), now = read_settings(self.folder), Moment(time.time(), time.monotonic())
+            (text, config) = read_settings(self.folder)
+            now = Moment(time.time(), time.monotonic())
             former = read_approvals(self.folder)
             timed = [each for each in former if each.end > now.time and not _is_same(each.target, target)]
             is_permanent = any(_is_same(each, target) for each in config.targets)
@@ -242,7 +246,10 @@ class FleetInstallation:
         """
         with self.changing():
             # A damaged file allows nothing, and must not keep a target in the other file open.
-            text, written, former, damage = "", list[str](), list[Approval](), ""
+            text = ""
+            written = list[str]()
+            former = list[Approval]()
+            damage = ""
             try:
                 former += read_approvals(self.folder)
             except PicoError as error:
@@ -277,7 +284,8 @@ class FleetInstallation:
 
 def with_targets(text: str, targets: Sequence[str]) -> str:
     """Replace the targets in the text of a valid configuration, and keep everything else, including comments."""
-    root, line = yaml.compose(text, yaml.BaseLoader), f"targets: {json.dumps(targets)}"
+    root = yaml.compose(text, yaml.BaseLoader)
+    line = f"targets: {json.dumps(targets)}"
     for key, value in root.value if isinstance(root, yaml.MappingNode) else ():
         if key.value == "targets":
             is_block = isinstance(value, yaml.SequenceNode) and not value.flow_style
@@ -290,7 +298,8 @@ def with_targets(text: str, targets: Sequence[str]) -> str:
 
 def _with_items(text: str, items: Sequence[yaml.Node], targets: Sequence[str]) -> str:
     """Change a list that has one line for each target, so that each comment stays with its target."""
-    lines, known = [f"{each}\n" for each in text.removesuffix("\n").split("\n")], [each.value for each in items]
+    lines = [f"{each}\n" for each in text.removesuffix("\n").split("\n")]
+    known = [each.value for each in items]
     last = items[-1].start_mark
     dash = lines[last.line][: last.column]
     lines.insert(last.line + 1, "".join(f"{dash}{json.dumps(each)}\n" for each in targets if each not in known))
@@ -330,16 +339,25 @@ def describe_unit(installation: FleetInstallation) -> Mapping[str, object]:
 
 def status_lines(status: OwnerStatus) -> list[str]:
     """Say whether the agent is connected, what is allowed and open, and which requests are waiting."""
-    connection = status.connection + f", version {status.version}" * status.connected
-    lines = [connection, *([f"problem: {status.problem}"] if status.problem else [])]
-    lines.append(f"allowed: {', '.join(status.targets) or 'nothing' + ' permanently' * bool(status.timed_targets)}")
+    lines = [f"{status.connection}, version {status.version}" if status.connected else status.connection]
+    if status.problem:
+        lines.append(f"problem: {status.problem}")
+    nothing = "nothing permanently" if status.timed_targets else "nothing"
+    lines.append(f"allowed: {', '.join(status.targets) or nothing}")
     lines += [f"allowed until {local_time(each.end)}: {each.target}" for each in status.timed_targets]
     for each in status.services:
-        service, is_waiting = each.service, each.problem.startswith(OUTSIDE)
+        service = each.service
+        is_waiting = each.problem.startswith(OUTSIDE)
         word = "waiting for you" if is_waiting else {"applied": "open", "": "opening"}.get(each.state, "not open")
         address = each.problem.removeprefix(OUTSIDE) if is_waiting else service.address
-        details = ["public" * service.public, service.by and f"asked by {service.by}", each.problem * (not is_waiting)]
-        lines.append(", ".join([f"{word}: {service.endpoint} \N{RIGHTWARDS ARROW} {address}", *filter(None, details)]))
+        parts = [f"{word}: {service.endpoint} \N{RIGHTWARDS ARROW} {address}"]
+        if service.public:
+            parts.append("public")
+        if service.by:
+            parts.append(f"asked by {service.by}")
+        if each.problem and not is_waiting:
+            parts.append(each.problem)
+        lines.append(", ".join(parts))
     return [*map(plain, lines)]
 
 

@@ -36,8 +36,14 @@ _SYSTEM_STATE: Final = Path("/var/lib/pico")
 
 #: The variables that name certificate authorities and proxies.
 NETWORK: Final = (
-    *("SSL_CERT_FILE", "SSL_CERT_DIR"),
-    *("HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "NO_PROXY", "no_proxy"),
+    "SSL_CERT_FILE",
+    "SSL_CERT_DIR",
+    "HTTPS_PROXY",
+    "https_proxy",
+    "HTTP_PROXY",
+    "http_proxy",
+    "NO_PROXY",
+    "no_proxy",
 )
 
 #: The variables that a service gets. The others say where the saved login, the state and programs are.
@@ -99,7 +105,8 @@ def read_service(unit: str, manager: Manager) -> InstalledService | None:
     """Return what a unit from ``pico service install`` runs; ``None`` if there is no such unit."""
     if not manager.has(unit):
         return None
-    path, private = manager.directory / unit, manager.private_file(unit)
+    path = manager.directory / unit
+    private = manager.private_file(unit)
     try:
         return parse_unit(_read(path), _read(private) if os.access(private, os.R_OK) else "")
     except ValueError:
@@ -112,7 +119,8 @@ def make_plan(command: ServiceCommand, caller: InvokingUser, manager: Manager, o
     :param own: the variables from which the service's variables are chosen.
     :raises PicoError: the service would run as root from files that other users can change.
     """
-    program, directory = command.arguments[0], os.getcwd()
+    program = command.arguments[0]
+    directory = os.getcwd()
     variables = {name: value for name, value in caller.environment(own).items() if name != "HOME"}
     if not command.uses_docker:
         variables.pop("DOCKER_HOST", None)
@@ -191,7 +199,8 @@ def install(plan: ServicePlan, manager: Manager) -> str:
 
     :raises PicoError: the service does not start. The unit that was installed before, if any, is then restored.
     """
-    path, texts = manager.directory / plan.unit, (render(plan), render_private(plan))
+    path = manager.directory / plan.unit
+    texts = (render(plan), render_private(plan))
     if path.exists() and not manager.has(plan.unit):
         raise PicoError(f"{path} exists, and was not written by this command; move it away first")
     check_version(plan, manager.run("show", "--property=Version"))  # This fails without a service manager.
@@ -231,9 +240,11 @@ def explain_failure(plan: ServicePlan, manager: Manager) -> str:
     """Return the end of the service's log, or say how else to find the reason."""
     try:
         done = run_program([*manager.journal(plan.unit), "--quiet", "--output=cat", f"--lines={_LOG_LINES}"])
-        log, problem = done.stdout.strip(), done.stderr.strip().partition("\n")[0]
+        log = done.stdout.strip()
+        problem = done.stderr.strip().partition("\n")[0]
     except PicoError as error:
-        log, problem = "", str(error)
+        log = ""
+        problem = str(error)
     if not log:
         match = f"--unit {plan.unit}" if manager.is_system else f"_SYSTEMD_USER_UNIT={plan.unit}"
         log = (
@@ -252,7 +263,8 @@ def _read(path: Path) -> str:
 
 def write_unit(unit: str, text: str, private_text: str, manager: Manager) -> None:
     """Write a unit and its private file, and let systemd read them."""
-    path, private = manager.directory / unit, manager.private_file(unit)
+    path = manager.directory / unit
+    private = manager.private_file(unit)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         private.unlink(missing_ok=True)

@@ -81,7 +81,8 @@ def prepare(invitation: Invitation, config: AgentConfig, flags: Mapping[str, str
     :param flags: the settings at the end of the line, by dotted path; ``config`` is what they mean.
     :param replace: whether to give up an identity that still works.
     """
-    is_system, text = sys.platform == "win32" or is_root(), _settings_text(config, flags)
+    is_system = sys.platform == "win32" or is_root()
+    text = _settings_text(config, flags)
     if sys.platform != "win32" and has_systemd():
         Manager(is_system).run("show", "--property=Version")  # This fails without a service manager.
     if is_root() and (writable := find_writable([str(parent_folder(is_system=True))])):
@@ -91,7 +92,8 @@ def prepare(invitation: Invitation, config: AgentConfig, flags: Mapping[str, str
         _join(words, {"env": shared[1]}, invitation, warn)
         return shared[0]
     installation, record = _installation_for(invitation, is_system)
-    folder, network = installation.folder, network_variables(os.environ, record.environment)
+    folder = installation.folder
+    network = network_variables(os.environ, record.environment)
     is_new = is_missing(installation.state) and is_missing(folder)
     has_settings = keeps_settings(folder, text, warn)
     try:
@@ -182,10 +184,12 @@ def _shared_installation(invitation: Invitation, is_system: bool) -> tuple[Path,
     :return: the folder of its program, and the variables with which its identity is found.
     """
     if sys.platform == "win32":
-        service, folder = windows.read_service(), parent_folder(is_system=True).with_name("Pico")
+        service = windows.read_service()
+        folder = parent_folder(is_system=True).with_name("Pico")
         environment = {**os.environ, "STATE_DIRECTORY": str(service_directory())}
     else:
-        service, environment = read_service(UNIT_NAMES["agent"], Manager(is_system)), dict(os.environ)
+        service = read_service(UNIT_NAMES["agent"], Manager(is_system))
+        environment = dict(os.environ)
         folder = Path("/usr/local" if is_system else os.path.expanduser("~/.local"), "lib/pico")
     if (
         service is None
@@ -219,7 +223,8 @@ def _installation_for(invitation: Invitation, is_system: bool) -> tuple[FleetIns
 
 def _provide_account(installation: FleetInstallation) -> None:
     """Create the account and its directory, as far as they are missing."""
-    state, name = installation.state, installation.service
+    state = installation.state
+    name = installation.service
     if sys.platform == "win32":
         windows.prepare_directory(name)
         attributes = (path.lstat().st_file_attributes for path in (state, *state.iterdir()))
@@ -262,7 +267,8 @@ def activate(installation: FleetInstallation) -> None:
             _manage("restorecon", "-R", str(installation.folder))
     if not has_systemd():
         return
-    plan, manager = plan_for(installation), installation.manager
+    plan = plan_for(installation)
+    manager = installation.manager
     write_unit(plan.unit, render(plan), "", manager)
     manager.run("enable", plan.unit)
     try:
@@ -307,7 +313,8 @@ def remove(installation: FleetInstallation, warn: Warn) -> None:
 
 
 def _delete(installation: FleetInstallation, warn: Warn) -> None:
-    folder, manager = installation.folder, installation.manager
+    folder = installation.folder
+    manager = installation.manager
     shutil.rmtree(installation.state, ignore_errors=True)  # It follows no links, even if they appear meanwhile.
     others = [read_service(unit, manager) for unit in UNIT_NAMES.values() if sys.platform != "win32"]
     with suppress(OSError):
@@ -325,7 +332,8 @@ def _delete(installation: FleetInstallation, warn: Warn) -> None:
     with suppress(OSError):
         folder.parent.rmdir()
     # An agent without a service manager exits when it notices that its folder is gone.
-    deadline, account = time.monotonic() + 5, find_account(installation.service)
+    deadline = time.monotonic() + 5
+    account = find_account(installation.service)
     while installation.is_system and account is not None and account.home == str(installation.state):
         try:
             _manage("userdel", account.name)

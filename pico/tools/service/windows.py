@@ -210,7 +210,8 @@ def describe(name: str = SERVICE) -> Mapping[str, object]:
     with _manager(win32service.SC_MANAGER_CONNECT) as manager:
         access = win32service.SERVICE_QUERY_STATUS | win32service.SERVICE_QUERY_CONFIG
         service = win32service.OpenService(manager, name, access)
-        status, config = win32service.QueryServiceStatusEx(service), win32service.QueryServiceConfig(service)
+        status = win32service.QueryServiceStatusEx(service)
+        config = win32service.QueryServiceConfig(service)
     text = f"runs as {config[7]}"
     if status["CurrentState"] == win32service.SERVICE_RUNNING:
         with suppress(OSError):  # Only a managed agent has the file, and only administrators can read it.

@@ -201,7 +201,8 @@ if sys.platform == "win32":
         :param plan: the plan of a fleet's installation, which is not in a file that the service could change.
         :raises OSError: the service manager has not started this process.
         """
-        _Service._svc_name_, _Service.plan = name, plan
+        _Service._svc_name_ = name
+        _Service.plan = plan
         with os_errors():
             servicemanager.Initialize()
             servicemanager.PrepareToHostSingle(_Service)

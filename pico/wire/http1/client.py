@@ -173,7 +173,8 @@ class ClientConnection:
         """Return the bytes that were received after the head of a 101 response."""
         if self.reading is not _R_SWITCHED:
             raise LocalProtocolError("the connection has not switched protocols")
-        leftover, self._leftover = self._leftover, b""
+        leftover = self._leftover
+        self._leftover = b""
         return leftover
 
     # Receiving

@@ -274,7 +274,9 @@ class ServerConnection:
         request = self.request
         if request is None:
             # The response to something that is not a request.
-            version, head_only, keep_alive = 11, False, False
+            version = 11
+            head_only = False
+            keep_alive = False
         else:
             version = request.version
             head_only = request.method == b"HEAD"

@@ -33,11 +33,11 @@ _OVERHEAD: Final = 32
 #: connection, and values that differ in every message would evict useful entries.
 _NOT_STORED: Final = frozenset(
     {
-        *(b"authorization", b"proxy-authorization", b"cookie", b"set-cookie", b"x-pico-password"),
-        *(b"x-api-key", b"api-key", b"x-goog-api-key"),
-        *(b":path", b"age", b"content-length", b"etag", b"if-modified-since", b"if-none-match", b"location"),
+        b"authorization", b"proxy-authorization", b"cookie", b"set-cookie", b"x-pico-password",
+        b"x-api-key", b"api-key", b"x-goog-api-key",
+        b":path", b"age", b"content-length", b"etag", b"if-modified-since", b"if-none-match", b"location",
     }
-)
+)  # fmt: skip
 
 #: The first bytes of a dynamic table size update (section 6.3). Such a block is not cached, because it must resize the
 #: table each time.

@@ -352,7 +352,8 @@ class HTTP2Session:
         if self._block_size > self._settings.max_header_bytes:
             raise make_error(ErrorCode.ENHANCE_YOUR_CALM, "header section too large")
         if flags & END_HEADERS:
-            block, self._block = b"".join(self._block), []
+            block = b"".join(self._block)
+            self._block = []
             self._block_stream = 0
             self._header_section(number, block, self._block_ends, events)
         elif len(self._block) > _MAX_CONTINUATIONS:
@@ -504,7 +505,8 @@ class HTTP2Session:
         while len(block) > MAX_FRAME:
             self._send_frame(kind, flags, number, block[:MAX_FRAME])
             block = block[MAX_FRAME:]
-            kind, flags = CONTINUATION, 0
+            kind = CONTINUATION
+            flags = 0
         self._send_frame(kind, flags | END_HEADERS, number, block)
         if ended:
             self._end(number, stream)

@@ -111,7 +111,8 @@ class PathEstimate:
 
     def _carried(self) -> float:
         """Return how many bytes the path has been seen to carry in the time of one window."""
-        seconds, most = self.window_seconds, 0.0
+        seconds = self.window_seconds
+        most = 0.0
         for rate, seconds_then in self._samples:
             most = max(most, rate * min(seconds, seconds_then))
         return most

@@ -81,7 +81,10 @@ class APICaller:
         if identity.grants is not None:
             return cls(identity.grants, subject=subject, is_confined=True)
         tenants = Tenants(frozenset([identity.tenant])) if identity.tenant else EVERY_TENANT
-        grant = Grant(tenants, identity.endpoints, frozenset({*rights, "status", *["ports"] * identity.ports}))
+        granted = {*rights, "status"}
+        if identity.ports:
+            granted.add("ports")
+        grant = Grant(tenants, identity.endpoints, frozenset(granted))
         return cls((grant,), tenant=identity.tenant, subject=subject)
 
     def needing(self, right: str) -> APICaller:
@@ -225,8 +228,11 @@ class Callers:
         """Return the subject of a token that the operator's key has signed, or ``None`` for any other token."""
         try:
             key = self._key.read() if self._key is not None and authorization else None
-            token, policy = authorization.removeprefix(b"Bearer "), Policy(audience=f"admin:{self.port}")
-            return None if key is None else verify_token(token, [secret_key(key)], policy, self._time_of_day()).subject
+            if key is None:
+                return None
+            token = authorization.removeprefix(b"Bearer ")
+            policy = Policy(audience=f"admin:{self.port}")
+            return verify_token(token, [secret_key(key)], policy, self._time_of_day()).subject
         except (OSError, RemoteProtocolError):
             return None
 

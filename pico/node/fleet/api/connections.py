@@ -73,13 +73,18 @@ def select_connections(transaction: Transaction, wanted: ConnectionFilter) -> Co
     )
     equal = {name: value for name in ("agent", "agent_id", "endpoint", "subject") if (value := getattr(wanted, name))}
     started, _, last_id = wanted.after.partition("/")
+    only_open = "AND reporter IN (SELECT id FROM reporters)" if wanted.open else ""
     transaction.prefer_index_order()
     found = transaction.execute(
         f"""SELECT {", ".join(ConnectionRow.__struct_fields__)} FROM client_connections
         WHERE {"".join(f"{name} = ? AND " for name in equal)} protocol <> '{DROPPED}' AND {period}
-        {"AND reporter IN (SELECT id FROM reporters)" * wanted.open} AND (started, id) < (?, ?)
+        {only_open} AND (started, id) < (?, ?)
         ORDER BY started DESC, id DESC LIMIT ?""",
-        *(*equal.values(), *times, float(started or 2**53), last_id, wanted.limit + 1),
+        *equal.values(),
+        *times,
+        float(started or 2**53),
+        last_id,
+        wanted.limit + 1,
     )
     rows = [ConnectionRow(*row) for row in found[: wanted.limit]]
     after = f"{rows[-1].started!r}/{rows[-1].id}" if len(found) > len(rows) else None
@@ -90,10 +95,15 @@ def select_connections(transaction: Transaction, wanted: ConnectionFilter) -> Co
 def _describe(transaction: Transaction, row: ConnectionRow, is_open: bool) -> ClientConnection:
     shared = set(ClientConnection.__struct_fields__) & set(ConnectionRow.__struct_fields__) - {"started"}
     where = f"the row {row.id} of the table client_connections"
+    state: Literal["open", "interrupted", "closed"] = "closed"
+    if is_open:
+        state = "open"
+    elif row.reporter:
+        state = "interrupted"
     return ClientConnection(
         started=time_of(transaction.time(row.started, where)),
         ended=None if is_open else time_of(transaction.time(row.seen, where)),
-        state="open" if is_open else "interrupted" if row.reporter else "closed",
+        state=state,
         **{name: getattr(row, name) for name in shared},
     )
 

@@ -233,7 +233,8 @@ class Inviting:
 
     async def invite(self, caller: APICaller, retry: Retry, wanted: InvitationRequest) -> CreatedInvitation:
         """Create an invitation."""
-        tenant, name = caller.tenant_for(wanted.tenant), wanted.name or ""
+        tenant = caller.tenant_for(wanted.tenant)
+        name = wanted.name or ""
         is_named = bool(name) and wanted.uses == 1
         for pattern in wanted.endpoints:
             check_pattern(pattern)
@@ -243,7 +244,8 @@ class Inviting:
             raise RemoteProtocolError(409, "nothing to replace", "replacing needs the agent's name, and a single use")
         self._terms_of(tenant, widest, wanted.url, wanted.private)
         self._ledger.check_shared()
-        flags, (release, no_release) = (wanted.install or InstallRequest()).flags(), await self._release_for(wanted)
+        flags = (wanted.install or InstallRequest()).flags()
+        (release, no_release) = await self._release_for(wanted)
         key = retry.idempotency_key
         invitation_id = sha256(f"{tenant}/{key}".encode()).hexdigest()[:20] if key else random_text(12)
         # The database has only the hash of a secret, so a secret that must be shown again is derived. It depends on the
@@ -263,7 +265,8 @@ class Inviting:
 
         invitation, database, secret, overlaps = await self._ledger.change(tenant, add, create=True)
         terms = self._terms_of(tenant, widest, wanted.url, invitation.private)
-        text, lines = InvitationText(terms.url, database, secret, terms.ca).format(), None
+        text = InvitationText(terms.url, database, secret, terms.ca).format()
+        lines = None
         if release is not None:
             plan = LineContents(release, terms.url, terms.ca, text, tickets_of(self._tokens, invitation.id)[0], flags)
             lines = InstallLines(release.manifest.version, plan.for_linux(), plan.for_windows())
@@ -284,7 +287,9 @@ class Inviting:
             if wanted.install:
                 advice = "if the machine has Pico already, give --target and --update-key to its agent instead"
                 raise RemoteProtocolError(error.code, error.reason, f"{error.detail}; {advice}") from None
-            return None, [f"There is no line that installs the agent: {error.detail}."] * bool(self._store.location)
+            if not self._store.location:
+                return None, []
+            return None, [f"There is no line that installs the agent: {error.detail}."]
 
     async def list_invitations(self, caller: APICaller, wanted: InvitationFilter) -> InvitationPage:
         """List the invitations, without their secrets."""
@@ -332,7 +337,8 @@ class Inviting:
 def _add(
     transaction: Transaction, caller: APICaller, wanted: InvitationRequest, invitation_id: str, seed: str
 ) -> InvitationRecord:
-    tenant, name = transaction.tenant, wanted.name or ""
+    tenant = transaction.tenant
+    name = wanted.name or ""
     replaced = get_agent(transaction, tenant, name) if wanted.replace else None
     if replaced is not None:
         caller.check(tenant, replaced.endpoints, replaced.ports)
@@ -391,7 +397,8 @@ def _overlaps(transaction: Transaction, record: InvitationRecord) -> Iterator[st
     """
     patterns = [each for each in record.endpoints if OWN_NAME in each]
     for own, other in permutations(patterns, 2):
-        endpoint, (before, _, after) = own.replace(OWN_NAME, record.name), other.partition(OWN_NAME)
+        endpoint = own.replace(OWN_NAME, record.name)
+        (before, _, after) = other.partition(OWN_NAME)
         name = endpoint.removeprefix(before).removesuffix(after)
         agent = find_agent(transaction, record.tenant, name) if other.replace(OWN_NAME, name) == endpoint else None
         if agent is not None and name != record.name and endpoint in agent.endpoints:
@@ -405,7 +412,12 @@ def check_invitation(caller: APICaller, record: InvitationRecord) -> None:
 
 def _widest(endpoints: Sequence[str], name: str, uses: int) -> list[str]:
     """Return patterns that cover an invitation's endpoints, whichever names its agents get."""
-    names = "*" if not name else name if uses == 1 else f"{base_of(name)}-*"
+    if not name:
+        names = "*"
+    elif uses == 1:
+        names = name
+    else:
+        names = f"{base_of(name)}-*"
     return [each.replace(OWN_NAME, names) for each in endpoints]
 
 

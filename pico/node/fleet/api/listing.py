@@ -331,11 +331,19 @@ def get_details(transaction: Transaction, agent_id: str) -> AgentDetails:
 
 def _tunnel(details: TunnelDetails) -> Tunnel:
     error = details.problem or ""
+    service: Literal["up", "down", "not checked"] = "not checked"
+    if error:
+        service = "down"
+    elif details.seen == "success":
+        service = "up"
     return Tunnel(
-        *(details.endpoint, details.node, details.address, details.host),
+        endpoint=details.endpoint,
+        node=details.node,
+        address=details.address,
+        host=details.host,
         problem="" if details.seen == "failure" else error,
         rtt_ms=details.rtt_ms,
-        service="down" if error else "up" if details.seen == "success" else "not checked",
+        service=service,
         last_error=error,
     )
 
@@ -353,7 +361,8 @@ def hide_endpoints(caller: APICaller, agent: ListedAgent) -> None:
         return
     sees = partial(caller.sees, agent.tenant)
     agent.endpoints = [each for each in agent.endpoints if each == "*" or sees(each)]
-    agent.serves, agent.failing = list(filter(sees, agent.serves)), list(filter(sees, agent.failing))
+    agent.serves = list(filter(sees, agent.serves))
+    agent.failing = list(filter(sees, agent.failing))
     agent.refused = list(filter(sees, agent.refused))
     if isinstance(agent, AgentDetails):
         agent.hostnames = {name: host for name, host in agent.hostnames.items() if sees(name)}

@@ -157,7 +157,8 @@ class Management:
             if not is_unbounded:
                 detail = "until it is back, removing needs a token for the endpoint * with the rights fleet and ports"
                 raise RemoteProtocolError(503, error.reason, detail) from None
-            agent, withdrawn = None, []
+            agent = None
+            withdrawn = []
         if agent is not None:
             self._ledger.note_repair(agent.id)
         elif withdrawn:

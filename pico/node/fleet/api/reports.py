@@ -105,11 +105,13 @@ class ReportRoutes:
     async def list_events(self, caller: APICaller, wanted: EventFilter) -> EventPage:
         """Read the events from a cursor."""
         scope = caller.scope(wanted.tenant)
-        condition = "agent = ? AND " * bool(wanted.agent_id) + "number > ? AND number < ? ORDER BY number"
+        condition = "number > ? AND number < ? ORDER BY number"
+        if wanted.agent_id:
+            condition = f"agent = ? AND {condition}"
         values = [*filter(None, [wanted.agent_id]), wanted.after, wanted.before or 2**62]
 
         def select(transaction: Transaction) -> EventPage:
-            order = " DESC" * wanted.newest
+            order = " DESC" if wanted.newest else ""
             found = select_events(transaction, f"{condition}{order} LIMIT ?", *values, wanted.limit + 1)
             cut = found[-2].cursor if len(found) > wanted.limit else None
             end = min(last_event(transaction), (wanted.before or 2**62) - 1)
@@ -127,10 +129,13 @@ class ReportRoutes:
         scope = caller.scope(wanted.tenant)
 
         def select(transaction: Transaction) -> list[Usage]:
-            condition = "endpoint = ? AND " * bool(wanted.endpoint) + "day <= ? AND (day, tenant, endpoint) > (?, ?, ?)"
+            condition = "day <= ? AND (day, tenant, endpoint) > (?, ?, ?)"
+            if wanted.endpoint:
+                condition = f"endpoint = ? AND {condition}"
             month = wanted.month or day_of(transaction.now)[:7]
             after = max([*wanted.after.split("/", 2), "", ""][:3], [f"{month}-00", "", ""])
-            values, found = [*filter(None, [wanted.endpoint]), f"{month}-31"], list[Usage]()
+            values = [*filter(None, [wanted.endpoint]), f"{month}-31"]
+            found = list[Usage]()
             if wanted.agent_id:
                 agent = next(iter(select_listed(transaction, [wanted.agent_id])), None)
                 if agent is None or not agent.serves:
@@ -156,7 +161,8 @@ class ReportRoutes:
         """Send a test event to each receiver of this node, without recording it."""
         if not caller.has_all_tenants:
             raise RemoteProtocolError(403, "not permitted", "this concerns all tenants; get a token without a tenant")
-        couriers, event = list(self._couriers), Event(make_id(), 0, TEST, time_of(self._time_of_day()), EventData())
+        couriers = list(self._couriers)
+        event = Event(make_id(), 0, TEST, time_of(self._time_of_day()), EventData())
         sending = [Deferred.fromCoroutine(courier.test(event)) for courier in couriers]
         results = zip(couriers, await gatherResults(sending, consumeErrors=True), strict=True)
         return ReceiverTests(

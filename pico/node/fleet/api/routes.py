@@ -194,7 +194,8 @@ def _explain(error: str, route: Route) -> str:
     problem, _, path = error.partition(" - at `")
     field = path.removeprefix("key` in `").strip("`$.").replace("[...]", "")
     rule = _RULES.get(problem.partition(" matching regex ")[2])
-    text = f"{'each name ' * path.startswith('key')}must be {rule}" if rule else problem
+    subject = "each name " if path.startswith("key") else ""
+    text = f"{subject}must be {rule}" if rule else problem
     where = f"{route.headers.get(field, field)}: " if field else ""
     return f"{where}{text}"[:300] + ("" if rule else f"; {DESCRIPTION} describes the route")
 
@@ -241,11 +242,12 @@ def describe(routes: Sequence[Route]) -> object:
 
 def _parameters(route: Route) -> list[object]:
     _, components = msgspec.json.schema_components([route.arguments])
-    return [
-        {"name": name, "in": "path", "required": True, "schema": schema}
-        if f"{{{name}}}" in route.path
-        else {"name": route.headers[name], "in": "header", "schema": schema}
-        if name in route.headers
-        else {"name": name, "in": "query", "schema": schema}
-        for name, schema in components[route.arguments.__name__]["properties"].items()
-    ]
+    parameters: list[object] = []
+    for name, schema in components[route.arguments.__name__]["properties"].items():
+        if f"{{{name}}}" in route.path:
+            parameters.append({"name": name, "in": "path", "required": True, "schema": schema})
+        elif name in route.headers:
+            parameters.append({"name": route.headers[name], "in": "header", "schema": schema})
+        else:
+            parameters.append({"name": name, "in": "query", "schema": schema})
+    return parameters

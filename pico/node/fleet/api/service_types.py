@@ -128,7 +128,7 @@ def make_service(
     """Check what a client has requested for an agent, or for the agents of an invitation."""
     scheme = check_address(terms.address).partition(":")[0]
     if terms.public and scheme in ("tcp", "udp"):
-        caller.check(agent.tenant, [endpoint] * caller.is_confined, ports=True)
+        caller.check(agent.tenant, [endpoint] if caller.is_confined else [], ports=True)
     if len(endpoint) > _MAX_ENDPOINT:
         raise RemoteProtocolError(409, "name too long", f"an endpoint has at most {_MAX_ENDPOINT} characters")
     if terms.public and agent.private:
@@ -166,7 +166,8 @@ def _read_certificates(text: str) -> tuple[bytes, ...]:
 
 def list_services(transaction: Transaction, agent: str) -> ServiceList:
     """Compare the instructions for an agent's ID with its report."""
-    report, tunnels = read_report(transaction, agent), open_tunnels(transaction, agent)
+    report = read_report(transaction, agent)
+    tunnels = open_tunnels(transaction, agent)
     is_new = not (tunnels or transaction.execute("SELECT 1 FROM presence WHERE agent = ? AND since > 0", agent))
     # The report stays when the owner starts the agent without targets, or goes back to an earlier version.
     follows = not tunnels or any(each.follows for each in tunnels)
@@ -177,11 +178,17 @@ def list_services(transaction: Transaction, agent: str) -> ServiceList:
     services = []
     for service in read_instructions(transaction, agent).services:
         found = reported.get(service.id)
-        state = states.get(found.state if found else "", "requested") if managed else "cannot be managed"
+        state = states.get(found.state if found else "", "requested")
+        if not managed:
+            state = "cannot be managed"
         service = service.completed_from([found.service] if found else [])
         shown = msgspec.structs.replace(service, public=service.public and not is_private)
-        is_ignored = found and (found.service.ca, found.service.timeout) != (service.ca, service.timeout)
-        problem = found.problem or _TOO_OLD * bool(is_ignored) if found and managed else ""
+        problem = ""
+        if found and managed:
+            problem = found.problem
+            is_ignored = (found.service.ca, found.service.timeout) != (service.ca, service.timeout)
+            if is_ignored and not problem:
+                problem = _TOO_OLD
         services.append(_status(shown, state, problem))
     requested = {each.endpoint for each in services}
     for service in (each.service for each in report.services if managed):

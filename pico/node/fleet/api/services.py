@@ -138,7 +138,8 @@ class Services:
         self._removals = removals
         self._prepare = prepare
         self._clock = clock
-        agent, route = "/fleet/agents/{name}", partial(Route, right="expose")
+        agent = "/fleet/agents/{name}"
+        route = partial(Route, right="expose")
         self.routes = [
             route("GET", f"{agent}/services", self.list_services, ServiceList, NamedAgent),
             route("PUT", f"{agent}/services/{{endpoint}}", self.expose, ServiceOutcome, NamedService, ServiceTerms),
@@ -226,7 +227,8 @@ class Services:
         """Have a managed agent test its services now, one of them, or one address within its targets."""
         if terms.address and terms.endpoint:
             raise RemoteProtocolError(400, "invalid request", "name an address or an endpoint, not both")
-        tenant, address = caller.tenant_for(named.tenant), check_address(terms.address) if terms.address else ""
+        tenant = caller.tenant_for(named.tenant)
+        address = check_address(terms.address) if terms.address else ""
         request = CheckRequest(
             id=random_text(12),
             address=address,
@@ -268,7 +270,8 @@ class Services:
 
     async def _wait(self, tenant: str, look: Callable[[Transaction], _T], seconds: float) -> _T:
         """Read the database until the result is true, or the time is over."""
-        end, pause = self._clock.seconds() + seconds, _FIRST_PAUSE
+        end = self._clock.seconds() + seconds
+        pause = _FIRST_PAUSE
         while not (found := await self._ledger.read(tenant, look)) and self._clock.seconds() < end:
             await deferLater(self._clock, pause)
             pause = min(pause * 1.2, _LONGEST_PAUSE)
@@ -278,7 +281,8 @@ class Services:
 def _apply(transaction: Transaction, caller: APICaller, agent: AgentRecord, change: ServiceChange) -> _Changed:
     endpoint = change.endpoint.replace(OWN_NAME, agent.name)
     caller.check(agent.tenant, [endpoint])
-    listed, services = list_services(transaction, agent.id), read_instructions(transaction, agent.id).services
+    listed = list_services(transaction, agent.id)
+    services = read_instructions(transaction, agent.id).services
     former = next((each for each in services if each.endpoint == endpoint), None)
     wanted: Sequence[ManagedService] = []
     if change.expose is not None:
@@ -299,7 +303,8 @@ def _apply(transaction: Transaction, caller: APICaller, agent: AgentRecord, chan
     services = (*(each for each in services if each is not former), *wanted)
     check_size(services)
     instruct(transaction, agent, services=services, by=caller.subject)
-    return _Changed(agent, endpoint, transaction.changes * (former is not None or not wanted), listed.online)
+    changes_a_service = former is not None or not wanted
+    return _Changed(agent, endpoint, transaction.changes if changes_a_service else 0, listed.online)
 
 
 def _as_tcp(address: str) -> str:

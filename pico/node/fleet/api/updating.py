@@ -120,7 +120,8 @@ class Updating:
     def __init__(self, ledger: Ledger, store: ReleaseStore) -> None:
         self._ledger = ledger
         self._store = store
-        path, change = "/fleet/rollouts", partial(Route, "POST", result=Rollout, arguments=RolloutID, right="update")
+        path = "/fleet/rollouts"
+        change = partial(Route, "POST", result=Rollout, arguments=RolloutID, right="update")
         self.routes = [
             change(path, self.start_rollout, arguments=Arguments, body=RolloutRequest, status=201),
             Route("GET", path, self.list_rollouts, RolloutPage, RolloutFilter),
@@ -234,7 +235,8 @@ class Updating:
         """End the rollouts of a version, and send all agents that run it back to their previous versions. The response
         has the new rollout, or the ended ones if no agent has to go back.
         """
-        tenant, ended = _tenant_of(caller, wanted.tenant), list[RolloutRecord]()
+        tenant = _tenant_of(caller, wanted.tenant)
+        ended = list[RolloutRecord]()
 
         def undo(transaction: Transaction) -> tuple[RolloutRecord, _Chooser]:
             found = select_rollouts(transaction, "version = ? AND back = 0", wanted.version)
@@ -261,7 +263,8 @@ def _add(
     transaction: Transaction, caller: APICaller, tenant: str, version: str, size: int, settle: int, back: int = 0
 ) -> RolloutRecord:
     scope = str(to_column([pattern for grant in caller.usable for pattern in grant.patterns]))
-    number, now = transaction.count_change(), transaction.now
+    number = transaction.count_change()
+    now = transaction.now
     rollout = RolloutRecord(number, tenant, version, back, scope, caller.subject, now, size, settle)
     insert(transaction, "rollouts", rollout)
     return rollout
@@ -290,7 +293,8 @@ def _concerns(transaction: Transaction, caller: APICaller, rollout: RolloutRecor
 
 def _get_own(transaction: Transaction, caller: APICaller, rollout_id: int) -> RolloutRecord:
     """Return a rollout that a client may steer, or refuse the request."""
-    rollout, where = _get(transaction, rollout_id), f"the rollout {rollout_id}"
+    rollout = _get(transaction, rollout_id)
+    where = f"the rollout {rollout_id}"
     if not caller.is_confined:
         caller.check(rollout.tenant, transaction.decode(rollout.scope, list[str], where) or ["*"])
         return rollout
@@ -360,7 +364,8 @@ def _describe(transaction: Transaction, rollout: RolloutRecord) -> Rollout:
         rows = transaction.execute(
             f"""SELECT presence.tenant, name, agent_updates.state, problem {joined} AND problem <> ''
             AND agent_updates.state IN (?, ?, ?) ORDER BY agent_updates.state LIMIT {_NAMED}""",
-            *(rollout.id, *(each.value for each in states)),
+            rollout.id,
+            *(each.value for each in states),
         )
         return [UpdateProblem(full_name(tenant, name), *rest) for tenant, name, *rest in rows]
 

@@ -187,7 +187,8 @@ class Connection:
         return " ".join("; ".join(lines).split()) + (f" ({advice})" if advice else "")
 
     def close(self) -> None:
-        driver, self._driver = self._driver, None
+        driver = self._driver
+        self._driver = None
         if driver is not None:
             with suppress(*self.errors):
                 driver.close()

@@ -126,19 +126,19 @@ TABLES: Final = columns_of(len(MIGRATIONS))
 #: The columns that hold JSON, which :meth:`.Transaction.decode` checks.
 JSON_COLUMNS: Final = frozenset(
     {
-        *("agents.endpoints", "agents.labels", "invitations.endpoints", "invitations.labels", "rollouts.scope"),
-        *("presence.serves", "presence.state", "visits.tunnels", "events.data"),
-        *("agent_instructions.data", "agent_reports.data", "invitation_services.data"),
+        "agents.endpoints", "agents.labels", "invitations.endpoints", "invitations.labels", "rollouts.scope",
+        "presence.serves", "presence.state", "visits.tunnels", "events.data",
+        "agent_instructions.data", "agent_reports.data", "invitation_services.data",
     }
-)
+)  # fmt: skip
 
 #: The tables that grant no access, and so may be written while a restored backup waits to be accepted.
 HISTORY_TABLES: Final = frozenset(
     {
-        *("history", "reporters", "visits", "presence", "events", "daily_usage"),
-        *("receivers", "paused_receivers", "deliveries", "client_connections", "agent_reports"),
+        "history", "reporters", "visits", "presence", "events", "daily_usage",
+        "receivers", "paused_receivers", "deliveries", "client_connections", "agent_reports",
     }
-)
+)  # fmt: skip
 
 #: The condition that selects a tenant's rows, for each table that a tenant's transaction may use. The braces stand for
 #: a test such as "= ?".

@@ -159,14 +159,16 @@ class Transaction:
         """
         if self._mode is not Mode.CHANGE:
             raise LocalProtocolError(f"only a transaction in {Mode.CHANGE} can count a change")
-        self.changes, self._is_counted = max(self.changes, at_least) + 1, True
+        self.changes = max(self.changes, at_least) + 1
+        self._is_counted = True
         self._driver.execute("UPDATE fleet SET changes = ?", [self.changes])
         return self.changes
 
     @contextmanager
     def uncounted(self) -> Iterator[None]:
         """Do not count the writes of a block, because no one gains access if a restore undoes them."""
-        was_counted, self._is_counted = self._is_counted, True
+        was_counted = self._is_counted
+        self._is_counted = True
         try:
             yield
         finally:
@@ -176,7 +178,8 @@ class Transaction:
     def of_tenant(self, scope: TenantScope) -> Iterator[None]:
         """Confine the statements of a block to the rows of one tenant, or of a set of tenants."""
         former = self.tenant, self._filter
-        self.tenant, self._filter = scope if isinstance(scope, str) else "", _Filter.of(scope)
+        self._filter = _Filter.of(scope)
+        self.tenant = scope if isinstance(scope, str) else ""
         try:
             yield
         finally:
@@ -285,7 +288,9 @@ class _Statement(NamedTuple):
 @lru_cache(maxsize=500)
 def _parse(sql: str, test: str, is_set: bool) -> _Statement:
     """Check a statement, and add the filters for tenants; see :class:`_Filter` for the parameters."""
-    mode, replacements, is_confined = Mode.READ, [], bool(test)
+    mode = Mode.READ
+    replacements = []
+    is_confined = bool(test)
     found = list(_TABLE.finditer(re.sub(r"'[^']*'", lambda literal: " " * len(literal[0]), sql)))
     if not (found and re.match(r"SELECT\b|UPDATE\b|DELETE FROM\b|INSERT INTO \w+ \((?!SELECT)", sql)):
         raise LocalProtocolError(f"write SELECT, UPDATE, DELETE FROM, or INSERT INTO with the columns' names: {sql}")

@@ -145,7 +145,8 @@ class AgentState(msgspec.Struct, omit_defaults=True):
         """
         changes = []
         for endpoint, found in sorted(problems.items()):
-            problem, is_healthy = next(filter(None, found), ""), "" in found
+            problem = next(filter(None, found), "")
+            is_healthy = "" in found
             if is_healthy and not problem and endpoint in self.down:
                 self.down.remove(endpoint)
                 changes.append(Change("service.up", now, endpoint))
@@ -158,7 +159,8 @@ class AgentState(msgspec.Struct, omit_defaults=True):
         return changes
 
     def _leave(self, time: float) -> list[Change]:
-        self.online, self.since = False, self.seen
+        self.online = False
+        self.since = self.seen
         return self._report_absence(time)
 
     def _report_absence(self, time: float) -> list[Change]:
@@ -169,5 +171,7 @@ class AgentState(msgspec.Struct, omit_defaults=True):
 
     def _arrive(self, time: float) -> list[Change]:
         changes = [Change("agent.online", time, since=self.since)] if self.reported else []
-        self.online, self.since, self.reported = True, time, False
+        self.online = True
+        self.since = time
+        self.reported = False
         return changes

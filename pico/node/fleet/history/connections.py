@@ -87,14 +87,16 @@ class ConnectionRecorder(PrivateObserver):
     def opened(self, use: PrivateUse) -> None:
         if self._has_room(use.key.tenant):
             self._open[use] = row = self._new_row(use)
-            row.reporter, row.requests = self._reporter, int(use.protocol == "http")
+            row.requests = int(use.protocol == "http")
+            row.reporter = self._reporter
             self._put(row)
             self.on_news()
 
     def closed(self, use: PrivateUse) -> None:
         row = self._open.pop(use, None)
         if row is not None:
-            row.reporter, row.seen = "", self.outbox.now()
+            row.seen = self.outbox.now()
+            row.reporter = ""
             row.bytes_in, row.bytes_out = use.transferred()
             self._put(row)
             self.on_news()
@@ -124,7 +126,8 @@ class ConnectionRecorder(PrivateObserver):
         for use, row in self._open.items():
             transferred = use.transferred()
             if transferred != (row.bytes_in, row.bytes_out) or abs(now - row.seen) >= WINDOW:
-                row.seen, (row.bytes_in, row.bytes_out) = now, transferred
+                row.seen = now
+                (row.bytes_in, row.bytes_out) = transferred
                 self._put(row)
         for key in self._changed:
             self._put(self._sums[key])
@@ -135,7 +138,8 @@ class ConnectionRecorder(PrivateObserver):
     def count_held(self) -> None:
         """Free the room of the rows that the database has taken."""
         held = {row.id: row.tenant for rows in (self._sums, self.outbox.unwritten) for row in rows.values()}
-        self._held, self._total = Counter(held.values()), len(held)
+        self._held = Counter(held.values())
+        self._total = len(held)
 
     def close_all(self) -> None:
         """End all rows, because the process is stopping."""
@@ -154,12 +158,15 @@ class ConnectionRecorder(PrivateObserver):
             return True
         now = self.outbox.now()
         row = self._sums.get(tenant) or ConnectionRow(secrets.token_hex(12), 0, tenant, DROPPED, now, now)
-        row.requests, row.seen, self._sums[tenant] = row.requests + 1, now, row
+        row.requests = row.requests + 1
+        row.seen = now
+        self._sums[tenant] = row
         self._changed.add(tenant)
         return False
 
     def _new_row(self, use: PrivateUse) -> ConnectionRow:
-        now, texts = self.outbox.now(), (use.agent_id, use.agent_name, use.subject, use.token_id, use.client)
+        now = self.outbox.now()
+        texts = (use.agent_id, use.agent_name, use.subject, use.token_id, use.client)
         row = ConnectionRow(
             secrets.token_hex(12), 0, use.key.tenant, use.protocol, now - use.age, now, use.key.endpoint
         )
@@ -191,7 +198,8 @@ def forget_old_connections(retention: float, excess: dict[str, int], transaction
     rows = transaction.execute(
         """SELECT id, protocol, requests, started, seen FROM client_connections WHERE tenant = ?
         ORDER BY started, id LIMIT ?""",
-        *(tenant, min(count + 1, _MAX_FORGOTTEN)),
+        tenant,
+        min(count + 1, _MAX_FORGOTTEN),
     )
     if rows:
         transaction.execute_many("DELETE FROM client_connections WHERE id = ?", [row[:1] for row in rows])

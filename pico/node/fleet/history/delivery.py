@@ -195,7 +195,8 @@ def _claim(receiver: CheckedReceiver, age: float, transaction: Transaction) -> l
 
     :param age: the seconds since this node was configured with the receiver.
     """
-    now, limit = transaction.now, _CONCURRENCY if receiver.format == "webhook" else 1
+    now = transaction.now
+    limit = _CONCURRENCY if receiver.format == "webhook" else 1
     known = transaction.execute("SELECT last_event, used FROM receivers WHERE id = ?", receiver.id)
     if not known or known[0][0] < last_event(transaction) or known[0][1] < now - _RENEW_AFTER:
         _queue(transaction, receiver, now - age)
@@ -216,23 +217,32 @@ def _claim(receiver: CheckedReceiver, age: float, transaction: Transaction) -> l
 
 def _queue(transaction: Transaction, receiver: CheckedReceiver, configured: float) -> None:
     """Queue deliveries of the new events that a receiver has subscribed to, except those from before its setup."""
-    now, newest = transaction.now, last_event(transaction)
+    now = transaction.now
+    newest = last_event(transaction)
     known = transaction.execute("SELECT last_event FROM receivers WHERE id = ?", receiver.id) or transaction.execute(
         "SELECT coalesce(min(number) - 1, ?) FROM events WHERE recorded >= ?", newest, configured
     )
-    first, types = known[0][0], sorted(receiver.types)
+    first = known[0][0]
+    types = sorted(receiver.types)
     bound = f"SELECT number FROM events WHERE number > ? ORDER BY number LIMIT 1 OFFSET {_MAX_QUEUED}"
     ((last,),) = transaction.execute(bound, first) or [(newest,)]
     transaction.execute(
         f"""INSERT INTO deliveries (receiver, event, agent, queued, attempts, due)
         SELECT ?, number, agent, ?, 0, ? FROM events
         WHERE number > ? AND number <= ? AND type IN ({", ".join("?" * len(types))})""",
-        *(receiver.id, now, now, first, last, *types),
+        receiver.id,
+        now,
+        now,
+        first,
+        last,
+        *types,
     )
     transaction.execute(
         """INSERT INTO receivers (id, last_event, used) VALUES (?, ?, ?)
         ON CONFLICT (id) DO UPDATE SET last_event = excluded.last_event, used = excluded.used""",
-        *(receiver.id, last, now),
+        receiver.id,
+        last,
+        now,
     )
 
 

@@ -113,8 +113,14 @@ def record_events(transaction: Transaction, events: Sequence[NewEvent]) -> None:
         "number, id, type, tenant, agent, happened, recorded, data",
         [
             (
-                *(number, each.id, each.type, each.data.tenant or "", each.data.agent_id or ""),
-                *(each.time, transaction.now, msgspec.json.encode(each.data).decode()),
+                number,
+                each.id,
+                each.type,
+                each.data.tenant or "",
+                each.data.agent_id or "",
+                each.time,
+                transaction.now,
+                msgspec.json.encode(each.data).decode(),
             )
             for number, each in enumerate(events, last - len(events) + 1)
         ],

@@ -103,7 +103,8 @@ def make_destinations(receivers: Sequence[Receiver]) -> list[CheckedReceiver]:
     """
     found: dict[str, CheckedReceiver] = {}
     for number, receiver in enumerate(receivers):
-        setting, url = f"notify[{number}]", receiver.url.strip()
+        setting = f"notify[{number}]"
+        url = receiver.url.strip()
         host = _host_of(url, setting)
         if "@" in urlsplit(url).netloc:
             raise ConfigError(f"{setting}.url: a user and a password are not supported; use secret, or a query string")

@@ -108,7 +108,8 @@ class Outbox(Generic[_Row]):
                     file.path.unlink()
 
     async def _write(self, rows: Sequence[_Row]) -> None:
-        table, columns = self._table.name, self._table.row.__struct_fields__
+        table = self._table.name
+        columns = self._table.row.__struct_fields__
         changes = ", ".join(f"{name} = excluded.{name}" for name in columns if name not in self._table.key)
         update = f"({', '.join(self._table.key)}) DO UPDATE SET {changes} WHERE excluded.revision > {table}.revision"
 

@@ -117,8 +117,10 @@ class Presence:
             self._reports = 0
             return True
         self._sightings.written(list(report.sightings))
-        self._reports, self._connected = report.previous + 1, report.connected
-        self._is_first, self._unobserved = False, None
+        self._connected = report.connected
+        self._reports = report.previous + 1
+        self._is_first = False
+        self._unobserved = None
         return has_more
 
     def _make_report(self, is_last: bool) -> _Report:
@@ -184,7 +186,10 @@ def _store_visits(transaction: Transaction, report: _Report, offset: float) -> N
         ON CONFLICT (reporter, number) DO UPDATE SET closed = excluded.closed, tunnels = excluded.tunnels""",
         [
             (
-                *(report.reporter, each.number, each.who.id, each.opened + offset),
+                report.reporter,
+                each.number,
+                each.who.id,
+                each.opened + offset,
                 None if each.closed is None else each.closed + offset,
                 to_column(each.tunnels),
             )

@@ -98,7 +98,8 @@ def describe_duration(started: datetime, ended: datetime | None, state: str, req
     """Say how long a client's connection has lasted, such as ``3 min, open`` or ``40 s, 12 requests``."""
     text = duration((now if ended is None else ended.timestamp()) - started.timestamp())
     if requests and state == "closed":
-        return f"{text}, {requests:,} request{'s' * (requests > 1)}"
+        noun = "requests" if requests > 1 else "request"
+        return f"{text}, {requests:,} {noun}"
     return text if state == "closed" else f"{text}, {state}"
 
 

@@ -131,7 +131,8 @@ class Sightings(Generic[_Tunnel]):
                 ended.append(Sighting(who, visit.number, visit.opened, now, [self._describe(tunnel)]))
                 if len(ended) > _MAX_ENDED:
                     # Dropping a visit would invent an absence, so the two oldest become one.
-                    first, second = ended.popleft(), ended.popleft()
+                    first = ended.popleft()
+                    second = ended.popleft()
                     ended.appendleft(first._replace(closed=second.closed))
 
     def close_all(self, now: float) -> None:
@@ -145,7 +146,8 @@ class Sightings(Generic[_Tunnel]):
         :param complete: whether to include the visits that have not changed since the last report.
         """
         found = [each for ended in self._ended.values() for each in ended]
-        repeated, self._unconfirmed = {who for who in self._unconfirmed if who in self._visits}, set()
+        repeated = {who for who in self._unconfirmed if who in self._visits}
+        self._unconfirmed = set()
         for who in self._visits if complete else self._changed | repeated:
             visit = self._visits[who]
             tunnels, is_final = self._describe_visit(visit, now)
@@ -171,7 +173,8 @@ class Sightings(Generic[_Tunnel]):
         """Return the details of an agent's open tunnels, and whether those details are final. They are not final while
         a new tunnel's health or round-trip time is still unknown.
         """
-        tunnels, is_final = [], True
+        tunnels = []
+        is_final = True
         for tunnel, opened in visit.tunnels.items():
             details = self._describe(tunnel)
             if not details.problem and now < opened + SETTLING:

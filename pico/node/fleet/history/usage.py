@@ -77,16 +77,24 @@ class UsageRecorder:
         """Add the requests, connections, bytes in and bytes out of some endpoints to today's totals."""
         day = day_of(self.outbox.now())
         if day != self._day or len(self._totals) >= _MAX_TOTALS:
-            self._day, self._writer, self._totals = day, secrets.token_hex(8), {}
+            self._day = day
+            self._writer = secrets.token_hex(8)
+            self._totals = {}
             if not self._ledger.keeps_records:
                 self.outbox.unwritten.clear()
         for name, (requests, connections, bytes_in, bytes_out) in amounts.items():
             tenant, _, endpoint = name.rpartition("/")
             old = self._totals.get(name) or Totals(day, tenant, endpoint, self._writer)
             self._totals[name] = self.outbox.unwritten[self._writer, name] = Totals(
-                *(day, tenant, endpoint, self._writer, old.revision + 1),
-                *(old.requests + requests, old.connections + connections),
-                *(old.bytes_in + bytes_in, old.bytes_out + bytes_out),
+                day,
+                tenant,
+                endpoint,
+                self._writer,
+                old.revision + 1,
+                old.requests + requests,
+                old.connections + connections,
+                old.bytes_in + bytes_in,
+                old.bytes_out + bytes_out,
             )
 
     def forget_old_files(self) -> None:

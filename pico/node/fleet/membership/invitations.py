@@ -183,7 +183,8 @@ def join(
     found = select_invitations(transaction, "hash IN (?, ?)", digest, stored_as(digest, private=True))
     if not found:
         raise RemoteProtocolError(403, "unknown invitation", f"this fleet has no such invitation; {_ASK}")
-    invitation, known = found[0], find_by_key(transaction, proof.key)
+    invitation = found[0]
+    known = find_by_key(transaction, proof.key)
     if known is not None and known.invitation == invitation.id:
         return known, False
     if known is not None and known.removed is None:
@@ -199,7 +200,8 @@ def join(
     transaction.count_change()
     if known is not None:
         update_agent(transaction, known, key=None)
-    tenant, now = invitation.tenant, transaction.now
+    tenant = invitation.tenant
+    now = transaction.now
     former = "SELECT max(generation) FROM agents WHERE tenant = ? AND name = ? AND removed IS NOT NULL"
     generation = max(generation_of(tenant, name), transaction.execute(former, tenant, name)[0][0] or 0)
     if name == invitation.name and replaced is None and transaction.execute("SELECT 1 FROM restores"):
@@ -229,7 +231,8 @@ def join(
 
 def _choose_name(transaction: Transaction, invitation: InvitationRecord, host: str) -> tuple[str, AgentRecord | None]:
     """Return the name for a new agent, and the agent that it replaces."""
-    tenant, name = invitation.tenant, invitation.name
+    tenant = invitation.tenant
+    name = invitation.name
     if invitation.uses > 1 or not name:
         base = base_of(name or host.partition(".")[0])
         while True:

@@ -178,7 +178,8 @@ class Joining:
 
     def _check(self, request: PageRequest) -> Proof:
         """Check everything that needs no database, the cheapest first."""
-        proof, now = _parse(request), self._clock.seconds()
+        proof = _parse(request)
+        now = self._clock.seconds()
         if not hmac.compare_digest(proof.database.encode(), self._ledger.mark.id.encode()):
             raise RemoteProtocolError(
                 503, "other fleet", "this node has another fleet's database, or is not sure which"
@@ -190,7 +191,8 @@ class Joining:
         return proof
 
     def _enqueue(self, proof: Proof, client: str) -> Deferred[_Found]:
-        network, busy = network_of(client), RemoteProtocolError(429, "too many requests", "try again")
+        network = network_of(client)
+        busy = RemoteProtocolError(429, "too many requests", "try again")
         if len(self._waiting) >= MAX_WAITING:
             displaced = self._waiting.displaced_by(network)
             if displaced == network:

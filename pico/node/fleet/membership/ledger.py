@@ -227,7 +227,8 @@ class Ledger:
             record_facts(transaction, facts, self._time_of_day(), self.notify)
             return _confined(tenant, work, transaction)
 
-        facts, create = self._removals.unrecorded(), (create or not self._is_default) and not self.mark.changes
+        facts = self._removals.unrecorded()
+        create = (create or not self._is_default) and not self.mark.changes
         result = await self._change(_name_of(work), checked, timeout, create)
         self._removals.recorded(facts)
         return result
@@ -260,7 +261,8 @@ class Ledger:
         def run(transaction: Transaction) -> tuple[_T, Mark, Mark, tuple[list[AgentRecord], list[tuple[int, float]]]]:
             # Nodes hear of a count only after its commit, and this transaction has the lock. So the database must have
             # every count that is known by now.
-            known, learned = self.mark, self._learned
+            known = self.mark
+            learned = self._learned
             result = work(transaction, known)
             since = learned.changes if learned.id == transaction.id else 0
             changes = changes_since(transaction, since)
@@ -362,7 +364,9 @@ class Ledger:
 
     async def _check(self) -> None:
         now = self._clock.seconds()
-        tidies, must_write, self._has_failed = now >= self._next_tidy, self._has_failed, False
+        tidies = now >= self._next_tidy
+        must_write = self._has_failed
+        self._has_failed = False
         try:
             await self.change(ALL_TENANTS, partial(_probe, must_write, self.chores))
         except RemoteProtocolError as error:
@@ -395,7 +399,8 @@ class Ledger:
             _log.warn("{problem}; until then, agents cannot join or renew their tokens", problem=problem)
         elif self.problem and not problem:
             _log.info("the database can be used again")
-        self.health, self.problem = health, problem
+        self.health = health
+        self.problem = problem
 
     # What the nodes remember
 

@@ -116,7 +116,8 @@ class MarkFile:
         if problem and not self._problem:
             consequence = "until that works, a restart may make this node overlook a restored database"
             _log.warn("{problem}; {consequence}; check state_dir", problem=problem, consequence=consequence)
-        self._is_writing, self._problem = False, problem
+        self._is_writing = False
+        self._problem = problem
         if not problem:
             self._saved = mark
             self.save()

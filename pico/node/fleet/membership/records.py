@@ -91,7 +91,8 @@ class AgentRecord(msgspec.Struct, frozen=True):
 
 def stored_as(text: str, *, private: bool) -> str:
     """Return an agent's key or an invitation's hash as the database has it for a private or a public record."""
-    return _PRIVATE * private + text.removeprefix(_PRIVATE)
+    text = text.removeprefix(_PRIVATE)
+    return _PRIVATE + text if private else text
 
 
 def is_private(stored: str) -> bool:
@@ -174,7 +175,9 @@ def remove_agent(transaction: Transaction, agent: AgentRecord, generation: int, 
 
     :param generation: the lowest generation that a later agent with this name may have.
     """
-    now, revision, generation = transaction.now, transaction.count_change(), max(generation, agent.generation + 1)
+    now = transaction.now
+    revision = transaction.count_change()
+    generation = max(generation, agent.generation + 1)
     removed = update_agent(transaction, agent, removed=now, restricted=now, revision=revision, generation=generation)
     observer(transaction, removed)
     return removed

@@ -217,7 +217,8 @@ def keep_successors_private(transaction: Transaction, agents: Sequence[AgentReco
         and transaction.execute(replacing, successor.invitation, agent.id)
     ]
     for agent in found:
-        key, revision = stored_as(agent.key or "", private=True), transaction.count_change()
+        key = stored_as(agent.key or "", private=True)
+        revision = transaction.count_change()
         update_agent(transaction, agent, key=key, revision=revision, restricted=transaction.now)
     return bool(found)
 
@@ -275,7 +276,8 @@ def record_facts(
 
 
 def _remove(transaction: Transaction, key: FactKey, generation: int, now: float, observer: Observer) -> list[str]:
-    tenant, name = key.tenant or "", key.name
+    tenant = key.tenant or ""
+    name = key.name
     agent = find_agent(transaction, tenant, name)
     if agent is not None and agent.generation < generation:
         withdraw_name(transaction, tenant, name)

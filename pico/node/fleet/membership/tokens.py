@@ -156,7 +156,10 @@ class MemberTokens:
             raise RemoteProtocolError(410, "agent removed", REMOVED, claims)
         self._check_revocation(claims, 403)
         text = f"{_HEADER}.{encode(msgspec.json.encode(claims))}"
-        return self._sign(_PRIVATE * agent.private + text).removeprefix(_PRIVATE)
+        if not agent.private:
+            return self._sign(text)
+        # The signature covers the mark, but the token does not contain it.
+        return self._sign(_PRIVATE + text).removeprefix(_PRIVATE)
 
     def _is_removed(self, claims: _Claims) -> bool:
         return claims.generation < self._removals.generation_of(claims.tenant, claims.name)
@@ -176,7 +179,8 @@ class MemberTokens:
         signer = next((each for each in map(self._signer_of, texts) if each is not None), None)
         if signer is None:
             raise TokenOutdated(401, "invalid token", "no key of this fleet has signed it; get a new token")
-        claims, now = msgspec.json.decode(decode_segment(token.split(b".")[1]), type=_Claims), self._time_of_day()
+        claims = msgspec.json.decode(decode_segment(token.split(b".")[1]), type=_Claims)
+        now = self._time_of_day()
         if self._is_removed(claims):
             raise RemoteProtocolError(401, "agent removed", REMOVED, claims)
         self._check_revocation(claims, 401)

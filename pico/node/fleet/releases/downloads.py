@@ -128,9 +128,11 @@ class Downloads:
         authorization = authorization_of(head.fields.value)
         ticket = _TICKET.fullmatch(authorization)
         if ticket is None:
-            holder, limit = self._tokens.verify(authorization).subject, MAX_PER_AGENT
+            holder = self._tokens.verify(authorization).subject
+            limit = MAX_PER_AGENT
         else:
-            holder, limit = ticket[2].decode(), MAX_PER_INVITATION
+            holder = ticket[2].decode()
+            limit = MAX_PER_INVITATION
             known = tickets_of(self._tokens, holder) if self._ledger.keeps_records else []
             if not any(hmac.compare_digest(each.encode(), ticket[1]) for each in known):
                 raise RemoteProtocolError(401, "invalid ticket", "ask the fleet's operator for a new line")
@@ -149,11 +151,13 @@ class Downloads:
 
     async def _send(self, transfer: _Transfer, head: RequestHead) -> None:
         version, _, name = head.path.decode("latin-1").removeprefix(RELEASES_PATH).partition("/")
-        release, server = await self._store.release(version), transfer.server
+        release = await self._store.release(version)
+        server = transfer.server
         content = await self._small_file(release, name)
         size = release.manifest.files[name].size if content is None else len(content)
         wanted = _RANGE.fullmatch(head.fields.value(b"range"))
-        position, lines = int(wanted[1]) if wanted else 0, [b"Cache-Control: no-store", b"Accept-Ranges: bytes"]
+        position = int(wanted[1]) if wanted else 0
+        lines = [b"Cache-Control: no-store", b"Accept-Ranges: bytes"]
         if wanted and position >= size:
             server.respond(error_response(416, "range not satisfiable", lines=(b"Content-Range: bytes */%d" % size,)))
             return
@@ -186,7 +190,8 @@ class Downloads:
 
     async def _send_chunk(self, transfer: _Transfer, data: bytes) -> None:
         """Send a chunk in parts that take an eighth of a second, so that all archives get their turns often."""
-        server, is_paced = transfer.server, transfer in self._archives
+        server = transfer.server
+        is_paced = transfer in self._archives
         step = max(self.bandwidth // 8, 1) if self.bandwidth and is_paced else CHUNK_BYTES
         for start in range(0, len(data), step):
             part = data[start : start + step]

@@ -76,7 +76,8 @@ class LineContents:
         decode = f'echo "${{i#{INVITATION_PREFIX}}}{padding}" | tr _- /+ | base64 -d >data'
         for number, der in enumerate(self.ca):
             end = urlsafe_b64decode(encoded + padding).index(der) + len(der)
-            yield from [decode] * (not number)
+            if number == 0:
+                yield decode
             body = f"head -c {end} data | tail -c {len(der)} | base64"
             yield f"(echo -----BEGIN CERTIFICATE-----; {body}; echo -----END CERTIFICATE-----) >>ca.pem"
 

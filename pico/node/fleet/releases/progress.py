@@ -200,7 +200,8 @@ def way_back(update: UpdateRecord, said: Statement, version: str, *, is_of_versi
 
     :param is_of_version: whether the record belongs to a rollout of ``version``, and not to one that goes back to it.
     """
-    report, former = said.update, update.former if is_of_version else ""
+    report = said.update
+    former = update.former if is_of_version else ""
     serving = said.running or update.former
     if serving == version:
         return next((each for each in (report.previous, former, report.installed) if each not in ("", version)), "")
@@ -210,7 +211,8 @@ def way_back(update: UpdateRecord, said: Statement, version: str, *, is_of_versi
 
 
 def _chosen(old: UpdateRecord, event: Chosen) -> Transition:
-    said, is_same = event.said, old.version == event.version
+    said = event.said
+    is_same = old.version == event.version
     is_running = said.running == event.version
     if is_same and old.state not in _FINAL and (is_running or old.state is not UpdateState.UPDATED):
         return Transition(replace(old, rollout=event.rollout, due=0.0 if old.state is UpdateState.LOST else old.due))
@@ -236,7 +238,8 @@ def _turn_came(update: UpdateRecord, event: TurnCame) -> UpdateRecord:
 
 
 def _reported(update: UpdateRecord, said: Statement) -> UpdateRecord:
-    report, state = said.update, update.state
+    report = said.update
+    state = update.state
     is_about_attempt = state is UpdateState.UPDATED or (update.attempt and report.attempt == update.attempt)
     answer = report.state if is_about_attempt and report.version == update.version else ""
     if state in _FINAL:

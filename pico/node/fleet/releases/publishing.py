@@ -69,8 +69,14 @@ class CheckedRelease:
 
     def signature_with(self, other: bytes) -> bytes:
         """Combine the release's signature with another, so that the agents of no key lose their updates."""
-        own, others = self.keys_of(self.signature), self.keys_of(other)
-        combined = other if others and own <= others else self.signature if others <= own else other + self.signature
+        own = self.keys_of(self.signature)
+        others = self.keys_of(other)
+        if others and own <= others:
+            combined = other
+        elif others <= own:
+            combined = self.signature
+        else:
+            combined = other + self.signature
         if self.keys_of(combined) != own | others:
             raise PicoError(f"{self.version} would have too many signatures; remove its {SIGNATURE}, and sign it again")
         return combined

@@ -123,7 +123,8 @@ def select_rollouts(transaction: Transaction, condition: str, *values: object) -
     found = [
         RolloutRecord(*row) for row in transaction.execute(f"SELECT {columns} FROM rollouts WHERE {condition}", *values)
     ]
-    restore, reason = last_restore(transaction) if found else 0, "the database was restored from a backup"
+    restore = last_restore(transaction) if found else 0
+    reason = "the database was restored from a backup"
     return [
         replace(each, state="paused", reason=reason) if each.state == "running" and each.resumed < restore else each
         for each in found
@@ -174,7 +175,8 @@ def enrol(transaction: Transaction, rollout: RolloutRecord, agents: Sequence[Age
     """Take agents into a rollout. An update to the same version keeps its progress."""
     if not agents:
         return
-    ids, updates = [agent.id for agent in agents], []
+    ids = [agent.id for agent in agents]
+    updates = []
     earlier = {each.agent: each for each in _select_updates(transaction, _among(ids), *ids)}
     rows = transaction.execute(f"SELECT agent, data FROM agent_reports WHERE {_among(ids)}", *ids)
     reports: dict[str, str] = dict(rows)
@@ -241,7 +243,8 @@ def note_report(transaction: Transaction, agent: AgentRecord, report: Report) ->
     request = read_instructions(transaction, agent.id).update
     if request is not None and int(request.attempt) < last_restore(transaction):
         instruct(transaction, agent, update=None)
-    event, updates = Reported(_statement(agent, report)), _select_updates(transaction, "agent = ?", agent.id)
+    event = Reported(_statement(agent, report))
+    updates = _select_updates(transaction, "agent = ?", agent.id)
     if event.said.update.previous and _catch_up(transaction, agent, event.said, updates[0].rollout if updates else 0):
         return
     for update in updates:
@@ -325,7 +328,8 @@ class _Step:
 
     def ask(self) -> None:
         """Ask as many pending agents as there is room for. Agents that wait for their window leave room in a group."""
-        transaction, rollout = self._transaction, self._rollout
+        transaction = self._transaction
+        rollout = self._rollout
         if not self.is_running:
             return
         counted = f"SELECT state, count(*) FROM agent_updates WHERE {_in(*UNPROVEN)} GROUP BY state"
@@ -378,7 +382,8 @@ class _Step:
         return transition.update
 
     def _carry_out(self, agent: AgentRecord, transition: Transition) -> None:
-        transaction, update = self._transaction, transition.update
+        transaction = self._transaction
+        update = transition.update
         about = EventData(
             agent.id, agent.tenant, agent.name, agent.labels, version=update.version, rollout=update.rollout
         )

@@ -126,7 +126,8 @@ class ReleaseStore:
 
     async def chunk(self, release: Release, name: str, start: int, limit: int = CHUNK_BYTES) -> bytes:
         """Return at least one further byte of a file that the manifest names, but none beyond its stated size."""
-        version, size = release.manifest.version, min(limit, release.manifest.files[name].size - start)
+        version = release.manifest.version
+        size = min(limit, release.manifest.files[name].size - start)
         data = await self._read(version, name, start, size, _PATIENT)
         with _refusing(version):
             if not data:
@@ -145,7 +146,8 @@ class ReleaseStore:
                 advice = f"sign it with 'ssh-keygen -Y sign -n pico-release -f KEY {MANIFEST}', and publish it again"
                 raise BadRelease(f"{error.detail}; {advice}") from None
             for name, file in release.manifest.files.items():
-                digest, position = hashlib.sha256(), 0
+                digest = hashlib.sha256()
+                position = 0
                 while position < file.size:
                     data = await self.chunk(release, name, position)
                     digest.update(data)
@@ -157,17 +159,24 @@ class ReleaseStore:
     async def _read(self, version: str, name: str, start: int, size: int, timeouts: _Timeouts) -> bytes:
         if not (location := self.location):
             raise RemoteProtocolError(404, "no such release", f"this node has no releases; {_PUBLISH}")
-        path, is_remote = f"{location}/{version}/{name}", self.is_remote
+        path = f"{location}/{version}/{name}"
+        is_remote = self.is_remote
         try:
             return await (self._fetch(path, start, size, timeouts) if is_remote else self._load(path, start, size))
         except FileNotFoundError:
-            detail = f"fleet.releases has no {version}/{name}" + f"; {_PUBLISH}" * (name == MANIFEST)
+            detail = f"fleet.releases has no {version}/{name}"
+            if name == MANIFEST:
+                detail += f"; {_PUBLISH}"
             raise RemoteProtocolError(404, "no such release", detail) from None
         except _Forbidden:
             detail = f"{version}/{name} is missing in fleet.releases, or its server denies access (status 403)"
             raise RemoteProtocolError(404, "no such release", detail) from None
         except (OSError, PicoError, TimedOut) as error:
-            reason = error.strerror if isinstance(error, OSError) else error if isinstance(error, PicoError) else ""
+            reason: object = ""
+            if isinstance(error, OSError):
+                reason = error.strerror
+            elif isinstance(error, PicoError):
+                reason = error
             detail = f"cannot read {version}/{name} in fleet.releases: {reason or 'it takes too long'}"
             raise RemoteProtocolError(503, "releases unavailable", detail) from None
 
@@ -205,7 +214,7 @@ class ReleaseStore:
         try:
             document = await request.addTimeout(timeout, self._clock)
         except PicoError as error:
-            advice = "; the server must support range requests" * ("larger than" in str(error))
+            advice = "; the server must support range requests" if "larger than" in str(error) else ""
             raise PicoError(f"{error}{advice}") from None
         return _content_of(document, start, is_gzip_file=url.endswith(".gz"))[:size]
 
@@ -216,7 +225,8 @@ class _Forbidden(Exception):
 
 def _content_of(document: Document, start: int, *, is_gzip_file: bool) -> bytes:
     """Return the bytes from ``start`` on that the response to a range request has."""
-    status, body = document.status, document.body
+    status = document.status
+    body = document.body
     if status in (403, 404, 410):
         raise _Forbidden if status == 403 else FileNotFoundError
     if status == 416:

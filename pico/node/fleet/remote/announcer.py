@@ -81,7 +81,8 @@ class Announcer:
     async def _work(self) -> None:
         while self._tunnels and (self._new or self._has_changes):
             await deferLater(self._clock, _PAUSE)
-            agents, self._has_changes = list(islice(self._new, _BATCH)), False
+            agents = list(islice(self._new, _BATCH))
+            self._has_changes = False
             for agent in agents:
                 del self._new[agent]
             try:
@@ -89,7 +90,8 @@ class Announcer:
                     ALL_TENANTS, partial(_find_revisions, agents, self._announced)
                 )
             except RemoteProtocolError:
-                rows, has_more = [], True
+                rows = []
+                has_more = True
                 self._new |= dict.fromkeys(agent for agent in agents if agent in self._tunnels)
                 await deferLater(self._clock, CHECK_INTERVAL)
             self._has_changes |= has_more

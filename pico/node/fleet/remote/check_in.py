@@ -150,13 +150,16 @@ def _undo_restore(
 
     :param revision: the revision of the agent's copy, and ``own`` its services.
     """
-    restore, problems = last_restore(transaction), len(transaction.problems)
+    restore = last_restore(transaction)
+    problems = len(transaction.problems)
     stored = read_stored(transaction, agent.id) or Stored(trusted=restore)
     is_damaged = len(transaction.problems) > problems
-    listed, known = stored.instructions.services, stored.instructions.revision
+    listed = stored.instructions.services
+    known = stored.instructions.revision
     if revision <= known and stored.trusted >= restore:
         return
-    reported, requested = {each.id for each in own}, {each.id: each for each in listed}
+    reported = {each.id for each in own}
+    requested = {each.id: each for each in listed}
     if revision < known:
         own = [each for each in listed if each.id in reported or _is_trusted(stored, each, restore)]
     elif stored.trusted >= restore and not is_damaged:

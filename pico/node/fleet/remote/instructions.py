@@ -104,7 +104,8 @@ def instruct(transaction: Transaction, agent: AgentRecord, **changes: Any) -> In
         in the name of ``by``. The new revision is above ``revision``.
     """
     stored = read_stored(transaction, agent.id) or Stored(trusted=transaction.changes)
-    former, count = stored.instructions, transaction.count_change()
+    former = stored.instructions
+    count = transaction.count_change()
     revision = min(max(count, former.revision + 1, changes.pop("revision", 0) + 1), MAX_REVISION)
     # A check does not outlive the next change, unless an update is waiting for it.
     if not (has_check_before_update(former) and transaction.now < former.now + CHECK_LIFETIME):
@@ -115,7 +116,10 @@ def instruct(transaction: Transaction, agent: AgentRecord, **changes: Any) -> In
     closed = [each for each in former.services if each.endpoint not in {each.endpoint for each in new.services}]
     write_stored(transaction, agent, replace(stored, instructions=new))
     current = unexpired(closed, transaction.now)
-    events = [service_event("service.unexposed", agent, each, new.by * (each in current), new.now) for each in closed]
+    events = []
+    for each in closed:
+        by = new.by if each in current else ""  # A service that has expired was not closed by anyone.
+        events.append(service_event("service.unexposed", agent, each, by, new.now))
     events += [service_event("service.exposed", agent, each, each.by, new.now) for each in added]
     record_events(transaction, events)
     return new
@@ -137,7 +141,10 @@ def service_event(
     kind: str, agent: AgentRecord, service: ManagedService, by: str, now: float, problem: str = ""
 ) -> NewEvent:
     data = EventData(
-        *(agent.id, agent.tenant, agent.name, agent.labels),
+        agent.id,
+        agent.tenant,
+        agent.name,
+        agent.labels,
         endpoint=service.endpoint,
         address=service.address,
         public=service.public,

@@ -40,8 +40,10 @@ def _events_of(agent: AgentRecord, report: Report, now: float) -> Iterator[NewEv
     for each in report.timed_targets:
         with suppress(ValueError):
             parse_target(each.target)
-            ended = {"target.ended": each.ended if each.ended in ENDINGS else "unknown"} if each.ended else {}
-            for kind, reason in {"target.allowed": None, **ended}.items():
+            reasons: dict[str, str | None] = {"target.allowed": None}
+            if each.ended:
+                reasons["target.ended"] = each.ended if each.ended in ENDINGS else "unknown"
+            for kind, reason in reasons.items():
                 names = (agent.id, agent.tenant, agent.name, agent.labels)
                 data = EventData(*names, target=each.target, expires=format_time(each.end), reason=reason)
                 yield NewEvent(
