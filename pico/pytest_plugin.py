@@ -68,7 +68,10 @@ def _resolve_localhost(monkeypatch: pytest.MonkeyPatch) -> None:
     getaddrinfo = socket.getaddrinfo
 
     def resolve(host: Any, *args: Any, **options: Any) -> Any:
-        name = host.decode("ascii", "replace") if isinstance(host, bytes) else host or ""
+        if isinstance(host, bytes):
+            name = host.decode("ascii", "replace")
+        else:
+            name = host or ""
         return getaddrinfo("127.0.0.1" if name.endswith(".localhost") else host, *args, **options)
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve)

@@ -88,7 +88,9 @@ class AddressCondition(Condition):
 
     def match(self, request: RuleInput) -> Match:
         client = request.client
-        return Match.ALWAYS if client is not None and any(client in each for each in self.networks) else Match.NEVER
+        if client is not None and any(client in each for each in self.networks):
+            return Match.ALWAYS
+        return Match.NEVER
 
     def covers(self, other: Self) -> bool:
         return all(

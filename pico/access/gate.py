@@ -178,7 +178,9 @@ class Gate(Filter):
         settings = self._settings
         key = exchange.endpoint
         # Neither the service nor a log may get what opens the endpoint.
-        link = take_parameter(head, LINK_PARAMETER) if has_link and settings.links else b""
+        link = b""
+        if has_link and settings.links:
+            link = take_parameter(head, LINK_PARAMETER)
         visitor = self._visitor_of(exchange)
         decision = settings.rules.decide(head.method, head.path, visitor.client)
         scope = Scope(settings.tenant or key.tenant, settings.endpoint or key.endpoint, visitor.host)

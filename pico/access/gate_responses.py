@@ -94,7 +94,9 @@ def api_key_passwords(head: RequestHead) -> Mapping[bytes, str]:
 
 
 def _key_password(value: bytes) -> str | None:
-    return None if not value or (value.startswith(b"eyJ") and value.count(b".") == 2) else _decode_password(value)
+    if not value or (value.startswith(b"eyJ") and value.count(b".") == 2):
+        return None
+    return _decode_password(value)
 
 
 def header_password(head: RequestHead) -> str | None:

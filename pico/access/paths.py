@@ -200,7 +200,9 @@ class PathPattern:
         fits_prefix = self._contains(self.folded, path.prefix.removesuffix("/"))
         if not path.is_plain:
             fits_prefix = fits_prefix or self.folded.startswith(path.prefix)
-        return Match.SOMETIMES if fits_prefix and self._fits_outline(path.outline) else Match.NEVER
+        if fits_prefix and self._fits_outline(path.outline):
+            return Match.SOMETIMES
+        return Match.NEVER
 
     def _fits_outline(self, outline: _Outline | None) -> bool:
         if outline is None:

@@ -211,9 +211,9 @@ class Rules:
             decision = self.decide(b"", b"/", client)
             accepts = decision.rule is not None and decision.rule.asks_for((TokenAuth,))
             return Decision(Verdict.ALLOW, decision.rule) if accepts else decision
-        return (
-            Decision(Verdict.DENY, self.needs_http) if self.needs_http is not None else self.decide(b"", b"/", client)
-        )
+        if self.needs_http is not None:
+            return Decision(Verdict.DENY, self.needs_http)
+        return self.decide(b"", b"/", client)
 
 
 def rules_for_any_client(rules: Sequence[Rule], request: RuleInput) -> Sequence[Rule]:

@@ -60,7 +60,9 @@ class Sessions:
 
         def is_valid() -> bool:
             # A reload may have removed the key that the session was sealed with.
-            return self._is_valid(grant, scope) if self.sealer is sealer else self.find(visit, secret) is not None
+            if self.sealer is sealer:
+                return self._is_valid(grant, scope)
+            return self.find(visit, secret) is not None
 
         return Admission(is_valid=is_valid, is_session=True)
 

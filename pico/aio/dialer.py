@@ -104,7 +104,9 @@ def _describe(error: OSError, tls: ClientTLS, setting: str) -> str:
     numbers = [] if isinstance(error, socket.gaierror) else re.findall(r"\[(?:Errno|WinError) (\d+)\]", str(error))
     if isinstance(error, ConnectionRefusedError):
         return "connection refused"
-    return describe_errno(int(numbers[-1]), error.strerror or "") if numbers else error.strerror or str(error)
+    if numbers:
+        return describe_errno(int(numbers[-1]), error.strerror or "")
+    return error.strerror or str(error)
 
 
 class TokenSource:
@@ -247,7 +249,10 @@ class NodeClient:
                     error = failed
                 except TimeoutError:
                     reason = f"cannot connect to {url.text}: no answer within {timeout:g}s"
-                    error = Stalled(reason, attempt.address) if attempt.address and url.secure else DialError(reason)
+                    if attempt.address and url.secure:
+                        error = Stalled(reason, attempt.address)
+                    else:
+                        error = DialError(reason)
                 except OSError as failed:
                     reason = _describe(failed, settings.tls_settings, "connect.tls")
                     advice = f"; {url.advice_if_refused}" if reason == "connection refused" else ""
@@ -458,7 +463,9 @@ class WebSocket(asyncio.Transport, asyncio.Protocol):
     # asyncio.Transport
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        return self._below.get_extra_info(name, default) if name in ("peername", "sockname") else default
+        if name not in ("peername", "sockname"):
+            return default
+        return self._below.get_extra_info(name, default)
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         if data and not self._closing:

@@ -36,7 +36,10 @@ def dial_settings(connect: NodeConnection, port: int = UPSTREAM_PORT, token_file
     :param port: the default port for URLs that have no port.
     :param token_file: the file from which the token was read, which is read again periodically.
     """
-    keepalive = (connect.keepalive_interval, connect.keepalive_timeout) if isinstance(connect, Connect) else (0.0, 0.0)
+    if isinstance(connect, Connect):
+        keepalive = (connect.keepalive_interval, connect.keepalive_timeout)
+    else:
+        keepalive = (0.0, 0.0)
     check_segment_size(connect.max_segment_size)
     urls = [parse_node_url(url, port) for url in connect.url]
     for url in urls:

@@ -112,9 +112,9 @@ def key_of_host(host: str) -> EndpointKey | None:
     host = host.lower().removesuffix(".") if host.isascii() else ""
     endpoint, _, tenant = host.rpartition(".") if "." in host else (host, "", "")
     key = EndpointKey(TenantId(_decode_label(tenant)), _decode_label(endpoint))
-    return (
-        key if key.endpoint and host_of_key(key) == host and is_tenant(key.tenant) and is_tenant(key.endpoint) else None
-    )
+    if key.endpoint and host_of_key(key) == host and is_tenant(key.tenant) and is_tenant(key.endpoint):
+        return key
+    return None
 
 
 def split_name(name: str) -> EndpointKey:

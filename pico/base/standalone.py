@@ -32,7 +32,9 @@ def why_not_standalone() -> str:
         return ""
     if "KUBERNETES_SERVICE_HOST" in os.environ or any(map(os.path.exists, ("/.dockerenv", "/run/.containerenv"))):
         return "runs in a container"
-    return "was installed from the Debian package" if sys.prefix == "/opt/pico" else "was installed with pip"
+    if sys.prefix == "/opt/pico":
+        return "was installed from the Debian package"
+    return "was installed with pip"
 
 
 def lasting_command() -> Sequence[str]:

@@ -110,7 +110,10 @@ class Formatter(click.HelpFormatter):
     """Help with bold headings on a terminal."""
 
     def write_heading(self, heading: str) -> None:
-        text = f"\x1b[1m{heading}:\x1b[0m" if use_color_on(sys.stdout) else f"{heading}:"
+        if use_color_on(sys.stdout):
+            text = f"\x1b[1m{heading}:\x1b[0m"
+        else:
+            text = f"{heading}:"
         self.write(f"{'':>{self.current_indent}}{text}\n")
 
     def getvalue(self) -> str:
@@ -215,7 +218,12 @@ def _sections(command: click.Command, ctx: click.Context) -> dict[str, list[tupl
         if isinstance(param, Argument):
             sections.setdefault("Arguments", []).append((param.human_readable_name, param.explanation))
         elif isinstance(param, click.Option) and (row := param.get_help_record(ctx)):
-            section, common = (param.section, param.common) if isinstance(param, Option) else (OPTIONS, True)
+            if isinstance(param, Option):
+                section = param.section
+                common = param.common
+            else:
+                section = OPTIONS
+                common = True
             if section and (common or shows_all(ctx)):
                 text = row[1].replace("[default: ", f"[default:{_NO_BREAK}")
                 sections.setdefault(section if shows_all(ctx) else OPTIONS, []).append((row[0], text))

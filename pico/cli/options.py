@@ -168,7 +168,10 @@ class TreeOption(Option):
         # As pairs, so that click can tell whether a boolean was turned on, turned off or not given.
         switches = [f"{flag}/--no-{flag.removeprefix('--')}" for flag in flags]
         value = format_default(leaf)
-        default = "" if not value and _EXPLAINS_DEFAULT.search(leaf.setting.help) else f" [default: {value or 'none'}]"
+        if not value and _EXPLAINS_DEFAULT.search(leaf.setting.help):
+            default = ""
+        else:
+            default = f" [default: {value or 'none'}]"
         callback: Callable[..., object] | None = None
         if leaf is FILE_LEAVES[0]:
             callback = _only_file

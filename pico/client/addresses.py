@@ -198,7 +198,9 @@ class _AddressPort(ForwardedPort):
             _log.error("{name}: this address has no tenant, but the token now has one; ask again", name=self.name)
             return None
         is_http = self._nodes.deadlines.clock.seconds() < self.http_until
-        return cast(Protocol, self.serve_http()) if is_http else _AddressConnection(self)
+        if is_http:
+            return cast(Protocol, self.serve_http())
+        return _AddressConnection(self)
 
 
 class _AddressConnection(LocalConnection):

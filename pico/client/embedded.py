@@ -309,11 +309,10 @@ def expose(
         addr, name, grace, health, rules, server=server, token=token, tenant=tenant, profile=profile
     )
     if not name:
-        name = (
-            readable_name(repr(type(target)))
-            if callable(target)
-            else default_name(parse_service_of(listener.protocol, addr))
-        )
+        if callable(target):
+            name = readable_name(repr(type(target)))
+        else:
+            name = default_name(parse_service_of(listener.protocol, addr))
         listener = replace(listener, endpoint_id=name)
     with reactor_in_thread() as reactor, _application(target, name, grace, reactor) as application:
         served = ServedService(loaded, listener, reactor, application)

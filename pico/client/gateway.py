@@ -87,7 +87,9 @@ class _GatewayPort(WebForwarder):
         except RemoteProtocolError as error:
             response = error_response(error.code, error.reason, error.detail)
             allow = b"Allow: GET" if path == _ADDRESSES else b"Allow: PUT, DELETE"
-            return attrs.evolve(response, lines=(*response.lines, allow)) if error.code == 405 else response
+            if error.code != 405:
+                return response
+            return attrs.evolve(response, lines=(*response.lines, allow))
 
     def _answer(self, head: RequestHead, path: bytes) -> Response:
         if not (path + b"/").startswith(_ADDRESSES + b"/"):
@@ -105,7 +107,9 @@ class _GatewayPort(WebForwarder):
         key = self.nodes.complete(split_name(name))
         if head.method == b"DELETE" and not self._book.close(key):
             raise RemoteProtocolError(404, "no such address", f"{key.name} has no open address")
-        return json_page(_describe(self._book.open(key))) if head.method == b"PUT" else Response(204)
+        if head.method == b"PUT":
+            return json_page(_describe(self._book.open(key)))
+        return Response(204)
 
 
 def _key_of(host: str) -> EndpointKey | None:

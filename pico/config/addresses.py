@@ -68,7 +68,9 @@ def complete_url(text: str, port: int) -> str:
     name = found[1].lower().removesuffix(".")
     if "." in name and not is_ip(name) and not name.endswith(tuple(f".{end}" for end in _PRIVATE)):
         return f"https://{text}"
-    return f"http://{text}" if found[2] else f"http://{found[1]}:{port}{text[found.end() :]}"
+    if found[2]:
+        return f"http://{text}"
+    return f"http://{found[1]}:{port}{text[found.end() :]}"
 
 
 @attrs.frozen
@@ -92,7 +94,9 @@ class Address:
         return "localhost" if self.is_everywhere else self.host
 
     def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        if ":" in self.host:
+            return f"[{self.host}]:{self.port}"
+        return f"{self.host}:{self.port}"
 
 
 def parse_address(text: str) -> Address:

@@ -352,7 +352,9 @@ class ListenerConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     def host_for(self, service: ServiceAddress) -> str:
         """Return the Host header for the service; empty if the service gets the client's host."""
-        return service.authority if self.rewrite_host or self.host_header.lower() == "rewrite" else self.custom_host
+        if self.rewrite_host or self.host_header.lower() == "rewrite":
+            return service.authority
+        return self.custom_host
 
     def server_names(self, service: ServiceAddress) -> tuple[str, ...]:
         """Return the names to ask a TLS service for, the preferred one first. Its certificate may be for any of them.
@@ -363,7 +365,9 @@ class ListenerConfig(msgspec.Struct, frozen=True, kw_only=True):
             return (self.tls.server_name,)
         name = self.custom_host.partition(":")[0]
         is_name = name and self.custom_host.count(":") < 2 and not is_ip(name)
-        return (name, service.host) if is_name and name.lower() != service.host.lower() else (service.host,)
+        if is_name and name.lower() != service.host.lower():
+            return (name, service.host)
+        return (service.host,)
 
     @property
     def filters(self) -> bool:

@@ -334,7 +334,9 @@ def ssh_access(config: ServerConfig) -> SSHAccess:
 
 def _shared_port(config: ServerConfig) -> Sequence[OpenPort]:
     """Describe the proxy port of a node with ``domain`` in its second role, as the port to which agents connect."""
-    return [_open_port("tunnels", config.proxy.bind_addr, True, config.proxy.tls)] if config.domain else []
+    if not config.domain:
+        return []
+    return [_open_port("tunnels", config.proxy.bind_addr, True, config.proxy.tls)]
 
 
 def _agents_need_tokens(config: ServerConfig) -> bool:

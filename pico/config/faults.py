@@ -33,7 +33,10 @@ class Fault(msgspec.Struct, frozen=True):
     def __str__(self) -> str:
         where = f" ({self.source}:{self.line})" if self.line else ""
         subject = self.path if self.line else self.source
-        text = f"{subject}: {self.problem}{where}" if subject else f"{self.problem}{where}"
+        if subject:
+            text = f"{subject}: {self.problem}{where}"
+        else:
+            text = f"{self.problem}{where}"
         # A key in the file may contain any character.
         return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
 

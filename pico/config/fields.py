@@ -219,7 +219,9 @@ def format_number(kind: Kind, value: float) -> str | int:
     if kind in (Kind.SIZE, Kind.BANDWIDTH):
         return format_size(int(value))
     # Factors are text, so that no YAML parser changes the number.
-    return f"{value:.9f}".rstrip("0").rstrip(".") if kind is Kind.FACTOR else int(value)
+    if kind is Kind.FACTOR:
+        return f"{value:.9f}".rstrip("0").rstrip(".")
+    return int(value)
 
 
 def _without_brackets(text: str) -> str:

@@ -244,7 +244,9 @@ class _FileReader:
             return None
         if leaf.setting.kind is Kind.SERVICE:
             return locate_service(str(value), dirname(self._source))
-        return self._locate(value) if leaf.setting.kind in (Kind.PATH, Kind.PATHS, Kind.DIRECTORY) else value
+        if leaf.setting.kind not in (Kind.PATH, Kind.PATHS, Kind.DIRECTORY):
+            return value
+        return self._locate(value)
 
     def _locate(self, value: object) -> object:
         """Resolve a relative file path, or a tuple of paths, against the directory of the configuration file."""

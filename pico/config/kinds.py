@@ -120,7 +120,9 @@ def parse_port(text: str) -> str:
         last = first
     if not (_PORT.fullmatch(first) and _PORT.fullmatch(last) and 0 < int(first) <= int(last) < 65_536):
         raise ValueError(f"{quoted(text)} is not a port from 1 to 65535, or a range such as 20000-20099")
-    return f"{int(first)}-{int(last)}" if int(first) < int(last) else str(int(first))
+    if int(first) < int(last):
+        return f"{int(first)}-{int(last)}"
+    return str(int(first))
 
 
 def check_quotes(text: str) -> None:

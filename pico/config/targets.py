@@ -83,7 +83,12 @@ def parse_target(text: str) -> Target:
     :raises ValueError: for any other text.
     """
     found = _WITH_PORTS.fullmatch(text)
-    host, ports = (found[1], [_parse_ports(each, text) for each in found[2].split(",")]) if found else (text, [])
+    if found:
+        host = found[1]
+        ports = [_parse_ports(each, text) for each in found[2].split(",")]
+    else:
+        host = text
+        ports = []
     ports.sort(key=lambda each: (each.start, each.stop))
     if len(text) > 255:
         raise ValueError(f"{quoted(text)} is longer than 255 characters; split it into several targets")

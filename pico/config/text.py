@@ -65,7 +65,9 @@ def parse_duration(text: str) -> float:
         total += _billionths(match) * _NANOSECONDS[match[3]]
         position = match.end()
     if not text or position < len(text):
-        unit = f"; did you mean {text}s?" if text[-1:].isdigit() and _DURATION_PART.fullmatch(f"{text}s") else ""
+        unit = ""
+        if text[-1:].isdigit() and _DURATION_PART.fullmatch(f"{text}s"):
+            unit = f"; did you mean {text}s?"
         raise ValueError(f"{quoted(text)} is not a duration such as 500ms, 10s or 1m30s{unit}")
     seconds = total / (_ONE * 10**9)
     if seconds > MAX_DURATION:

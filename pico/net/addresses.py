@@ -45,7 +45,9 @@ def outbound_host(bound: str = "::") -> str:
     :param bound: the wildcard address that a port listens on; ``0.0.0.0`` allows only IPv4.
     """
     for family, destination in chain([(socket.AF_INET, _PROBE), (socket.AF_INET6, _PROBE_IPV6)], _named_addresses()):
-        host = _source(family, destination) if family == socket.AF_INET or bound != "0.0.0.0" else ""
+        host = ""
+        if family == socket.AF_INET or bound != "0.0.0.0":
+            host = _source(family, destination)
         if host and not (ip_address(host).is_loopback or ip_address(host).is_link_local):
             return host
     return ""
@@ -132,7 +134,9 @@ def id_prefix(client: str | bytes) -> bytes:
     :param client: either the client's address (``str``), which is hashed, or a whole connection ID (``bytes``), which
         is truncated.
     """
-    return client[:_DIGITS] if isinstance(client, bytes) else sha256(client.encode()).hexdigest()[:_DIGITS].encode()
+    if isinstance(client, bytes):
+        return client[:_DIGITS]
+    return sha256(client.encode()).hexdigest()[:_DIGITS].encode()
 
 
 def network_of(host: str) -> str:
@@ -141,4 +145,6 @@ def network_of(host: str) -> str:
         address = ip_address(host) if ":" in host else None
     except ValueError:
         return host
-    return host if address is None else str(getattr(address, "ipv4_mapped", None) or address.packed[:8].hex())
+    if address is None:
+        return host
+    return str(getattr(address, "ipv4_mapped", None) or address.packed[:8].hex())

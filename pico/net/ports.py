@@ -496,7 +496,9 @@ class _DirectEndpoint:
             # The system knows whether IPv6 has a route.
             preferred = type(addresses[0])
             addresses = sorted(addresses, key=lambda address: (type(address) is not preferred, random_bytes(4)))
-        return addresses if self._attempt is None else self._attempt.sort(addresses, lambda address: address.host)
+        if self._attempt is None:
+            return addresses
+        return self._attempt.sort(addresses, lambda address: address.host)
 
     def _addresses(self) -> Deferred[list[IPAddress]]:
         if isIPAddress(self._host):

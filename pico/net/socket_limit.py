@@ -96,7 +96,9 @@ def _limit_of(reactor: SelectReactor) -> SocketLimit:
 
 def limit_sockets(endpoint: IStreamClientEndpoint, reactor: object) -> IStreamClientEndpoint:
     """Return an endpoint that fails with :class:`TooManySockets` when its reactor can handle no more."""
-    return _LimitedEndpoint(endpoint, _limit_of(reactor)) if isinstance(reactor, SelectReactor) else endpoint
+    if not isinstance(reactor, SelectReactor):
+        return endpoint
+    return _LimitedEndpoint(endpoint, _limit_of(reactor))
 
 
 def check_room(reactor: object, accepted: object = None) -> None:

@@ -41,11 +41,10 @@ def trust_advice(setting: str, platform: str = sys.platform) -> str:
 
     :param setting: the name of the TLS section; empty if the connection has no settings.
     """
-    advice = (
-        f"set {setting}.root_cas to the issuer's certificate"
-        if setting
-        else "set the variable SSL_CERT_FILE to a file with the issuer's certificate and all others that you trust"
-    )
+    if setting:
+        advice = f"set {setting}.root_cas to the issuer's certificate"
+    else:
+        advice = "set the variable SSL_CERT_FILE to a file with the issuer's certificate and all others that you trust"
     if platform == "darwin":
         advice += " (Pico does not read the keychain; export it with: security find-certificate -p -c NAME > ca.pem)"
     return advice

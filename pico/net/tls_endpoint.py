@@ -409,7 +409,10 @@ def _is_named(names: Sequence[str], host: str) -> bool:
     """Return whether a certificate's names match a host. Like curl, ignore unusable names such as ``*.localhost``."""
     host = host.lower().removesuffix(".")
     parent = host.partition(".")[2]
-    accepted = {host, f"*.{parent}"} if "." in parent and not is_address(host) else {host}
+    if "." in parent and not is_address(host):
+        accepted = {host, f"*.{parent}"}
+    else:
+        accepted = {host}
     return any(name.lower().removesuffix(".") in accepted for name in names)
 
 

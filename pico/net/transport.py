@@ -395,10 +395,14 @@ class DirectServer(DirectConnection, tcp.Server):
         self._addresses = (peer, host)
 
     def getPeer(self) -> IAddress:
-        return address_of(cast(SocketName, self.client)) if self._addresses is None else self._addresses[0]
+        if self._addresses is None:
+            return address_of(cast(SocketName, self.client))
+        return self._addresses[0]
 
     def getHost(self) -> IAddress:
-        return address_of(tcp._getsockname(self.socket)) if self._addresses is None else self._addresses[1]
+        if self._addresses is None:
+            return address_of(tcp._getsockname(self.socket))
+        return self._addresses[1]
 
     def setTcpNoDelay(self, enabled: bool) -> None:
         # Pairs of sockets have no such option, and Twisted would log an error for each connection of a web server.
@@ -448,4 +452,6 @@ def unmapped(name: tuple[object, ...]) -> tuple[object, ...]:
 def address_of(name: SocketName) -> IPv4Address | IPv6Address:
     """Convert a socket name into an address; an IPv4-mapped one into an IPv4 address."""
     name = cast(SocketName, unmapped(name))
-    return IPv4Address("TCP", *name) if len(name) == 2 else IPv6Address("TCP", *name)
+    if len(name) == 2:
+        return IPv4Address("TCP", *name)
+    return IPv6Address("TCP", *name)

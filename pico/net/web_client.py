@@ -169,11 +169,10 @@ class _Endpoints:
         secure = uri.scheme == b"https"
         clock = IReactorTime(self._reactor)
         proxy = find_proxy(NodeURL(secure, host, uri.port), "", self._environment)
-        endpoint = (
-            make_client_endpoint(self._reactor, host, uri.port, self._timeout)
-            if proxy is None
-            else ProxyEndpoint(proxy, host, uri.port, self._reactor, clock, self._timeout)
-        )
+        if proxy is None:
+            endpoint = make_client_endpoint(self._reactor, host, uri.port, self._timeout)
+        else:
+            endpoint = ProxyEndpoint(proxy, host, uri.port, self._reactor, clock, self._timeout)
         if secure:
             return TLSEndpoint(endpoint, host, clock, self._timeout, self._trust or system_trust())
         return endpoint

@@ -80,7 +80,9 @@ class Period(NamedTuple):
 
     def merge(self, other: Period | None) -> Period:
         """Combine two periods of the same record into a period with the later recording time and the later expiry."""
-        return self if other is None else Period(max(self.recorded, other.recorded), max(self.expires, other.expires))
+        if other is None:
+            return self
+        return Period(max(self.recorded, other.recorded), max(self.expires, other.expires))
 
 
 class Facts:

@@ -58,7 +58,9 @@ class Grant:
     @property
     def patterns(self) -> Sequence[str]:
         """The names and patterns of the endpoints."""
-        return ("*",) if self.endpoints is None else getattr(self.endpoints, "names", ())
+        if self.endpoints is None:
+            return ("*",)
+        return getattr(self.endpoints, "names", ())
 
     def covers(self, tenant: str, endpoints: Iterable[str]) -> bool:
         """Return whether the grant has these endpoints. Only a wildcard in the grant matches a wildcard here."""

@@ -120,7 +120,10 @@ class TextOutput:
         connect = self._config.connect
         service = _service(self._config, event.endpoint)
         link = _link(event, service, connect, self._path)
-        name = event.endpoint if link.problem or not link.url or "x-pico-endpoint" in link.headers else link.url
+        if link.problem or not link.url or "x-pico-endpoint" in link.headers:
+            name = event.endpoint
+        else:
+            name = link.url
         hint = link.problem or (_command(link, connect) if link.headers else "")
         if service.protocol in (TCP, UDP) and not link.url:
             hint = _forward_command(event, service, connect)

@@ -216,7 +216,9 @@ def _make_prompts(config: AgentConfig, reactor: IReactorTCP, clock: IReactorTime
 def _misnamed(event: AgentEvent) -> str:
     """Return an error message if the user has given a full hostname as the endpoint; otherwise an empty string."""
     problem = explain_whole_host(event.endpoint, event.proxy) if isinstance(event, AgentConnected) else ""
-    return f"{event.endpoint}: {problem}; --endpoints NAME/ADDR accepts the name as it is" if problem else ""
+    if not problem:
+        return ""
+    return f"{event.endpoint}: {problem}; --endpoints NAME/ADDR accepts the name as it is"
 
 
 def _keep_summary(service: AgentService) -> None:

@@ -154,7 +154,9 @@ def agents_of(process: int) -> Sequence[int]:
     with suppress(OSError):
         children = Path(f"/proc/{process}/task/{process}/children").read_text(encoding="ascii").split()
     agents = find_processes(AGENT_NAME) if children else ()
-    return [process] if process in agents else [each for each in agents if str(each) in children] or [process]
+    if process in agents:
+        return [process]
+    return [each for each in agents if str(each) in children] or [process]
 
 
 def _port_files(pattern: str) -> list[Path]:

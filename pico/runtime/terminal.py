@@ -34,7 +34,10 @@ def printable(text: str) -> str:
 
 def request_line(status: int, method: str, target: str, *, color: bool) -> str:
     """Return a terminal line with the current time and a request's status, method and target."""
-    code = f"\x1b[{STATUS_COLORS.get(status // 100, 0)}m{status}\x1b[0m" if color else str(status)
+    if color:
+        code = f"\x1b[{STATUS_COLORS.get(status // 100, 0)}m{status}\x1b[0m"
+    else:
+        code = str(status)
     return f"{time.strftime('%H:%M:%S')}  {code}  {method:7} {target}"
 
 

@@ -308,7 +308,9 @@ class PropagationReport:
     datagrams_in: float
 
     def quantile(self, share: float) -> float:
-        return self.delays[min(len(self.delays) - 1, int(len(self.delays) * share))] if self.delays else 0.0
+        if not self.delays:
+            return 0.0
+        return self.delays[min(len(self.delays) - 1, int(len(self.delays) * share))]
 
 
 @accept_former_attributes

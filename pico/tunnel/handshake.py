@@ -156,7 +156,10 @@ def describe_page(head: ResponseHead, body: bytes) -> str:
     """Describe a response that does not come from a node, such as the page of a web filter or a login portal."""
     page = body[:MAX_REFUSAL].decode("utf-8", "replace")
     title = re.search(r"(?i)<title[^<>]*>([^<]+)", page)
-    text = title[1] if title else re.sub(r"(?is)<(script|style).*?(</\1|$)|<[^<>]*>?", " ", page).replace(">", " ")
+    if title:
+        text = title[1]
+    else:
+        text = re.sub(r"(?is)<(script|style).*?(</\1|$)|<[^<>]*>?", " ", page).replace(">", " ")
     # A page may repeat the request, whose token and query string are secret.
     words = ["..." if len(word) > _MAX_WORD or "=" in word else word for word in html.unescape(text).split()]
     said = shown(" ".join(words)[:_MAX_QUOTED]) if not header_value(head.headers, b"content-encoding") else ""
@@ -287,7 +290,9 @@ class Upgrade:
     def receive_eof(self) -> Refused:
         """Return the refusal that results when the node closes the connection during the handshake."""
         outcome = self._outcome(self._core.receive_eof()) if self.head is not None else None
-        return outcome if isinstance(outcome, Refused) else Refused("it closed the connection without a response")
+        if isinstance(outcome, Refused):
+            return outcome
+        return Refused("it closed the connection without a response")
 
     def give_up(self) -> Refused:
         """Return the refusal that results when the handshake times out."""

@@ -483,7 +483,10 @@ class TunnelSession(StreamHost):
             if self._on_room is not None:
                 self._notify(self._on_room)
         # A closing session reads no more pongs, so it sends the rest without the pacer.
-        now = None if core.pacer is None or self._phase is not _OPEN or self._paused else self._clock.seconds()
+        if core.pacer is None or self._phase is not _OPEN or self._paused:
+            now = None
+        else:
+            now = self._clock.seconds()
         while not self._paused:
             pieces = core.pieces_to_send(FLUSH_SIZE, now)
             if not pieces:

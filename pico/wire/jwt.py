@@ -58,7 +58,12 @@ def lifetime_of(token: str, now: float) -> float | None:
         claims = read_token(token.encode())["claims"]
     except RemoteProtocolError:
         return None
-    expires, issued = (claims.get("exp"), claims.get("iat")) if isinstance(claims, dict) else (None, None)
+    if isinstance(claims, dict):
+        expires = claims.get("exp")
+        issued = claims.get("iat")
+    else:
+        expires = None
+        issued = None
     if not isinstance(expires, int | float):
         return None
     return max(0.0, expires - max(now, issued if isinstance(issued, int | float) else now))

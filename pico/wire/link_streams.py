@@ -333,8 +333,12 @@ def _decode(fields: bytes) -> Preamble | Malformed:
             return Malformed("too many failed tunnels")
         failed = struct.unpack_from(f"!{count}I", fields, pos + _COUNT.size)
         pos += _COUNT.size + 4 * count
-        server, pos = _decode_field(fields, pos, MAX_CLIENT) if pos < len(fields) else (b"", pos)
-        replica, pos = _decode_field(fields, pos, MAX_CLIENT) if pos < len(fields) else (b"", pos)
+        server = b""
+        if pos < len(fields):
+            server, pos = _decode_field(fields, pos, MAX_CLIENT)
+        replica = b""
+        if pos < len(fields):
+            replica, pos = _decode_field(fields, pos, MAX_CLIENT)
         encoded = _decode_field(fields, pos, MAX_LENGTH)[0] if pos < len(fields) else b""
         caller = Caller.decode(encoded) if encoded else None
         tenant, endpoint, client, request_id = values

@@ -115,7 +115,9 @@ class ProxyHeaderReader:
             ends = (_text(kind(client)), int(client_port)), (_text(kind(server)), int(server_port))
         except ValueError:
             return Malformed("an address is invalid")
-        return ProxyHeader(*ends) if max(ends[0][1], ends[1][1]) < 65536 else Malformed("a port is invalid")
+        if max(ends[0][1], ends[1][1]) < 65536:
+            return ProxyHeader(*ends)
+        return Malformed("a port is invalid")
 
     def _read_binary(self) -> ProxyHeader | Malformed | None:
         received = self._received

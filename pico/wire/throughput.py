@@ -18,14 +18,18 @@ def format_rate(bytes_per_second: float) -> str:
         if number < 999.5 or unit == "Gbit/s":
             break
         number /= 1000
-    return f"{number:.1f} {unit}" if 0.05 <= number < 9.95 else f"{number:.0f} {unit}"
+    if 0.05 <= number < 9.95:
+        return f"{number:.1f} {unit}"
+    return f"{number:.0f} {unit}"
 
 
 def format_round_trip(milliseconds: float | None) -> str:
     """Format a round-trip time, or return ``-`` if it has not been measured."""
     if milliseconds is None:
         return "-"
-    return f"{milliseconds:.1f} ms" if milliseconds < 9.95 else f"{milliseconds:.0f} ms"
+    if milliseconds < 9.95:
+        return f"{milliseconds:.1f} ms"
+    return f"{milliseconds:.0f} ms"
 
 
 class PeakRate:

@@ -59,7 +59,10 @@ class ForwardAuth(Authenticator[CheckAuth]):
                 .addTimeout(TIMEOUT, self._clock)
             )
         except (PicoError, DeferredTimeoutError) as error:
-            reason = str(error) if isinstance(error, PicoError) else f"no answer in {TIMEOUT:g} s"
+            if isinstance(error, PicoError):
+                reason = str(error)
+            else:
+                reason = f"no answer in {TIMEOUT:g} s"
             _log.warn("{rule}: check: {reason}", rule=str(visit.decision), reason=reason)
             detail = "the service that decides about it does not answer; try again later"
             return make_error(visit.exchange, 503, "request not verified", detail)

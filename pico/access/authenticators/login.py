@@ -38,7 +38,9 @@ class Accounts(Authenticator[LoginAuth]):
 
     def recognize(self, visit: Visit, auth_method: LoginAuth) -> Admission | None:
         person = self._person(visit)
-        return _ADMITTED if person is not None and _allowed_accounts(auth_method).matches(person) else None
+        if person is not None and _allowed_accounts(auth_method).matches(person):
+            return _ADMITTED
+        return None
 
     async def verify(self, visit: Visit, auth_method: LoginAuth, body: bytes | None) -> Response | None:
         person = self._person(visit)

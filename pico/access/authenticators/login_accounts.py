@@ -77,7 +77,9 @@ def read_person(value: bytes) -> Person | None:
         person = msgspec.json.decode(value, type=Person)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return None
-    return person if is_address(person.email) or (person.subject and not person.email) else None
+    if is_address(person.email) or (person.subject and not person.email):
+        return person
+    return None
 
 
 @attrs.frozen

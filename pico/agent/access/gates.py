@@ -251,7 +251,9 @@ class OwnHost:
         named = re.escape(self.endpoint).replace(r"\*", "[a-z0-9_.-]+") + r"(?:\.[a-z0-9_-]+)+"
         plain = split_device_host(host)[0]
         name = self.announced or next((each for each in (host, plain) if re.fullmatch(named, each)), "")
-        return f"{name}:{port}" if name and name in (host, plain) and port.isascii() and port.isdigit() else name
+        if name and name in (host, plain) and port.isascii() and port.isdigit():
+            return f"{name}:{port}"
+        return name
 
 
 def visitor_of(exchange: Exchange, own_host: OwnHost) -> Visitor:

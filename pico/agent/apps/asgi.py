@@ -197,7 +197,10 @@ class _Client:
         :raises ConnectionError: the client disconnected before the body was complete.
         """
         self._read_ahead()
-        message = None if self.gone and self._messages.empty() else await self._messages.get()
+        if self.gone and self._messages.empty():
+            message = None
+        else:
+            message = await self._messages.get()
         if message is None or message["type"] == "http.disconnect":
             raise ConnectionError("the client has disconnected before the end of its request")
         return message

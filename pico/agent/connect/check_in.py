@@ -282,7 +282,10 @@ class CheckIn(Service):
         if self._warning:
             _log.info("this process follows the fleet's instructions from now on")
         agent = self.token.member.identity.id
-        self._stored = stored if stored is not None and stored.agent == agent else StoredInstructions(agent=agent)
+        if stored is not None and stored.agent == agent:
+            self._stored = stored
+        else:
+            self._stored = StoredInstructions(agent=agent)
         # A machine without a clock chip starts in the past.
         now = max(self._time_of_day() - self._stored.clock_error, self.instructions.now)
         self._offset = now - self._clock.seconds()
@@ -398,7 +401,9 @@ class CheckIn(Service):
     def _stop_control(self) -> Deferred[None]:
         control = self._control
         self._control = None
-        return control.stop(0).addCallback(lambda _: control.close()) if control is not None else succeed(None)
+        if control is not None:
+            return control.stop(0).addCallback(lambda _: control.close())
+        return succeed(None)
 
 
 @lru_cache(maxsize=1)

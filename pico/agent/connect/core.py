@@ -244,7 +244,12 @@ class TunnelPlan:
         return delay
 
     def _enter(self, state: State, deadline: float | None = None) -> None:
-        self.state, self.deadline = (State.STOPPED, None) if self.is_barred else (state, deadline)
+        if self.is_barred:
+            self.state = State.STOPPED
+            self.deadline = None
+        else:
+            self.state = state
+            self.deadline = deadline
 
     @staticmethod
     def _is_shared(node: str, others: Collection[str]) -> bool:
@@ -305,7 +310,9 @@ class TokenPlan:
         if self._warned or left > self._margin / 2 or left == inf:
             return ""
         self._warned = True
-        return f"the token expires in {format_duration(int(left))}" if left >= 1 else "the token has expired"
+        if left >= 1:
+            return f"the token expires in {format_duration(int(left))}"
+        return "the token has expired"
 
 
 class RenewalPlan:

@@ -177,7 +177,10 @@ def use_identity(loaded: Loaded[AgentConfig], path: str, saved: Collection[str])
             )
         return loaded
     of_login = {*(f"connect.{name}" for name in _OF_LOGIN), *(f"connect.tls.{name}" for name in _TLS_OF_LOGIN)}
-    dropped = of_login & {*saved} if {"connect.url", "connect.token"} & {*saved} else {"connect.token_command"}
+    if {"connect.url", "connect.token"} & {*saved}:
+        dropped = of_login & {*saved}
+    else:
+        dropped = {"connect.token_command"}
     connect = replace(_without(connect, dropped), identity=path, follows_fleet=not has_url)
     origins = {name: origin for name, origin in origins.items() if name.removesuffix("_file") not in dropped}
     return attrs.evolve(

@@ -350,7 +350,9 @@ class NodeClient:
             return f"no answer within {settings.timeout:g}s{route}"
         if isinstance(error, ConnectRefused):
             return f"{describe_error(error)}; {settings.url.advice_if_refused}"
-        return self._with_tls_advice(error) if isinstance(error, TLSFailed) else describe_error(error)
+        if isinstance(error, TLSFailed):
+            return self._with_tls_advice(error)
+        return describe_error(error)
 
     def _with_tls_advice(self, error: Exception) -> str:
         trust = self.settings.trust

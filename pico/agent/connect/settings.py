@@ -78,9 +78,9 @@ def find_file(path: str, copies: str, can_read: Callable[[str], bool] = _can_rea
     """
     name = os.path.basename(path)
     # The copies of the files in a directory begin with the name of its credential, which is "files" in our units.
-    copy = (
-        next(filter(can_read, (os.path.join(copies, each) for each in (name, f"files_{name}"))), "") if copies else ""
-    )
+    copy = ""
+    if copies:
+        copy = next(filter(can_read, (os.path.join(copies, each) for each in (name, f"files_{name}"))), "")
     if not copy or not path or can_read(path):
         return path
     try:
@@ -254,7 +254,10 @@ def with_identity(
     """
     connect = loaded.config.connect
     copies = environment.get("CREDENTIALS_DIRECTORY", "")
-    path = os.path.abspath(connect.identity) if connect.identity else identity_path(environment)
+    if connect.identity:
+        path = os.path.abspath(connect.identity)
+    else:
+        path = identity_path(environment)
     keep_private([path, f"{path}.former", f"{path}.instructions", f"{path}.lock"] if path else [])
     credential = os.path.join(copies, IDENTITY_CREDENTIAL)
     # A unit passes a line break if there is no identity.
@@ -267,7 +270,9 @@ def with_identity(
 
     if is_passed and not (connect.identity or connect.invitation or os.path.exists(path)):
         path = own_copy(credential, os.path.dirname(path))
-    default = f"{profiles.path}:" if profiles is not None and not profiles.name else None
+    default = None
+    if profiles is not None and not profiles.name:
+        default = f"{profiles.path}:"
     saved = [name for name, origin in loaded.origins.items() if default and origin.startswith(default)]
     return use_identity(loaded, path, saved)
 

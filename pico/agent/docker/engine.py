@@ -198,7 +198,10 @@ class Engine:
                 response = await self._request("/info")
             except PicoError:
                 continue
-            info = _Info() if 400 <= response.status < 500 else _decode("/info", response, _Info)
+            if 400 <= response.status < 500:
+                info = _Info()
+            else:
+                info = _decode("/info", response, _Info)
             return EngineLocation(
                 # The name reveals an engine whose socket is forwarded, for example by SSH.
                 is_remote=info.name not in ("", self._machine.host_name()),

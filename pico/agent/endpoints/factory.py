@@ -137,7 +137,9 @@ class EndpointFactory:
         nodes: Sequence[TunnelDialer] = [
             each if terms is None else each.for_service(terms.service) for each in self._dialers_for(config)
         ]
-        gate, nodes = self._access.protect(config, nodes) if config.rules else (None, nodes)
+        gate = None
+        if config.rules:
+            gate, nodes = self._access.protect(config, nodes)
         # Listeners start with different nodes.
         first = runtime.rng.randrange(len(connect.url))
         connections = config.connections or self._config.connections

@@ -49,7 +49,10 @@ def make_target(
     """
 
     def rewrite(head: RequestHead) -> tuple[bytes, Sequence[bytes]]:
-        target = strip(head.path) if strip is not None else settings.base_path + head.path
+        if strip is not None:
+            target = strip(head.path)
+        else:
+            target = settings.base_path + head.path
         lines = uncached_request_lines(head, settings.rewriter_for(head))
         return target, with_prefix(lines, prefix, trusted=False) if prefix else lines
 
@@ -118,4 +121,6 @@ def _judge_address(answer: str) -> str:
     """
     if answer in _FROM_NODES:
         return ""
-    return "another server answers there" if not answer or answer.startswith("status") else answer
+    if not answer or answer.startswith("status"):
+        return "another server answers there"
+    return answer

@@ -20,7 +20,9 @@ def default_endpoint(identity: Identity, generated: str) -> str:
     def permits(endpoint: str) -> bool:
         return any(fnmatchcase(endpoint, pattern) for pattern in identity.endpoints)
 
-    return OWN_NAME if permits(identity.name) and not permits(generated) else generated
+    if permits(identity.name) and not permits(generated):
+        return OWN_NAME
+    return generated
 
 
 def with_own_name(

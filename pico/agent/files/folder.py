@@ -205,7 +205,9 @@ class View:
             or self.private.has_inode(found.status)
             or self.private.has_name(path, directory.status, found.is_directory)
         )
-        return found if not is_private and (found.is_directory or stat.S_ISREG(found.status.st_mode)) else None
+        if not is_private and (found.is_directory or stat.S_ISREG(found.status.st_mode)):
+            return found
+        return None
 
 
 def _without_versions(names: Names) -> Names:

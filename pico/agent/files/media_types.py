@@ -82,4 +82,6 @@ def text_type(kind: str, start: bytes) -> str:
     """
     declared = _DECLARATIONS[kind].search(start) if kind in _DECLARATIONS else None
     is_utf_16 = start.startswith((b"\xff\xfe", b"\xfe\xff"))
-    return kind if is_utf_16 or (declared and declared[1].lower() != b"utf-8") else f"{kind}; charset=utf-8"
+    if is_utf_16 or (declared and declared[1].lower() != b"utf-8"):
+        return kind
+    return f"{kind}; charset=utf-8"

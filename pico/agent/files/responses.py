@@ -162,7 +162,9 @@ class _Lookup:
         has_slash = self.path.endswith(b"/")
         found = self.view.find(names)
         if found is not None and not found.is_directory:
-            return None if has_slash or self._evades_rule(names, found) else self._file(names, found)
+            if has_slash or self._evades_rule(names, found):
+                return None
+            return self._file(names, found)
         if self.site.static_site and names and not has_slash and (page := self._page(names)):
             return page
         if found is None:
@@ -172,7 +174,9 @@ class _Lookup:
             return None
         if not has_slash:
             return self._redirect(301, b"/")
-        return self._file([*names, INDEX], index) if index is not None else Listing(self, names, found)
+        if index is not None:
+            return self._file([*names, INDEX], index)
+        return Listing(self, names, found)
 
     def _page(self, names: Names) -> Response | FileResponse | None:
         """Return the response for a path such as ``/about`` if there is a file ``about.html``."""
@@ -181,7 +185,9 @@ class _Lookup:
         if found is None or self._evades_rule(names, found):
             return None
         # At the file's own URL, the file's access rules apply.
-        return self._redirect(307, b".html") if self.site.folder.bypasses_rules(names, own) else self._file(own, found)
+        if self.site.folder.bypasses_rules(names, own):
+            return self._redirect(307, b".html")
+        return self._file(own, found)
 
     def _evades_rule(self, names: Names, found: Found) -> bool:
         """Return whether serving a file at the URL of ``names`` would evade a rule for one of its shorter URLs."""

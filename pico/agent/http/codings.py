@@ -108,7 +108,10 @@ def with_original_tags(request: RequestHead, lines: list[bytes]) -> list[bytes]:
         return [line for line in lines if not line.lower().startswith((b"range:", b"if-range:"))]
     else:
         # A client that does not accept gzip must not be told to use a compressed copy.
-        names = (b"if-match:", b"if-none-match:", b"if:") if accepts_gzip(request) else (b"if-match:", b"if:")
+        if accepts_gzip(request):
+            names = (b"if-match:", b"if-none-match:", b"if:")
+        else:
+            names = (b"if-match:", b"if:")
     return [line.replace(TAG_SUFFIX, b'"') if line.lower().startswith(names) else line for line in lines]
 
 
@@ -130,7 +133,9 @@ def with_vary(lines: list[bytes], response: Values) -> list[bytes]:
 def as_compressed(lines: list[bytes], response: Values) -> list[bytes]:
     """Return the header lines of a response with the entity tag of its compressed form, which offers no ranges."""
     kept = [line for line in lines if not line.lower().startswith((b"etag:", b"accept-ranges:"))]
-    return [*kept, b"ETag: " + response[b"etag"][:-1] + TAG_SUFFIX] if b"etag" in response else kept
+    if b"etag" not in response:
+        return kept
+    return [*kept, b"ETag: " + response[b"etag"][:-1] + TAG_SUFFIX]
 
 
 def _joined(request: RequestHead, name: bytes) -> bytes:

@@ -62,7 +62,9 @@ class CORS(Filter):
     def request(self, exchange: Exchange) -> Response | None:
         sharing = self._lines_for(exchange.head)
         response = preflight_response(exchange.head) if sharing else None
-        return attrs.evolve(response, lines=[*sharing, *response.lines[1:]]) if response is not None else None
+        if response is None:
+            return None
+        return attrs.evolve(response, lines=[*sharing, *response.lines[1:]])
 
     def response_lines(self, exchange: Exchange, status: int, lines: list[bytes]) -> list[bytes]:
         if status < 200:

@@ -135,7 +135,9 @@ def with_prefix(lines: Sequence[bytes], prefix: bytes, *, trusted: bool) -> list
     :param trusted: whether an existing value comes from a trusted proxy, which has removed a prefix of its own.
     """
     given = [line for line in lines if line[: len(_PREFIX)].lower() == _PREFIX]
-    outer = given[0][len(_PREFIX) :].strip().removesuffix(b"/") if trusted and len(given) == 1 else b""
+    outer = b""
+    if trusted and len(given) == 1:
+        outer = given[0][len(_PREFIX) :].strip().removesuffix(b"/")
     whole = outer.removesuffix(prefix) + prefix if _PLAIN_PATH.fullmatch(outer) else prefix
     return [*(line for line in lines if line[: len(_PREFIX)].lower() != _PREFIX), b"X-Forwarded-Prefix: " + whole]
 
@@ -173,11 +175,15 @@ def _rewrite_lines(head: RequestHead, headers: Sequence[Header], rewriter: HostR
 def _respelled(header: Header, line: bytes) -> bytes:
     """Return a header's line with the usual spelling of its name, if the name is well known and in lower case."""
     usual = _USUAL_NAMES.get(header.name)
-    return line if usual is None or not line.startswith(header.name) else usual + line[len(usual) :]
+    if usual is None or not line.startswith(header.name):
+        return line
+    return usual + line[len(usual) :]
 
 
 def _with_value(header: Header, value: bytes) -> bytes:
-    return header.line if value == header.value else header.line[: len(header.name)] + b": " + value
+    if value == header.value:
+        return header.line
+    return header.line[: len(header.name)] + b": " + value
 
 
 def _without_own_cookie(line: bytes, value: bytes) -> list[bytes]:

@@ -89,7 +89,9 @@ class ServiceHints:
         rewrites = bool(self._config.host_for(self._service))
         own_port = port == str(self._service.port) and host in (self._service.host, public.rsplit(":", 1)[0])
         if own_port or origin.encode() in self._origins:
-            return "" if rewrites else f"set {self._setting('rewrite_host')}, which keeps them at the public address"
+            if rewrites:
+                return ""
+            return f"set {self._setting('rewrite_host')}, which keeps them at the public address"
         if not is_lan_address(host.strip("[]")):
             return ""
         what = "the service's HTTPS port" if scheme != self._service.scheme == "http" else "the same service"
@@ -97,4 +99,6 @@ class ServiceHints:
         return advice if rewrites else f"{advice}, and set {self._setting('rewrite_host')}"
 
     def _setting(self, name: str) -> str:
-        return name + self._where if self._where else f"--{name.replace('_', '-').replace('tls.', 'tls-')} ({name})"
+        if self._where:
+            return name + self._where
+        return f"--{name.replace('_', '-').replace('tls.', 'tls-')} ({name})"

@@ -186,9 +186,9 @@ class ListenerSettings:
 
     def rewriter_for(self, request: RequestHead) -> HostRewriter | None:
         wants_own_host = self.wants_own_host
-        return (
-            self.own_rewriter if wants_own_host is not None and wants_own_host(request.host or b"") else self.rewriter
-        )
+        if wants_own_host is not None and wants_own_host(request.host or b""):
+            return self.own_rewriter
+        return self.rewriter
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -296,7 +296,10 @@ class AgentListener(Gateway):
             server.send_informational(100, b"", self._timeout_lines)
         now = self._clock.seconds()
         tap = self._tap
-        exchange = Exchange(self, server, head, now) if tap is None else tap.make_exchange(self, server, head, now)
+        if tap is None:
+            exchange = Exchange(self, server, head, now)
+        else:
+            exchange = tap.make_exchange(self, server, head, now)
         self._exchanges.add(exchange)
         return exchange.start()
 
@@ -359,7 +362,10 @@ class AgentListener(Gateway):
             target = self._base_path + target
         rewriter = self._settings.rewriter_for(head) if self._has_two_rewriters else self._rewriter
         is_cached = rewriter is self._rewriter and not self._route_path
-        lines = request_lines(head, rewriter) if is_cached else uncached_request_lines(head, rewriter)
+        if is_cached:
+            lines = request_lines(head, rewriter)
+        else:
+            lines = uncached_request_lines(head, rewriter)
         for each in self._filters:
             lines = each.request_lines(exchange, lines)
         if self._compression is not None and self._compression.applies_to(exchange.peer_host):
@@ -488,7 +494,9 @@ class AgentListener(Gateway):
             self._upload_check.set(UPLOAD_CHECK)
 
     def _advice(self, exchange: Exchange, failure: FailureKind) -> str:
-        cause = self._settings.cause() if self._settings.cause is not None and failure in _OF_CONNECTIONS else ""
+        cause = ""
+        if self._settings.cause is not None and failure in _OF_CONNECTIONS:
+            cause = self._settings.cause()
         if cause:
             return f": {cause}"
         unanswered = failure is FailureKind.LOST or failure is FailureKind.MALFORMED

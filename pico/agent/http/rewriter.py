@@ -106,7 +106,9 @@ class HostRewriter:
         """
         if not self.host:
             return value
-        return _FORWARDED.sub(self._forwarded_parameter, value) if name == b"forwarded" else self._forwarded[name]
+        if name == b"forwarded":
+            return _FORWARDED.sub(self._forwarded_parameter, value)
+        return self._forwarded[name]
 
     def _forwarded_parameter(self, match: re.Match[bytes]) -> bytes:
         if match[1] is None:
@@ -132,7 +134,9 @@ class HostRewriter:
             pattern = _LINK if name == b"link" else _CHALLENGE
             return pattern.sub(lambda match: self._replace(match, request, False), value)
         if name == b"access-control-allow-origin":
-            return _client_origin(request) if self.host and value.lower() == self._origin.lower() else value
+            if self.host and value.lower() == self._origin.lower():
+                return _client_origin(request)
+            return value
         delay = _DELAY.match(value) if name == b"refresh" else None
         start = delay.end() if delay is not None else 0
         return value[:start] + self.to_client(value[start:], request)
@@ -142,7 +146,9 @@ class HostRewriter:
 
         Frameworks that only add or remove a trailing slash also write a full URL, but do not know the prefix.
         """
-        match = _URL.match(location) if self._prefix and not self.host and not self._base_path else None
+        match = None
+        if self._prefix and not self.host and not self._base_path:
+            match = _URL.match(location)
         if match is None:
             return False
         asked = b"/" + b"/".join(request.path.partition(b"?")[0].split(b"/")[self._prefix.count(b"/") + 1 :])
@@ -156,7 +162,10 @@ class HostRewriter:
         group = match.lastindex
         if group is None:
             return match[0]
-        url = self.to_service(match[group], request) if to_service else self.to_client(match[group], request)
+        if to_service:
+            url = self.to_service(match[group], request)
+        else:
+            url = self.to_client(match[group], request)
         return match.string[match.start() : match.start(group)] + url + match.string[match.end(group) : match.end()]
 
     def to_service(self, url: bytes, request: RequestHead) -> bytes:
@@ -184,7 +193,9 @@ class HostRewriter:
         A service that follows ``X-Forwarded-Prefix`` also adds the prefix of a proxy in front of the node.
         """
         whole = request.fields.value(b"x-forwarded-prefix").removesuffix(b"/").removesuffix(self._prefix) + self._prefix
-        return path if _is_below(path, self._prefix) or _is_below(path, whole) else self._prefix + path
+        if _is_below(path, self._prefix) or _is_below(path, whole):
+            return path
+        return self._prefix + path
 
     def to_client(self, url: bytes, request: RequestHead) -> bytes:
         """Rewrite a URL of the service, or a path below its base path, to the public host and path. Any other URL is
@@ -207,7 +218,9 @@ class HostRewriter:
         if self.host:
             return _client_origin(request) + path
         # Browsers would read a path that begins with two slashes as a host. They ignore tabs.
-        return b"/." + path if not start and path[1:2] in (b"/", b"\\", b"\t") else url[:start] + path
+        if not start and path[1:2] in (b"/", b"\\", b"\t"):
+            return b"/." + path
+        return url[:start] + path
 
     def _cookie(self, value: bytes, request: RequestHead) -> bytes:
         """Translate the Domain and Path attributes of a Set-Cookie header (RFC 6265 section 5.2)."""

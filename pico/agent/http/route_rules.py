@@ -38,7 +38,9 @@ def rules_for(rules: Sequence[Rule], path: str, method: str = "GET") -> Sequence
     """Return the access rules that could be the first match for a request to ``path`` from any client. A final deny
     rule is added if some clients would match none of them.
     """
-    return rules_for_any_client(rules, RuleInput.parse(method.encode(), path.encode("ascii"), "")) if rules else []
+    if not rules:
+        return []
+    return rules_for_any_client(rules, RuleInput.parse(method.encode(), path.encode("ascii"), ""))
 
 
 def bypasses_rules(rules: Sequence[Rule], alias: str, path: str, method: str = "GET") -> bool:
@@ -151,4 +153,6 @@ def _bypasses_for_a_method(rules: Sequence[Rule], alias: str, path: str) -> Iter
 
 def _move(path: str | None, old: str, new: str) -> str | None:
     """Replace the prefix of a path. Return ``None`` if the path does not have that prefix."""
-    return new + path[len(old) :] if path is not None and f"{path}/".startswith(f"{old}/") else None
+    if path is not None and f"{path}/".startswith(f"{old}/"):
+        return new + path[len(old) :]
+    return None

@@ -142,7 +142,9 @@ class Api:
             entry = self._find(number)
             if entry is None:
                 return self._gone(number)
-            return self._replay(request, entry) if verb == "replay" else _send_message(request, entry)
+            if verb == "replay":
+                return self._replay(request, entry)
+            return _send_message(request, entry)
         return error_response(404, "not found")
 
     # Lists
@@ -210,7 +212,9 @@ class Api:
     # Single requests
 
     def _find(self, number: str) -> Entry | None:
-        return self._store.find(int(number)) if number.isdecimal() and len(number) < 16 else None
+        if number.isdecimal() and len(number) < 16:
+            return self._store.find(int(number))
+        return None
 
     def _gone(self, number: str) -> Response:
         first = self._store.first

@@ -56,7 +56,9 @@ class Content:
     @property
     def text(self) -> str | None:
         """The body as text; ``None`` if it is binary."""
-        return None if "\0" in self.characters or _INVALID_BYTE.search(self.characters) else self.characters
+        if "\0" in self.characters or _INVALID_BYTE.search(self.characters):
+            return None
+        return self.characters
 
     @property
     def data(self) -> bytes:

@@ -322,8 +322,14 @@ class _Comparing:
             two = right[number]
             kind = "same"
             if one.text.rstrip(",") != two.text.rstrip(","):
-                where = one.path if one.path == two.path and one.path else f"line {before + number + 1}"
-                values = (one.value, two.value) if one.path and two.path else (one.text.strip(), two.text.strip())
+                if one.path == two.path and one.path:
+                    where = one.path
+                else:
+                    where = f"line {before + number + 1}"
+                if one.path and two.path:
+                    values = (one.value, two.value)
+                else:
+                    values = (one.text.strip(), two.text.strip())
                 kind = "change" if self.add(where, *values) else "noise"
             whole = (_cut(one.text), "", ""), (_cut(two.text), "", "")
             was, now = _split(one.text, two.text) if kind == "change" else whole

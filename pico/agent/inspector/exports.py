@@ -129,7 +129,9 @@ def _as_curl(entry: Entry, request: Exported) -> str:
 
 def _literal(value: object) -> str:
     """Format a value as a Python literal, with the double quotes that code formatters prefer."""
-    return json.dumps(value, ensure_ascii=False) if isinstance(value, str) and value.isprintable() else repr(value)
+    if isinstance(value, str) and value.isprintable():
+        return json.dumps(value, ensure_ascii=False)
+    return repr(value)
 
 
 def _bytes_literal(data: bytes, *, encoded: bool = False) -> str:

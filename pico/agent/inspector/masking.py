@@ -273,7 +273,10 @@ def _in_form(text: str, start: int) -> Iterator[_Secret]:
 def _in_parts(text: str, content_type: str) -> Iterator[_Secret]:
     """Find the secret fields of a multipart body (RFC 7578)."""
     boundary = _BOUNDARY.search(content_type)
-    delimiter = f"--{boundary[1].strip()}" if boundary is not None else text[:100].partition("\n")[0].strip()
+    if boundary is not None:
+        delimiter = f"--{boundary[1].strip()}"
+    else:
+        delimiter = text[:100].partition("\n")[0].strip()
     if not delimiter.startswith("--"):
         return
     start = 0

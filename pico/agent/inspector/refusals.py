@@ -52,7 +52,10 @@ class Refusal(msgspec.Struct, frozen=True, kw_only=True):
 
 def explain_refusal(entry: Entry, rules: Rules) -> Refusal:
     decision = rules.decide(entry.method, entry.path, client_of(entry))
-    decisive = rules.rules.index(decision.rule) if decision.rule is not None else len(rules.rules)
+    if decision.rule is not None:
+        decisive = rules.rules.index(decision.rule)
+    else:
+        decisive = len(rules.rules)
     webhook = webhook_of(entry, rules)
     # A rule for the address of a webhook's sender would also admit the author of a forged request.
     advice, line = _suggest(entry, rules, decision) if webhook is None else ("", "")
@@ -95,7 +98,10 @@ def _suggest(entry: Entry, rules: Rules, decision: Decision) -> tuple[str, str]:
         (),
     )
     if decision.verdict is Verdict.DENY and accounts and all(":" in rule.origin for rule in rules.rules):
-        paths = [str(each) for each in decision.rule.paths] if decision.rule is not None else [path]
+        if decision.rule is not None:
+            paths = [str(each) for each in decision.rule.paths]
+        else:
+            paths = [path]
         new = AccessRule(login=tuple(accounts), path=tuple(paths))
         who = "people in who log in"
         text = f"- login: {json.dumps(accounts)}"

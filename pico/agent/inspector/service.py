@@ -189,7 +189,10 @@ class Inspector:
             self._ports.append(port)
             wanted = parse_address(self._config.bind_addr) if self._config.bind_addr else DEFAULT_ADDRESS
             # "localhost" has two addresses, and another user's program could listen on this port of the other one.
-            host = host_of(port.getHost()) if is_wildcard(wanted.host) or is_local(wanted.host) else wanted.host
+            if is_wildcard(wanted.host) or is_local(wanted.host):
+                host = host_of(port.getHost())
+            else:
+                host = wanted.host
             if is_wildcard(host):
                 host = "::1" if ":" in host else DEFAULT_ADDRESS.host
             self.link = f"http://{Address(host, port_of(port.getHost()))}/{self._key}/"

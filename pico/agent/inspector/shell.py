@@ -21,7 +21,9 @@ def quote(data: bytes) -> str:
     """Quote bytes as one shell word. Unless :func:`is_literal` holds, they must not contain NUL or end with a
     newline.
     """
-    return _single_quoted(data.decode("utf-8")) if is_literal(data) else f'"$({printf(data)})"'
+    if is_literal(data):
+        return _single_quoted(data.decode("utf-8"))
+    return f'"$({printf(data)})"'
 
 
 def printf(data: bytes) -> str:

@@ -18,11 +18,9 @@ from pico.agent.inspector.views import client_of, missing_from, request_lines
 def webhook_of(entry: Entry, rules: Rules | None) -> WebhookAuth | None:
     """Return the webhook authentication method of the access rule that matches a request; ``None`` if there is none."""
     rule = rules.decide(entry.method, entry.path, client_of(entry)).rule if rules is not None else None
-    return (
-        next((auth_method for auth_method in rule.auth_methods if isinstance(auth_method, WebhookAuth)), None)
-        if rule is not None
-        else None
-    )
+    if rule is None:
+        return None
+    return next((auth_method for auth_method in rule.auth_methods if isinstance(auth_method, WebhookAuth)), None)
 
 
 def signature_problem(entry: Entry, webhook: WebhookAuth) -> str:

@@ -97,7 +97,9 @@ class Detail(Summary, frozen=True, kw_only=True):
 def method_of(entry: Entry) -> str:
     """Return a recorded request's HTTP method, or ``WS`` for a WebSocket."""
     upgrade = entry.upgrade
-    return "WS" if upgrade is not None and upgrade.lower() == b"websocket" else entry.method.decode("latin-1")
+    if upgrade is not None and upgrade.lower() == b"websocket":
+        return "WS"
+    return entry.method.decode("latin-1")
 
 
 def target_of(entry: Entry) -> str:
@@ -129,7 +131,9 @@ def request_lines(entry: Entry) -> Sequence[bytes]:
     if entry.asked is None:
         parsed = entry.head.headers if entry.head is not None else ()
         return [each.line for each in parsed if not each.name.startswith(OWN_HEADERS)]
-    return [*entry.asked, b"content-length: %d" % entry.length] if entry.length > 0 else entry.asked
+    if entry.length > 0:
+        return [*entry.asked, b"content-length: %d" % entry.length]
+    return entry.asked
 
 
 def request_headers(entry: Entry) -> Headers:
@@ -169,7 +173,9 @@ def missing_from(entry: Entry, side: Side) -> str:
     if side == "response":
         if entry.took < 0:
             return "the response has not ended yet"
-        return f"the response broke off: {entry.failure}" if entry.failure and not entry.own else ""
+        if entry.failure and not entry.own:
+            return f"the response broke off: {entry.failure}"
+        return ""
     if entry.interrupted or body.size < entry.length:
         arrived = f"only {body.size} bytes of its body have arrived"
         if entry.own:

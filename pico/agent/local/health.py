@@ -297,4 +297,6 @@ def _describe(reason: Failure, protocol: _Probe) -> str:
     protocol.close()
     if reason.check(CancelledError, ConnectingCancelledError):
         reason.raiseException()
-    return f"no response within {TIMEOUT:g}s" if reason.check(TimedOut) else describe_error(reason.value)
+    if reason.check(TimedOut):
+        return f"no response within {TIMEOUT:g}s"
+    return describe_error(reason.value)

@@ -69,7 +69,10 @@ class _Entry:
 
     @property
     def outcome(self) -> str:
-        asked = f", asked by {shown(self.service.by)}" if self.state == REFUSED and self.service.by else ""
+        if self.state == REFUSED and self.service.by:
+            asked = f", asked by {shown(self.service.by)}"
+        else:
+            asked = ""
         return (self.state or "connecting") + asked
 
 

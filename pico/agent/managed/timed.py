@@ -72,7 +72,9 @@ def _follow(approval: Approval, record: Progress | None, now: Moment) -> Progres
     seen = record.seen if record is not None else approval.start
     lead = now.time - seen.time - max(0.0, now.uptime - seen.uptime)
     is_trusted = lead >= -_TOLERANCE and (record is not None or lead <= _TOLERANCE)
-    return Progress(timed, now) if is_trusted else _ended(Progress(timed, seen), CLOCK_CHANGED)
+    if is_trusted:
+        return Progress(timed, now)
+    return _ended(Progress(timed, seen), CLOCK_CHANGED)
 
 
 def _ended(record: Progress, reason: str) -> Progress:

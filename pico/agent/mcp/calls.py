@@ -64,7 +64,9 @@ class Message(msgspec.Struct, frozen=True):
         types.
         """
         try:
-            return msgspec.json.decode(self.params, type=Params) if self.params is not UNSET else Params()
+            if self.params is not UNSET:
+                return msgspec.json.decode(self.params, type=Params)
+            return Params()
         except msgspec.DecodeError:
             return Params()
 
@@ -251,7 +253,9 @@ class Calls(Generic[_Stream]):
     def _receive(self, line: bytes) -> Received | NoMessage | None:
         try:
             message = parse(line)
-            return self._respond(message) if message.method is UNSET else self._notify(message)
+            if message.method is UNSET:
+                return self._respond(message)
+            return self._notify(message)
         except ValueError:
             return NoMessage(_beginning(line))
 
@@ -280,7 +284,9 @@ class Calls(Generic[_Stream]):
         streams = self.streams
         if self._shared:
             # It names no call. One client must not get what is for another.
-            return Received(streams[0], message, False) if len(streams) == 1 and message.id is UNSET else None
+            if len(streams) == 1 and message.id is UNSET:
+                return Received(streams[0], message, False)
+            return None
         return Received(streams[-1] if streams else None, message, False)
 
 

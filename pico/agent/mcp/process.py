@@ -349,7 +349,9 @@ class ServerProcess(Protocol):
                 await deferLater(self._clock, 0.02)
         self._stop(kill=False)  # its children may still be running
         status = self._process.returncode
-        return f"was ended by signal {-status}" if (status or 0) < 0 else f"exited with status {status}"
+        if (status or 0) < 0:
+            return f"was ended by signal {-status}"
+        return f"exited with status {status}"
 
     def _stop(self, *, kill: bool) -> None:
         """Send SIGTERM, or SIGKILL if ``kill`` is true, to the process and all children in its process group."""

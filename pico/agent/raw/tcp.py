@@ -50,7 +50,9 @@ _raw_log: Final = Logger(namespace="proxy")
 
 def _client_of(stream: TunnelStream, preamble: Preamble | None) -> str:
     """Return the IP address of a stream's client; empty unless the node has agreed to send it."""
-    return split_client(preamble.client)[0] if preamble is not None and ACCESS in stream.session.capabilities else ""
+    if preamble is not None and ACCESS in stream.session.capabilities:
+        return split_client(preamble.client)[0]
+    return ""
 
 
 class RawListener:
@@ -322,7 +324,12 @@ class _Connection(AcceptedStream):
         self._listener.clients[self.stream] = self._preamble
         self._record(200, OPENED)
         if self._listener.proxy_protocol:
-            client, server = (self._preamble.client, self._preamble.server) if self._preamble is not None else ("", "")
+            if self._preamble is not None:
+                client = self._preamble.client
+                server = self._preamble.server
+            else:
+                client = ""
+                server = ""
             header = encode_header(self._listener.proxy_protocol, make_header(client, server))
             self._splice.right.transport.write(header)
         if self._preamble is not None:

@@ -196,9 +196,10 @@ class Launcher(Service):
 
     def _spawn(self, version: str) -> _Child:
         installation = self._installation
-        program = (
-            installation.command if version == installation.version else command_of(installation.directory / version)
-        )
+        if version == installation.version:
+            program = installation.command
+        else:
+            program = command_of(installation.directory / version)
         process, pipes = spawn([*program, *installation.arguments], installation.environment)
         child = _Child(version, process, pipes, heard=self._now, since=self._now)
         self._children.append(child)
@@ -265,7 +266,10 @@ class Launcher(Service):
     def _ended(self, child: _Child, status: int) -> None:
         self._children.remove(child)
         child.pipes.close()
-        problem = f"exited with status {status}" if status >= 0 else f"was ended by signal {-status}"
+        if status >= 0:
+            problem = f"exited with status {status}"
+        else:
+            problem = f"was ended by signal {-status}"
         problem = f"did not respond for {MAX_SILENCE}s" if child.hangs else problem
         if child is self._comparison:
             self._comparison = None
@@ -369,7 +373,9 @@ class Launcher(Service):
             self._brief(self._trial, TRIAL)
 
     def _missing(self, trial: _Child) -> frozenset[str]:
-        return self._serving.pulse.endpoints - trial.pulse.endpoints if self._serving is not None else frozenset()
+        if self._serving is not None:
+            return self._serving.pulse.endpoints - trial.pulse.endpoints
+        return frozenset()
 
     def _end_trial(self, version: str, problem: str, *, unconnected: bool = False) -> None:
         trial = self._trial

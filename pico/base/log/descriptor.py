@@ -71,7 +71,10 @@ class Descriptor:
 
     def _open_terminal(self) -> None:
         try:
-            path = f"/proc/self/fd/{self._fd}" if sys.platform == "linux" else os.ttyname(self._fd)
+            if sys.platform == "linux":
+                path = f"/proc/self/fd/{self._fd}"
+            else:
+                path = os.ttyname(self._fd)
             own = os.open(path, os.O_WRONLY | os.O_NOCTTY | os.O_NONBLOCK)
         except OSError:
             # Another user's terminal, as after su. Only single characters are certain not to block.

@@ -415,7 +415,10 @@ class RepeatLimiter:
         together = self._count((family, None), now) or self._count((None, None), now)
         crowded = together is not None and together.passed >= self._limit * FAMILY
         # A flood of new keys must leave room for other families.
-        own = self._counts.get((family, key)) if crowded else self._count((family, key), now)
+        if crowded:
+            own = self._counts.get((family, key))
+        else:
+            own = self._count((family, key), now)
         full = together if crowded else None
         if own is not None and own.passed >= self._limit:
             full = own

@@ -212,7 +212,9 @@ class Redaction:
             text = without_device_key(text)
         if "eyJ" in text:
             text = _JWT.sub(MASK, text)
-        return self._text(text, _DEPTH) if "=" in text or "@" in text or " " in text else text
+        if "=" in text or "@" in text or " " in text:
+            return self._text(text, _DEPTH)
+        return text
 
     def _text(self, text: str, depth: int) -> str:
         if "=" in text and depth:

@@ -92,7 +92,9 @@ class _AgentGroup(TreeGroup):
         return import_module("pico.cli.agents.docker").docker if cmd_name == "docker" else self.commands.get(cmd_name)
 
     def explain_flag(self, flag: str) -> str:
-        return _NAME_IS_AN_ARGUMENT.format(kind="http") if flag == "--name" else super().explain_flag(flag)
+        if flag == "--name":
+            return _NAME_IS_AN_ARGUMENT.format(kind="http")
+        return super().explain_flag(flag)
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]

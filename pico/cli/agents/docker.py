@@ -59,11 +59,10 @@ def docker(**values: object) -> None:
         from pico.agent.docker.watcher import ContainerWatcher
         from pico.net.ports import make_client_endpoint
 
-        endpoint = (
-            cast("IStreamClientEndpoint", UNIXClientEndpoint(reactor, address))
-            if isinstance(address, str)
-            else make_client_endpoint(reactor, address.host, address.port, TIMEOUT)
-        )
+        if isinstance(address, str):
+            endpoint = cast("IStreamClientEndpoint", UNIXClientEndpoint(reactor, address))
+        else:
+            endpoint = make_client_endpoint(reactor, address.host, address.port, TIMEOUT)
         engine = Engine(endpoint, reactor, AgentMachine.find(), CheckedImages(state_directory(), host))
         return ContainerWatcher(config, engine, use, IReactorTime(reactor))
 

@@ -114,7 +114,9 @@ def _endpoint_for(token: str) -> str:
 def _example_arguments(token: str) -> str:
     """Return arguments for ``pico agent`` that the token permits. A generated name needs a token for all endpoints."""
     patterns = _patterns_of(token)
-    return "3000" if "*" in patterns else f"http {printable(shlex.quote(patterns[0].replace('*', 'app')))} 3000"
+    if "*" in patterns:
+        return "3000"
+    return f"http {printable(shlex.quote(patterns[0].replace('*', 'app')))} 3000"
 
 
 def _patterns_of(token: str) -> list[str]:

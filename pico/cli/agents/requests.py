@@ -88,7 +88,9 @@ def _status(entry: Entry) -> str:
     elif entry["status"] and entry["failure"] and not entry["own"]:
         text = f"{text}, {entry['failure']}"
         color = STATUS_COLORS.get(5)
-    return f"\x1b[{color}m{text}\x1b[0m" if color and use_color_on(sys.stdout) else text
+    if color and use_color_on(sys.stdout):
+        return f"\x1b[{color}m{text}\x1b[0m"
+    return text
 
 
 def _print_list(entries: Sequence[Entry]) -> None:
@@ -193,7 +195,9 @@ def _explain_nothing(query: str) -> str:
     from pico.agent.inspector.search import no_filter_in
 
     text = no_filter_in(query)
-    return f"no request matches; {text} is not a filter, so it was searched as text" if text else "no request matches"
+    if not text:
+        return "no request matches"
+    return f"no request matches; {text} is not a filter, so it was searched as text"
 
 
 @click.command("replay", cls=Command)

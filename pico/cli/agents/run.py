@@ -68,4 +68,6 @@ def _installer() -> str:
     """
     if os.path.exists(os.path.join(sys.prefix, "uv-receipt.toml")):
         return "uv tool install --force"
-    return "pipx install --force" if os.path.exists(os.path.join(sys.prefix, "pipx_metadata.json")) else "pip install"
+    if os.path.exists(os.path.join(sys.prefix, "pipx_metadata.json")):
+        return "pipx install --force"
+    return "pip install"

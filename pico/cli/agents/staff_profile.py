@@ -60,7 +60,10 @@ class StaffProfile:
         node = parse_node_url(url, PROXY_PORT)
         try:
             address = self._load({"url": attrs.evolve(node, path="").text, **tls})
-            login = find_login_host(address, _PROBE_TIMEOUT) if ask else find_login_host(address)
+            if ask:
+                login = find_login_host(address, _PROBE_TIMEOUT)
+            else:
+                login = find_login_host(address)
         except PicoError:
             if ask:
                 return False
@@ -109,7 +112,10 @@ class StaffProfile:
         with suppress(FileNotFoundError):
             os.remove(path + _ISSUED)
         names = [name for name in ("forward", "server") if self._token_file(name)]
-        message = "signed out on all nodes" if ended and all(ended) else f"removed the token from {path}"
+        if ended and all(ended):
+            message = "signed out on all nodes"
+        else:
+            message = f"removed the token from {path}"
         if file.with_tokens() != names:
             message += "; run pico logout again to remove the other token too"
         click.echo(message)

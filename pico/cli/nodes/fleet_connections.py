@@ -64,7 +64,8 @@ def connections(tenant: str, agent: str | None, url: AdminURL, output: str, **wa
       pico fleet connections --tenant acme
       pico fleet connections --subject support-7 --since 30d -o csv
     """
-    tenant, agent = split_name(agent, tenant) if agent is not None else (tenant, None)
+    if agent is not None:
+        tenant, agent = split_name(agent, tenant)
     is_short = output == "table" and wanted["since"] is None
 
     def fetch(after: str) -> ConnectionPage:

@@ -57,12 +57,13 @@ def publish(folder: str, key: str, url: AdminURL, output: str) -> None:
     after = call(url, "POST", path, ReleaseStatus, timeout=_TIMEOUT)
     keys = {each.fingerprint for each in release.keys_of(release.signature)}
     if after.checksum != checksum or not keys.issubset(after.signed_by):
-        advice = (
-            f"fleet.releases is an HTTPS address, so upload the files in {folder} to its folder {release.version}, "
-            f"{MANIFEST} last, and run this command again"
-            if after.is_remote
-            else f"check that it can read {after.directory}; if it runs in a container, run this command there"
-        )
+        if after.is_remote:
+            advice = (
+                f"fleet.releases is an HTTPS address, so upload the files in {folder} to its folder {release.version}, "
+                f"{MANIFEST} last, and run this command again"
+            )
+        else:
+            advice = f"check that it can read {after.directory}; if it runs in a container, run this command there"
         raise PicoError(printable(f"the node does not serve these files ({after.problem or 'they differ'}); {advice}"))
     text = "\n".join(map(printable, _describe(release.version, folder, after, changed)))
     result = {"version": release.version, "changed": changed, "directory": after.directory}

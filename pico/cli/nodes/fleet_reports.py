@@ -55,7 +55,10 @@ def events(tenant: str, agent: str | None, after: int | None, follow: bool, url:
             click.echo(json.dumps(msgspec.to_builtins(event)) if output == "json" else event_line(event))
         return page
 
-    page = show(newest="true", limit=_NEWEST) if after is None else show(after=after, limit=PAGE)
+    if after is None:
+        page = show(newest="true", limit=_NEWEST)
+    else:
+        page = show(after=after, limit=PAGE)
     if not page.events and not follow and output == "text":
         click.echo("no events")
     problem = ""

@@ -64,7 +64,9 @@ def as_url(address: str) -> str:
     """Complete the address of an HTTP service that is given as a port, or as a host and a port."""
     if "://" in address:
         return address
-    return f"http://localhost:{address}" if address.isdecimal() else f"http://{address}"
+    if address.isdecimal():
+        return f"http://localhost:{address}"
+    return f"http://{address}"
 
 
 @click.command("expose", cls=FleetCommand)
@@ -265,9 +267,10 @@ def _kind(outcome: ServiceOutcome) -> str:
 def _how_to_allow(outcome: ServiceOutcome, service: ServiceStatus) -> str:
     address = parse_service(service.address.removeprefix("tcp://").removeprefix("udp://"))
     target = shlex.quote(str(Address(address.host, address.port)))
-    step = (
-        f"runs 'sudo pico service allow {target}'" if outcome.installed else f"restarts it with --target {target} too"
-    )
+    if outcome.installed:
+        step = f"runs 'sudo pico service allow {target}'"
+    else:
+        step = f"restarts it with --target {target} too"
     return f"The service opens once the agent's owner {step}."
 
 
@@ -343,6 +346,9 @@ def _result(result: CheckResult) -> str:
     if result.problem:
         worked = "" if result.last_worked is None else f"; last worked {duration(result.last_worked)} ago"
         return result.problem + worked
-    what = f"HTTP {result.status}" if result.status else {"name": "the name resolves"}.get(result.step, "connected")
+    if result.status:
+        what = f"HTTP {result.status}"
+    else:
+        what = {"name": "the name resolves"}.get(result.step, "connected")
     advice = "; it rejects the Host, which --host-header changes" if result.status == 421 else ""
     return f"{what} in {result.milliseconds} ms{advice}"

@@ -25,7 +25,9 @@ _MAX_RESPONSE = 4096
 def parse_arguments(arguments: Sequence[str]) -> tuple[int, bool] | None:
     """Return the port and whether readiness is checked, or ``None`` if the shortcut does not apply."""
     found = _ARGUMENTS.fullmatch("\0".join(arguments))
-    return (int(found[2]), bool(found[1])) if found and int(found[2]) < 65536 else None
+    if found and int(found[2]) < 65536:
+        return (int(found[2]), bool(found[1]))
+    return None
 
 
 def quick_health(arguments: Sequence[str]) -> str:

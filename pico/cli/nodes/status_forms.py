@@ -279,7 +279,9 @@ def _gossip_status(member: Mapping[str, object]) -> str:
 def _truncated(field: str, advice: str, document: object) -> str:
     shown = len(records(_field(document, field)))
     total = _field(document, "total")
-    return f"showing {shown} of {total} {field}; {advice}" if isinstance(total, int) and total > shown else ""
+    if isinstance(total, int) and total > shown:
+        return f"showing {shown} of {total} {field}; {advice}"
+    return ""
 
 
 _MORE_TUNNELS = partial(_truncated, "tunnels", "use --limit for more, or --endpoint for a single endpoint")
@@ -334,7 +336,9 @@ def size(value: object) -> str:
         if abs(number) < 1024 or unit == "TiB":
             break
         number /= 1024
-    return f"{number:.0f} {unit}" if unit == "B" or number >= 100 else f"{number:.1f} {unit}"
+    if unit == "B" or number >= 100:
+        return f"{number:.0f} {unit}"
+    return f"{number:.1f} {unit}"
 
 
 def _number(value: object, show: Callable[[float], str]) -> str:
@@ -439,7 +443,9 @@ class Summary:
     def note(self) -> str:
         """A line that says how many endpoints the tables omit; empty if they omit none."""
         left_out = len(self.endpoints) - MAX_ENDPOINTS
-        return f"and {left_out} more endpoints, each with at least as many tunnels" if left_out > 0 else ""
+        if left_out > 0:
+            return f"and {left_out} more endpoints, each with at least as many tunnels"
+        return ""
 
 
 def summarize(ask: Callable[..., object]) -> Summary:

@@ -163,7 +163,11 @@ def issue(
         raise click.UsageError("name an --endpoint")
     now = int(time.time())
     several = _several_tenants(tenants, all_tenants, rights)
-    tenant, rights = ("", rights or ["connect"]) if several else ("".join(tenants[:1]), rights)
+    if several:
+        tenant = ""
+        rights = rights or ["connect"]
+    else:
+        tenant = "".join(tenants[:1])
     grant = {"endpoints": list(endpoints), "tenant": several or tenant, "rights": list(rights)}
     claims = {
         "sub": subject,
@@ -323,7 +327,10 @@ def inspect(text: str, path: str, endpoint: str, right: str | None, audience: st
 def _describe(found: Token) -> str:
     rights = ", ".join(sorted(right.value for right in found.rights)) or "none"
     names = printable(", ".join(found.endpoints.names)) if found.endpoints is not None else ""
-    tenant = f"; tenant: {printable(str(found.tenants or found.tenant))}" if found.tenants or found.tenant else ""
+    if found.tenants or found.tenant:
+        tenant = f"; tenant: {printable(str(found.tenants or found.tenant))}"
+    else:
+        tenant = ""
     return f"valid {_validity(found.expires)}; rights: {rights}; endpoints: {names or 'none'}{tenant}"
 
 

@@ -197,7 +197,10 @@ def _warnings(result: _Result) -> Iterator[str]:
         side = "ahead of" if clock.ahead_seconds > 0 else "behind"
         yield f"the clock of {whose} is {format_duration(abs(clock.ahead_seconds))} {side} the others; correct it"
     if result.matched_tokens == 0 and not result.similar:
-        which = "node that has responded" if result.unconfirmed or result.not_asked else "node"
+        if result.unconfirmed or result.not_asked:
+            which = "node that has responded"
+        else:
+            which = "node"
         yield f"no {which} has seen a token of {result.subject} since it started; check the name with: pico token list"
     if result.issued_before > format_time(time.time() + 1):
         yield f"a token for {result.subject} that you issue on this machine before {result.issued_before} is refused"

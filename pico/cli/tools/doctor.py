@@ -123,7 +123,10 @@ def _installed_findings(timeout: str) -> Iterator[Finding] | None:
     from pico.tools.service.fleets import describe_unit, own_installation
     from pico.tools.service.systemd import has_systemd
 
-    services = find_services() if has_systemd() and own_installation() is None else []
+    if has_systemd() and own_installation() is None:
+        services = find_services()
+    else:
+        services = []
     checks = [
         *(check_installation(each, describe_unit(each), timeout) for each in installations_meant()),
         *(check_service(service, manager, timeout) for service, manager in services),

@@ -101,7 +101,10 @@ def examine(arguments: Sequence[str], root: click.Context, environment: Mapping[
             loaded = gather(flags, environment).load(AgentConfig)
             config = loaded.config
             secret_files = list(loaded.files.values())
-    server = list(parsed.after[parsed.after.index("--") + 1 :]) if parsed.name == "mcp" and "--" in parsed.after else []
+    if parsed.name == "mcp" and "--" in parsed.after:
+        server = list(parsed.after[parsed.after.index("--") + 1 :])
+    else:
+        server = []
     paths = [*_paths(parsed), *([file] if file else [])]
     helpers = [server, *(map(shlex.split, [config.connect.token_command]) if config else ())]
     words = [*parsed.before, *_pinned_name(parsed, config), *parsed.after]
@@ -177,7 +180,9 @@ def _pinned_name(parsed: _Parsed, config: AgentConfig | None) -> Sequence[str]:
                 return [name]
             # Under sudo, the service gets root's identity if its user has none.
             identity = read_identity(path, must_be_valid=False)
-            return [] if config.connect.invitation and not identity.id else [default_endpoint(identity, name)]
+            if config.connect.invitation and not identity.id:
+                return []
+            return [default_endpoint(identity, name)]
     return []
 
 
@@ -193,9 +198,17 @@ def _refuse_secrets(parsed: _Parsed, arguments: Sequence[str]) -> None:
     }
     if parsed.params.get("password"):
         problems["--password"] = "it would be printed to the log; use --password-file FILE"
-    own = arguments[: arguments.index("--")] if parsed.name == "mcp" and "--" in arguments else arguments
+    if parsed.name == "mcp" and "--" in arguments:
+        own = arguments[: arguments.index("--")]
+    else:
+        own = arguments
     for word in own:
-        flag, _, value = word.partition("=") if word.startswith("--") else ("", "", word)
+        if word.startswith("--"):
+            flag, _, value = word.partition("=")
+        else:
+            flag = ""
+            _ = ""
+            value = word
         if flag in problems and word != "--connect.proxy-url=":
             raise click.UsageError(f"{flag}: a service cannot keep this secret in its command; {problems[flag]}")
         if "://" in value and without_secrets(value) != value:

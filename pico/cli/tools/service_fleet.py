@@ -36,7 +36,9 @@ def installations_meant() -> Sequence[FleetInstallation]:
     """Return the installation whose own command this is, or else all installations."""
     from pico.tools.service.fleets import find_installations, own_installation
 
-    return [own] if (own := own_installation()) is not None else find_installations()
+    if (own := own_installation()) is not None:
+        return [own]
+    return find_installations()
 
 
 def choose(words: str) -> FleetInstallation | None:

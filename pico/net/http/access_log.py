@@ -56,7 +56,9 @@ class HeaderFilter:
         return bool(self._allowed) or bool(self._blocked)
 
     def __contains__(self, name: str) -> bool:
-        return name in self._allowed if self._allowed else bool(self._blocked) and name not in self._blocked
+        if self._allowed:
+            return name in self._allowed
+        return bool(self._blocked) and name not in self._blocked
 
 
 class Route(Value):

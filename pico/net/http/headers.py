@@ -112,7 +112,9 @@ def received_id(head: RequestHead) -> bytes:
         found = [first.value]  # usually; the other headers come again and again
     else:
         found = [header.value for header in head.headers if header.name == REQUEST_ID]
-    return found[0] if len(found) == 1 and _VALID_ID.fullmatch(found[0]) is not None else b""
+    if len(found) == 1 and _VALID_ID.fullmatch(found[0]) is not None:
+        return found[0]
+    return b""
 
 
 class RequestIds:

@@ -148,7 +148,10 @@ def number_argument(request: PageRequest, name: str, default: int, lowest: int, 
     if text is None:
         return default
     # Twenty digits hold any number that is allowed; parsing more only takes time.
-    number = int(text) if text.isascii() and text.isdigit() and len(text) <= 20 else -1
+    if text.isascii() and text.isdigit() and len(text) <= 20:
+        number = int(text)
+    else:
+        number = -1
     if not lowest <= number <= highest:
         raise ValueError(f"{name} must be a number from {lowest} to {highest}")
     return number
@@ -230,7 +233,9 @@ class _Router:
         asked = self._check(request) if self._check is not None else request
         if isinstance(asked, Response):
             return asked
-        forwarded = self._forward(asked) if self._forward and request.method in ("GET", "HEAD", "POST") else None
+        forwarded = None
+        if self._forward and request.method in ("GET", "HEAD", "POST"):
+            forwarded = self._forward(asked)
         return forwarded or self._page(asked)
 
     def _page(self, asked: PageRequest) -> Answer:
@@ -251,7 +256,9 @@ class _Router:
 
     def _hint(self, path: str) -> str:
         similar = get_close_matches(path, self._paths, n=1)
-        return f"did you mean {similar[0]}?" if similar else f"there are {', '.join(self._paths)}"
+        if similar:
+            return f"did you mean {similar[0]}?"
+        return f"there are {', '.join(self._paths)}"
 
 
 def is_rebound(request: PageRequest) -> bool:
@@ -262,7 +269,10 @@ def is_rebound(request: PageRequest) -> bool:
     if not request.host or not is_local(request.local):
         return False  # no browser omits the host, but health checks do
     name = request.host.decode("latin-1").lower()
-    name = name.partition("]")[0] if name.startswith("[") else name.partition(":")[0]
+    if name.startswith("["):
+        name = name.partition("]")[0]
+    else:
+        name = name.partition(":")[0]
     return name != "localhost" and not is_ip(name.strip("[]")) and not is_own_name(name)
 
 

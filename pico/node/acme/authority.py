@@ -206,7 +206,9 @@ class Authority:
     async def _new_order(self, names: Sequence[str], replaces: bytes) -> tuple[str, Order]:
         directory = await self._account.directory()
         order = NewOrder(tuple({"type": "dns", "value": name} for name in names))
-        previous = certificate_id(leaf_of(replaces)) if replaces and directory.renewal_info else ""
+        previous = ""
+        if replaces and directory.renewal_info:
+            previous = certificate_id(leaf_of(replaces))
         if previous:
             try:
                 return await self._send_order(directory.new_order, NewOrder(order.identifiers, previous))

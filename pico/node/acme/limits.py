@@ -56,7 +56,10 @@ def registered_domain(name: str) -> str:
     one domain has several limits.
     """
     labels = name.removeprefix("*.").split(".")
-    count = 3 if len(labels) > 2 and len(labels[-1]) == 2 and labels[-2] in _SECOND_LEVEL else 2
+    if len(labels) > 2 and len(labels[-1]) == 2 and labels[-2] in _SECOND_LEVEL:
+        count = 3
+    else:
+        count = 2
     return ".".join(labels[-count:])
 
 

@@ -492,7 +492,9 @@ def certificate_id(leaf: Certificate) -> str:
         return ""
     serial = leaf.serial_number
     # As in DER, a first bit of 1 would mean a negative number.
-    return f"{encode(issuer)}.{encode(serial.to_bytes(serial.bit_length() // 8 + 1, 'big'))}" if issuer else ""
+    if not issuer:
+        return ""
+    return f"{encode(issuer)}.{encode(serial.to_bytes(serial.bit_length() // 8 + 1, 'big'))}"
 
 
 def check_window(window: Window, leaf: Certificate) -> None:

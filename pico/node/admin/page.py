@@ -198,13 +198,20 @@ def _top(overview: Overview, frame: Frame, *, needs: bool) -> str:
 
 def _state(overview: Overview, found: Sequence[Problem]) -> str:
     things = f"{len(found)} thing{'s need' if len(found) > 1 else ' needs'} attention"
-    headline = f'<span class="bad">{icon("fail")}</span> {things}' if found else f"{icon('ok')} Nothing needs attention"
+    if found:
+        headline = f'<span class="bad">{icon("fail")}</span> {things}'
+    else:
+        headline = f"{icon('ok')} Nothing needs attention"
     present = [node for node in overview.nodes if node.status != "left"]
     active = sum(node.status == "active" for node in present)
     served = [row for row in overview.endpoints if row.offline is None]
     counted = sum(overview.requests), sum(overview.errors)
     if not overview.requests:  # a tenant sees only its endpoints
-        requests, errors = zip(*(row.totals for row in served), strict=True) if served else ((), ())
+        if served:
+            requests, errors = zip(*(row.totals for row in served), strict=True)
+        else:
+            requests = ()
+            errors = ()
         counted = sum(requests), sum(errors)
     nodes = f"{active} of {len(present)}" if active < len(present) else f"{active}"
     totals = {
@@ -403,7 +410,10 @@ def _request_id(text: str) -> str:
 
 
 def _certificate(certificate: Certificate) -> str:
-    state = f'<td class="bad">{icon("fail")} failing' if certificate.problem else f"<td>{icon('ok')} renews itself"
+    if certificate.problem:
+        state = f'<td class="bad">{icon("fail")} failing'
+    else:
+        state = f"<td>{icon('ok')} renews itself"
     return (
         f"<tr><td>{escape(certificate.name)}</td>"
         f'<td class="dim">{escape(certificate.expires[:10]) or _NONE}</td>{state}</td></tr>'

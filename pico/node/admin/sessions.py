@@ -120,7 +120,10 @@ class DashboardSessions:
         if request.path == PAGE and session is not None and not session.overview:
             return redirect(AGENTS)
         signed = request if session is None else _bearing(request, session.token)
-        allowed = self._check_console(signed) if request.path in (AGENTS, AGENT) else self._check(signed)
+        if request.path in (AGENTS, AGENT):
+            allowed = self._check_console(signed)
+        else:
+            allowed = self._check(signed)
         if isinstance(allowed, Response) and request.path in _PAGES:
             problem = detail_of(allowed)
             if allowed.status == HTTPStatus.UNAUTHORIZED and not signed.header("authorization"):

@@ -155,7 +155,9 @@ class FormerSessionFile(FactFile):
         self._learn(stored)
         known = self._facts.items([self.kind])
         wanted = {key._replace(tenant=None): period for key, period in known if key.name != CATCH_ALL}
-        return wanted if self._file.damage or not wanted.keys() <= (stored or {}).keys() else None
+        if self._file.damage or not wanted.keys() <= (stored or {}).keys():
+            return wanted
+        return None
 
     def _learn(self, stored: _Content | None) -> None:
         if stored is not None and stored is not self._learned:

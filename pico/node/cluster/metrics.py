@@ -91,8 +91,12 @@ def _name_of(data: bytes) -> str:
         return key.value.decode("ascii")
     if isinstance(key, FactKey):
         # Keys without a tenant are the ended sessions that earlier versions understand.
-        return f"ended:{key.name}" if key.tenant is None else f"{key.kind.value}:{key.tenant}/{key.name}"
-    return f"down:{key.key.name}" if isinstance(key, DownEndpoint) else f"endpoint:{key.name}"
+        if key.tenant is None:
+            return f"ended:{key.name}"
+        return f"{key.kind.value}:{key.tenant}/{key.name}"
+    if isinstance(key, DownEndpoint):
+        return f"down:{key.key.name}"
+    return f"endpoint:{key.name}"
 
 
 def _decode(data: bytes) -> str:

@@ -262,7 +262,9 @@ class PortClaims:
         wins a conflict over a port. Ports outside the range rank last.
         """
         index = self._index.get(port)
-        return len(self._ports) if index is None else (index - self._first(key)) % len(self._ports)
+        if index is None:
+            return len(self._ports)
+        return (index - self._first(key)) % len(self._ports)
 
     def _first(self, key: EndpointKey) -> int:
         digest = hashlib.sha256(f"{key.tenant}\0{key.endpoint}".encode("utf-8", "replace")).digest()

@@ -282,7 +282,9 @@ def read_period(key: FactKey, value: bytes) -> Period | None:
         raise UnknownGossipKey
     if is_revocation:
         return Period(int(times[0]), NEVER)
-    return None if key.tenant is None and value.startswith(b"0") else Period(*map(int, times))
+    if key.tenant is None and value.startswith(b"0"):
+        return None
+    return Period(*map(int, times))
 
 
 def is_stored(value: bytes) -> bool:

@@ -129,7 +129,9 @@ class Relay(AcceptedStream):
         handshake.
         """
         splice = self._splice
-        return (splice.left.received, splice.right.received) if splice is not None else (0, 0)
+        if splice is not None:
+            return (splice.left.received, splice.right.received)
+        return (0, 0)
 
     def update_load(self) -> bool:
         """Count the stream towards its tunnel's load if it is in use.

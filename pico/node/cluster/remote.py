@@ -331,7 +331,9 @@ class RemoteUpstreams:
         known = self._known.get(key)
         if known is None:
             return self._update(key, locations, ()) if locations else ()
-        return known[1] if known[0] is locations else self._update(key, locations, known[1])
+        if known[0] is locations:
+            return known[1]
+        return self._update(key, locations, known[1])
 
     @property
     def links(self) -> Iterable[Link]:

@@ -51,7 +51,9 @@ def is_wanted(name: str, wish: str) -> bool:
 def count_replicas(names: Iterable[str]) -> Replicas:
     """Count the tunnels of each name, up to nine. If there are too many names, the newest are left out."""
     counts = Counter(names)
-    return tuple((name, min(count, 9)) for name, count in counts.items())[:MAX_REPLICAS] if any(counts) else ()
+    if not any(counts):
+        return ()
+    return tuple((name, min(count, 9)) for name, count in counts.items())[:MAX_REPLICAS]
 
 
 def write_replicas(replicas: Replicas) -> str:

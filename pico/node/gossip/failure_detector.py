@@ -217,7 +217,9 @@ def _encode(incarnation: int) -> bytes:
 
 
 def _decode(value: bytes | None) -> int | None:
-    return int.from_bytes(value, "big") if value is not None and len(value) == 4 else None
+    if value is not None and len(value) == 4:
+        return int.from_bytes(value, "big")
+    return None
 
 
 @attrs.define(eq=False)

@@ -356,7 +356,9 @@ class MemberList:
         peer = self._by_id.get(intro.id)
         if peer is None or peer.token == token or peer.replaces(token, intro):
             return None
-        return peer if peer.status is Status.ALIVE and peer.address != intro.address else None
+        if peer.status is Status.ALIVE and peer.address != intro.address:
+            return peer
+        return None
 
     def replaces_local(self, token: bytes, intro: Intro) -> bool:
         """Return whether the process that ``token`` and ``intro`` describe supersedes this process as the owner of its
@@ -390,7 +392,9 @@ class MemberList:
         if tombstone is not None and tombstone.replaced_by is not None:
             return tombstone.replaced_by
         peer = None if intro is None else self._by_id.get(intro.id)
-        return peer.generation if peer is not None and intro and self._replaces(peer, token, intro) else None
+        if peer is not None and intro and self._replaces(peer, token, intro):
+            return peer.generation
+        return None
 
     def expire(self, now: float) -> None:
         """Remove members and tombstones that have expired."""

@@ -339,7 +339,9 @@ class Flow:
         """Return the cookie that keeps an ID token for the logout, unless there is no token or it is too large."""
         text = self._seal("id token", KeptToken(id_token), random, person.subject)
         is_small_enough = id_token and len(text) <= MAX_TOKEN_COOKIE
-        return [make_cookie(TOKEN_COOKIE, text, self._session_time + LOGIN_TIME)] if is_small_enough else []
+        if not is_small_enough:
+            return []
+        return [make_cookie(TOKEN_COOKIE, text, self._session_time + LOGIN_TIME)]
 
     def logout_url(self, person: Person, now: float, random: RandomBytes) -> str:
         """Return the URL that continues a logout at the login host, the only host that receives the ID token."""

@@ -141,7 +141,10 @@ class Authorizer:
         route = attempt.route
         credentials = attempt.credentials
         request = attempt if isinstance(attempt, RequestAttempt) else None
-        attempt.oauth_key = policy.oauth_key_of(route) if request is not None and policy.resources else None
+        if request is not None and policy.resources:
+            attempt.oauth_key = policy.oauth_key_of(route)
+        else:
+            attempt.oauth_key = None
         resource = policy.resources[attempt.oauth_key] if attempt.oauth_key is not None else None
         verifier = policy.verifier if attempt.verifier is None else attempt.verifier
         has_credentials = request is None or request.head.fields.has_credentials
@@ -485,9 +488,9 @@ def _has_grants(found: Identity | RemoteProtocolError | None) -> bool:
 
 def _describe(refusal: Refusal) -> str:
     """Say why an open connection is closed."""
-    return (
-        "the access rules refuse it now" if refusal is HIDDEN or refusal.rule else f"{refusal.reason}: {refusal.detail}"
-    )
+    if refusal is HIDDEN or refusal.rule:
+        return "the access rules refuse it now"
+    return f"{refusal.reason}: {refusal.detail}"
 
 
 def _attempt_of(connection: Exchange | RawConnection) -> Attempt:

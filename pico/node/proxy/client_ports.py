@@ -152,7 +152,10 @@ class PortList(metaclass=ABCMeta):
 
         :raises pico.errors.ListenError: a port cannot be bound. In that case nothing has changed.
         """
-        wanted = {(rule.host, port) for port, rule in rules.items()} if self._is_open else set()
+        if self._is_open:
+            wanted = {(rule.host, port) for port, rule in rules.items()}
+        else:
+            wanted = set()
         opened: dict[tuple[str, int], IListeningPort] = {}
         try:
             for host, port in sorted(wanted - self._listening.keys()):
@@ -454,7 +457,10 @@ class _Opening:
 
     def _lost(self, reason: Failure) -> None:
         datagrams = self._datagrams
-        failure = COMPLETE if datagrams.ended or reason.check(ConnectionDone) else FailureKind.LOST.value
+        if datagrams.ended or reason.check(ConnectionDone):
+            failure = COMPLETE
+        else:
+            failure = FailureKind.LOST.value
         self._stream.ended(datagrams.bytes_sent, datagrams.bytes_received, failure)
         self._session.stream_lost(datagrams)
 

@@ -70,7 +70,9 @@ class HostRoute:
 
     def keys_in(self, tenant: TenantId) -> list[EndpointKey]:
         """Return the keys of the candidate endpoints in the tenant that a client's token has selected."""
-        return self.keys if tenant == self.tenant else [key_of(tenant, key.endpoint) for key in self.keys]
+        if tenant == self.tenant:
+            return self.keys
+        return [key_of(tenant, key.endpoint) for key in self.keys]
 
 
 #: The route of hosts outside all configured domains.

@@ -107,14 +107,18 @@ class LoginMiddleware(Middleware):
         if self._staff_groups and exchange.endpoint.tenant:
             groups = {name: belongs and name not in self._staff_groups for name, belongs in person.groups.items()}
             person = msgspec.structs.replace(person, groups=groups)
-        return [*lines, USER_HEADER + b": " + write_person(person)] if with_rules else [*lines, *person.header_lines]
+        if with_rules:
+            return [*lines, USER_HEADER + b": " + write_person(person)]
+        return [*lines, *person.header_lines]
 
     def response(self, exchange: Exchange, head: ResponseHead, lines: list[bytes]) -> list[bytes] | Response:
         if head.status == 401 and exchange.endpoint in self._with_rules and header_value(head.headers, LOGIN_HEADER):
             return self._pages.begin(exchange, scope_of(exchange), _groups_in(head))
         if self._is_at_login_host(exchange):
             # A forwarder shows the response to its browser under another host.
-            return private_lines(lines) if exchange.head.fields.value(FORWARDER_HEADER) else _without_traces(lines)
+            if exchange.head.fields.value(FORWARDER_HEADER):
+                return private_lines(lines)
+            return _without_traces(lines)
         session = self._sessions.used.get(exchange)
         if session is None:
             return lines

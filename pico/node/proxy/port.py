@@ -99,7 +99,9 @@ class ProxySettings:
     def max_response_timeout(self) -> float:
         """The longest response timeout that an agent may request, in seconds."""
         proxy = self.section
-        return max(proxy.timeout, proxy.max_timeout) if proxy.timeout and proxy.max_timeout else inf
+        if proxy.timeout and proxy.max_timeout:
+            return max(proxy.timeout, proxy.max_timeout)
+        return inf
 
 
 class ProxyPort(Gateway):
@@ -310,7 +312,9 @@ class ProxyPort(Gateway):
         if head.path[1:2] in (b"_", b"p") and head.path.startswith(_OWN_PATHS if self._shared_host else _RESERVED):
             return self._own_path(exchange)
         found = self._route_to_endpoint(exchange)
-        return self._own_response(exchange, found) if self._middleware and isinstance(found, Response) else found
+        if self._middleware and isinstance(found, Response):
+            return self._own_response(exchange, found)
+        return found
 
     def _route_to_endpoint(self, exchange: Exchange) -> Backend | Response | Literal[Stage.PENDING]:
         head = exchange.head
@@ -403,7 +407,9 @@ class ProxyPort(Gateway):
             exchange.endpoint = key
             if authorizer.hides(attempt, key):
                 continue
-            upstream = self.sticky.route(exchange) if self._sticky_endpoints and key in self._sticky_endpoints else None
+            upstream = None
+            if self._sticky_endpoints and key in self._sticky_endpoints:
+                upstream = self.sticky.route(exchange)
             if upstream is None:
                 upstream = self._selector.choose(key, ())
             if upstream is None:

@@ -59,7 +59,12 @@ class PrivateUses:
 
         def transferred() -> tuple[int, int]:
             splice = exchange.splice if exchange.stage is Stage.SWITCHED else None
-            more_in, more_out = (splice.left.received, splice.right.received) if splice is not None else (0, 0)
+            if splice is not None:
+                more_in = splice.left.received
+                more_out = splice.right.received
+            else:
+                more_in = 0
+                more_out = 0
             return exchange.bytes_in + more_in, exchange.bytes_out + more_out
 
         if exchange.endpoint in self._keys:
@@ -114,4 +119,6 @@ def _make_use(
 def _agent_of(exchange: Exchange) -> str:
     connection = exchange.connection
     # Every upstream is a pool. Checking that would be slow, because its class is abstract.
-    return cast(StreamPool, connection.backend).agent_of(connection.tunnel_number) if connection is not None else ""
+    if connection is None:
+        return ""
+    return cast(StreamPool, connection.backend).agent_of(connection.tunnel_number)

@@ -170,7 +170,9 @@ def describe_stream_failure(kind: FailureKind, refusal: Refusal | None, header: 
     """Return what to tell a TCP or UDP client whose stream cannot be opened."""
     if refusal is not None and not refusal.rule:
         return FailureText(refusal.status, refusal.reason, refusal.detail)
-    advice = TENANT_ADVICE if kind is FailureKind.NO_BACKEND and has_token_of_tenant(header) else ""
+    advice = ""
+    if kind is FailureKind.NO_BACKEND and has_token_of_tenant(header):
+        advice = TENANT_ADVICE
     return attrs.evolve(FAILURES[kind], detail=FAILURES[kind].detail + advice)
 
 

@@ -146,7 +146,9 @@ class StickyVisitors:
         if upstream is not None or len(exchange.tried) != 1:
             return upstream
         upstream = self.choose(exchange.endpoint, (), agent)
-        return upstream if upstream is not None and not upstream.is_avoided(self._deadlines.now) else None
+        if upstream is not None and not upstream.is_avoided(self._deadlines.now):
+            return upstream
+        return None
 
     def _take_over(self, request: object) -> bool:
         """Let a request that has waited for any agent of its endpoint go on waiting for its own agent."""

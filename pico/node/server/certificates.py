@@ -102,7 +102,9 @@ class Permissions:
         """
         domains = self.domains()
         is_own = name in (self.domain, domains.login_host)
-        route = domains.find(name.encode("ascii")) if is_public_host(name) and not is_own else None
+        route = None
+        if is_public_host(name) and not is_own:
+            route = domains.find(name.encode("ascii"))
         if route is None or (route.tenant and not domains.is_shared(registered_domain(name))):
             return ""
         owners = (self.owner_of(EndpointKey(route.tenant, each)) for each in route.endpoints)

@@ -153,7 +153,9 @@ class Cluster(Part):
     def endpoint_of(self, purpose: Purpose, node: NodeId) -> IStreamClientEndpoint | None:
         """Return a Twisted client endpoint for authenticated connections to a node; ``None`` if the node is unknown."""
         entry = self._node.table.find(node)
-        return NodeEndpoint(self._dialer, entry.host, entry.port, purpose, entry.peer) if entry is not None else None
+        if entry is None:
+            return None
+        return NodeEndpoint(self._dialer, entry.host, entry.port, purpose, entry.peer)
 
     def publish(self, fact: NodeProperty, text: str) -> None:
         """Publish a property of this node, such as its version or proxy address, to the other nodes."""

@@ -215,7 +215,9 @@ class SharedFacts(Part):
 def _problem(is_known: bool, is_stored: bool, status: Status) -> str:
     """Return why a node does not count as having confirmed a revocation; empty if it has confirmed."""
     if is_known:
-        return "" if is_stored else "it refuses the tokens, but cannot store the revocation; check its state_dir"
+        if is_stored:
+            return ""
+        return "it refuses the tokens, but cannot store the revocation; check its state_dir"
     if status is Status.ACTIVE:
         return "it may run an earlier version of Pico; upgrade it, or list the subject in its revoked_tokens"
     return "it is stopped or unreachable; it learns the revocation when it joins the cluster again"

@@ -130,7 +130,9 @@ class Fleet(Part):
 
     def _watch(self, name: str, bad: set[DatabaseHealth], description: str) -> None:
         def samples() -> Samples:
-            return [] if self.ledger.health is DatabaseHealth.UNUSED else [((), float(self.ledger.health not in bad))]
+            if self.ledger.health is DatabaseHealth.UNUSED:
+                return []
+            return [((), float(self.ledger.health not in bad))]
 
         self._node.metrics.gauges(name, f"{description} Only nodes with a fleet have this metric.", [], samples)
 

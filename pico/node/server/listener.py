@@ -103,7 +103,9 @@ class PortListener:
         :return: a function that switches to the loaded certificates.
         :raises pico.errors.ConfigError: a file cannot be used.
         """
-        return self.tls.certificates.prepare(files) if self.tls is not None and files != TLS() else lambda: None
+        if self.tls is not None and files != TLS():
+            return self.tls.certificates.prepare(files)
+        return lambda: None
 
     def open(self) -> None:
         """Start listening.

@@ -175,7 +175,10 @@ class Monitoring(Part):
 
     async def _record_failed_renewals(self) -> None:
         issued = self._certificates.issued
-        listed = self._certificates.listed() if issued is not None and issued.problems() else ()
+        if issued is not None and issued.problems():
+            listed = self._certificates.listed()
+        else:
+            listed = ()
         failed = {(each.name, each.expires): each.problem for each in listed if each.problem and each.expires}
         self._failed_renewals &= failed.keys()
         for name, expires in sorted(failed.keys() - self._failed_renewals):

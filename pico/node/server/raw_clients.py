@@ -188,8 +188,12 @@ class RawClients(Part):
         if kind is Kind.UDP:
             return UDP_SETTING if self.udp.refuses(key, client) else ""
         if self.tcp.refuses(key, client):
-            return TCP_SETTING if kind is Kind.TCP or self._cluster.selector.protocol(key) in (TCP, None) else ""
-        return f"{PASSTHROUGH}.allow" if kind is Kind.TCP and self.passthrough.refuses(key, client) else ""
+            if kind is Kind.TCP or self._cluster.selector.protocol(key) in (TCP, None):
+                return TCP_SETTING
+            return ""
+        if kind is Kind.TCP and self.passthrough.refuses(key, client):
+            return f"{PASSTHROUGH}.allow"
+        return ""
 
     def _close_lost_ports(self, keys: Sequence[EndpointKey]) -> None:
         """Close the connections that have come through a port to which their endpoint has lost its right."""

@@ -321,7 +321,9 @@ class NodeService(Service):
 
     def when_failed(self) -> Deferred[PicoError]:
         """Wait for an error after which the node has to be stopped."""
-        return defer.succeed(self._failure) if self._failure is not None else self._failed.wait()
+        if self._failure is not None:
+            return defer.succeed(self._failure)
+        return self._failed.wait()
 
     def privilegedStartService(self) -> None:
         self._bind()
@@ -357,7 +359,10 @@ class NodeService(Service):
                 self._starting.cancel()
             config = self.reloader.in_use
             # Clients do not wait for a process that another one has replaced.
-            times = (RETIREMENT, 0.0) if self._is_retired else (config.grace_period, config.drain_delay)
+            if self._is_retired:
+                times = (RETIREMENT, 0.0)
+            else:
+                times = (config.grace_period, config.drain_delay)
             self._shutdown = Shutdown(self._node, self._parts, self.drain_manager, *times, self._is_retired)
             Deferred.fromCoroutine(self._shutdown.run()).addBoth(self._stopped)
         else:

@@ -71,7 +71,9 @@ def load_host_key(config: ServerConfig) -> tuple[SSHPrivateKeyTypes, bool]:
     file = _host_key_file(config)
     text = file.load()
     try:
-        return (load_ssh_private_key(text, None), False) if text else (Ed25519PrivateKey.generate(), True)
+        if text:
+            return (load_ssh_private_key(text, None), False)
+        return (Ed25519PrivateKey.generate(), True)
     except (TypeError, ValueError, UnsupportedAlgorithm) as error:
         raise ConfigError(
             f"state_dir: cannot use the host key in {file.path}: {describe_error(error)}; restore it, or delete it to "
@@ -199,7 +201,10 @@ class SSH(Part):
     async def start(self) -> None:
         first, *others = (fingerprint(key.blob()) for key in self._port.publicKeys.values())
         bound = self._node.config.proxy.bind_addr
-        shared = bound if bound and parse_address(bound).port else self._node.view.proxy_addr
+        if bound and parse_address(bound).port:
+            shared = bound
+        else:
+            shared = self._node.view.proxy_addr
         _log.info(
             "accepting ssh -R at {address}, with the host key {fingerprint}",
             address=self._listener.shown if self._listener is not None else shared,

@@ -236,7 +236,9 @@ class PortVerifiers:
     @property
     def optional(self) -> IVerifier | None:
         """The verifier of clients' tokens, if there is one and the proxy port does not require tokens."""
-        return self.access if isinstance(self.clients, AllowAll) and not isinstance(self.access, AllowAll) else None
+        if isinstance(self.clients, AllowAll) and not isinstance(self.access, AllowAll):
+            return self.access
+        return None
 
 
 def make_port_verifiers(

@@ -119,14 +119,20 @@ def parse_arguments(text: str) -> Arguments:
         remaining = shlex.split(text)
     except ValueError:
         raise ConfigError("a quotation mark is missing in the arguments after the host") from None
-    protocol = remaining.pop(0) if remaining and remaining[0] in ("http", "tcp") else "http"
+    if remaining and remaining[0] in ("http", "tcp"):
+        protocol = remaining.pop(0)
+    else:
+        protocol = "http"
     found: dict[str, str] = {}
     for name, value in _flags(remaining):
         if name in _ACCESS:
             given_rules(**{f"--{name}": value})
         if name in found and name in _ONCE:
             raise ConfigError(f"--{name} can be given only once; to set several headers, use an agent")
-        found[name] = f"{found[name]},{value}" if name in found and name in _LISTS else value
+        if name in found and name in _LISTS:
+            found[name] = f"{found[name]},{value}"
+        else:
+            found[name] = value
     arguments = Arguments(
         protocol,
         found.pop("allow", ""),

@@ -152,7 +152,10 @@ def parse_keys(text: str) -> tuple[Sequence[AuthorizedKey], Sequence[str]]:
     after_options = False
     for number, lines in _entries(text):
         try:
-            key = _parse_block(lines) if _BLOCK_BEGIN.fullmatch(lines[0]) else _parse_line(lines[0])
+            if _BLOCK_BEGIN.fullmatch(lines[0]):
+                key = _parse_block(lines)
+            else:
+                key = _parse_line(lines[0])
             if after_options:
                 raise ValueError("the previous line has options without a key; write options and key on one line")
             if key.command and any(_hides_command(earlier, key) for earlier in keys):

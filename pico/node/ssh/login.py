@@ -187,7 +187,9 @@ class KeyRing:
         """Convert an authorized key's expiry from wall-clock time to the reactor's clock; infinity if the key never
         expires.
         """
-        return inf if key.expires is None else self._clock.seconds() + key.expires - self._time_of_day()
+        if key.expires is None:
+            return inf
+        return self._clock.seconds() + key.expires - self._time_of_day()
 
 
 def _name_of(key: AuthorizedKey) -> str:
@@ -204,7 +206,9 @@ class AgentVerifier:
 
     def verify(self, header: Callable[[bytes], bytes]) -> Identity:
         secret = authorization_of(header).decode("latin-1").removeprefix("Bearer ")
-        return self._keys.identify(secret) if secret.startswith(_PREFIX) else self._others.verify(header)
+        if secret.startswith(_PREFIX):
+            return self._keys.identify(secret)
+        return self._others.verify(header)
 
 
 @attrs.frozen
@@ -263,7 +267,9 @@ class CredentialChecker(SSHLogin):
                 verifier = self.verifier if user.serves else cast(IVerifier, self)
                 _identify(verifier, user.token, user.tenant if user.tenant in self.rules.tenants else "")
         except RemoteProtocolError as error:
-            return f"its token is no longer accepted: {error.detail or error.reason}" if is_withdrawal(error) else ""
+            if not is_withdrawal(error):
+                return ""
+            return f"its token is no longer accepted: {error.detail or error.reason}"
         return ""
 
     def _needs_no_login(self, peer: str) -> bool:
@@ -273,7 +279,9 @@ class CredentialChecker(SSHLogin):
         return access is SSHAccess.ANYONE or (access is SSHAccess.THIS_MACHINE and is_local(peer))
 
     async def check_none(self, user: str, peer: str) -> SSHUser | None:
-        return SSHUser(user, allows=lambda endpoint, port: True, address=peer) if self._needs_no_login(peer) else None
+        if not self._needs_no_login(peer):
+            return None
+        return SSHUser(user, allows=lambda endpoint, port: True, address=peer)
 
     async def check_key(self, user: str, key: bytes, peer: str) -> SSHUser | None:
         return self._keys.find(key, peer)
@@ -323,7 +331,9 @@ class CredentialChecker(SSHLogin):
         if not any(found):
             # The verifier that knows the token's key has the true reason.
             reason = max(errors, key=lambda each: each.sender is not None)
-            advice = "; with SSH, that is the user name" if self.rules.tenants and not tenant else ""
+            advice = ""
+            if self.rules.tenants and not tenant:
+                advice = "; with SSH, that is the user name"
             raise LoginRefused(f"{reason.reason}: {reason.detail}{advice}", reason.sender)
         return found[0], found[1]
 

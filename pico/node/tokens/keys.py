@@ -139,7 +139,9 @@ def _parse_entry(entry: dict[str, object]) -> Key | None:
         return key
     if algorithm not in key.algorithms:
         return None
-    return key if algorithm in ED25519_ALGORITHMS else attrs.evolve(key, algorithms=(str(algorithm),))
+    if algorithm in ED25519_ALGORITHMS:
+        return key
+    return attrs.evolve(key, algorithms=(str(algorithm),))
 
 
 def key_of(key: object, kid: str = "") -> Key:

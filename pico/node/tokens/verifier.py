@@ -164,13 +164,17 @@ def in_tenant(identity: Identity, name: bytes, problem: str) -> Identity:
     tenant = name.decode("utf-8", "surrogateescape")
     grants = identity.grants or ()
     if any(tenant in grant.tenants for grant in grants):
-        endpoints = grants[0].endpoints if len(grants) == 1 else EndpointsOf(grants, tenant)
+        if len(grants) == 1:
+            endpoints = grants[0].endpoints
+        else:
+            endpoints = EndpointsOf(grants, tenant)
         return attrs.evolve(identity, tenant=TenantId(tenant), endpoints=endpoints)
-    detail = (
-        f"{problem}; correct its name, or get another token"
-        if name
-        else "the token is for several tenants; name one, as in acme/db or db.acme, or in the header x-pico-tenant-id"
-    )
+    if name:
+        detail = f"{problem}; correct its name, or get another token"
+    else:
+        detail = (
+            "the token is for several tenants; name one, as in acme/db or db.acme, or in the header x-pico-tenant-id"
+        )
     raise TenantNotCovered(401, "unknown tenant", detail, identity)
 
 

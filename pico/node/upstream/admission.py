@@ -73,7 +73,9 @@ class ConnectingAgent:
     @property
     def member_id(self) -> str:
         """The agent's ID in the fleet; empty if it has not joined."""
-        return self.identity.subject if self.identity is not None and self.identity.member is not None else ""
+        if self.identity is not None and self.identity.member is not None:
+            return self.identity.subject
+        return ""
 
     @property
     def is_private(self) -> bool:

@@ -71,7 +71,9 @@ class AssignedPorts:
     def lost_by(self, key: EndpointKey) -> int:
         """Return the reserved port of an endpoint that is now served without the right to a port; otherwise 0."""
         port = self._claims.reserved_for(key)
-        return port if port and (self._registry.count(key) or self._members.locations(key)) else 0
+        if port and (self._registry.count(key) or self._members.locations(key)):
+            return port
+        return 0
 
     def ports_of(self, key: EndpointKey) -> Collection[int]:
         """Return all ports that lead to an endpoint, at any node."""
@@ -94,7 +96,10 @@ class AssignedPorts:
         if fixed or not self._free:
             return fixed
         key = tunnel.key
-        port = self._claims.claim(key, tunnel.owner) if tunnel.agent.may_get_port else self._claims.port_of(key)
+        if tunnel.agent.may_get_port:
+            port = self._claims.claim(key, tunnel.owner)
+        else:
+            port = self._claims.port_of(key)
         self._retry_later()
         if not port:
             self._explain(tunnel)

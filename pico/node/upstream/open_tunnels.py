@@ -278,9 +278,10 @@ class OpenTunnels:
     def notable(self, tenant: str, limit: int) -> Sequence[TunnelStatus]:
         """Describe some tunnels of a tenant, or of all: those whose service is down first, and unused tunnels last."""
         own = [each for each in self._upstreams if not tenant or each.key.tenant == tenant]
-        chosen = (
-            sorted(own, key=lambda each: (not each.problem, not each.requests))[:limit] if len(own) > limit else own
-        )
+        if len(own) > limit:
+            chosen = sorted(own, key=lambda each: (not each.problem, not each.requests))[:limit]
+        else:
+            chosen = own
         now = self._clock.seconds()
         return [status_of(each, self.authorized.identity_of(each), now) for each in chosen]
 

@@ -124,7 +124,9 @@ class UpstreamPortSettings:
         """Return the settings of the tunnel that an agent requests."""
         usual = self.tunnel.keepalive_interval
         interval = keepalive_for(head, usual, self.max_keepalive_interval)
-        return self.tunnel if interval == usual else attrs.evolve(self.tunnel, keepalive_interval=interval)
+        if interval == usual:
+            return self.tunnel
+        return attrs.evolve(self.tunnel, keepalive_interval=interval)
 
 
 class _Stage(enum.Enum):
@@ -330,9 +332,10 @@ class UpstreamPort(Application):
         if not endpoint and not has_room and identity.member is not None:
             raise RemoteProtocolError(429, "too many control tunnels", "", identity)
         if endpoint:
-            advice = (
-                "get a token for it" if identity.member is None else "an operator can add it with pico fleet change"
-            )
+            if identity.member is None:
+                advice = "get a token for it"
+            else:
+                advice = "an operator can add it with pico fleet change"
             detail = f"pico.endpoints of the token does not contain {endpoint!r}; {advice}"
             if not (has_room and WAIT in offered_by(head)):
                 raise RemoteProtocolError(401, "endpoint not permitted", detail, identity)
@@ -452,7 +455,9 @@ class UpstreamPort(Application):
             access = [b"x-pico-proxy-needs: token", *kept]
         port = self.public_port or self.proxy_port
         scheme = "https" if self.proxy_secure else "http"
-        own_port = self.port_for(upstream) if upstream.protocol and not upstream.private else 0
+        own_port = 0
+        if upstream.protocol and not upstream.private:
+            own_port = self.port_for(upstream)
         if own_port:
             port = own_port
             scheme = upstream.protocol

@@ -356,7 +356,9 @@ class Selector:
         named = self._registry.with_replicas
         if (remotes and remotes[-1].replica) or (named and key in named):
             return self.choose_agent(key, tried, "")
-        return self._choose(key, tried, remotes, "") if remotes else self._registry.choose(key, tried)
+        if remotes:
+            return self._choose(key, tried, remotes, "")
+        return self._registry.choose(key, tried)
 
     def choose_agent(self, key: EndpointKey, tried: Sequence[object], agent: str) -> StreamPool | None:
         """Choose an upstream of one sticky agent, or of any agent if ``agent`` is empty.
@@ -372,7 +374,9 @@ class Selector:
         if standby is None:
             return found
         other = self._choose(key, tried, remotes, "") if agent else found
-        return standby if other is None or (other.is_avoided(now) and not standby.is_avoided(now)) else found
+        if other is None or (other.is_avoided(now) and not standby.is_avoided(now)):
+            return standby
+        return found
 
     def _choose(
         self, key: EndpointKey, tried: Sequence[object], remotes: Sequence[RemoteUpstream], replica: str

@@ -15,7 +15,11 @@ def _name_of(upstream: TunnelUpstream, identity: Identity | None) -> str:
 
 def status_of(upstream: TunnelUpstream, identity: Identity | None, now: float) -> TunnelStatus:
     session = upstream.session
-    peak_received, peak_sent = session.peak_rates() if session is not None else (0.0, 0.0)
+    if session is not None:
+        peak_received, peak_sent = session.peak_rates()
+    else:
+        peak_received = 0.0
+        peak_sent = 0.0
     return TunnelStatus(
         number=upstream.number,
         key=upstream.key,

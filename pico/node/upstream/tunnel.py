@@ -152,7 +152,9 @@ class TunnelUpstream(StreamPool):
 
     def agent_of(self, tunnel: int = 0) -> str:
         identity = self.agent.identity
-        return f"{identity.subject} {identity.member.name}" if identity is not None and identity.member else ""
+        if identity is not None and identity.member:
+            return f"{identity.subject} {identity.member.name}"
+        return ""
 
     def _retire_streams(self) -> None:
         self._pool.clear()

@@ -186,4 +186,6 @@ def _parse_proxy_url(text: str) -> NodeURL:
 def _describe_stall(load: UpstreamLoad, timeout: float) -> str:
     text = f"{load.tally.succeeded:,} of {load.count:,} tunnels, and no other within {timeout:g}s"
     text += "".join(f": {kind}" for kind, _ in load.tally.errors.most_common(1))
-    return text if load.tally.succeeded else f"{text}; is a node running, and is this its upstream port?"
+    if load.tally.succeeded:
+        return text
+    return f"{text}; is a node running, and is this its upstream port?"

@@ -83,7 +83,9 @@ def _judge(subject: str, unit: Mapping[str, object], command: str) -> Finding:
     advice = f"see: {command} service logs"
     if unit["state"] != "active":
         return fail(subject, f"the service is {unit['state']}", advice)
-    return fail(subject, text, advice) if "not connected to" in text else ok(subject, text or "the service runs")
+    if "not connected to" in text:
+        return fail(subject, text, advice)
+    return ok(subject, text or "the service runs")
 
 
 def _run_checks(flags: Sequence[str], options: Mapping[str, Any], timeout: str) -> Iterator[Finding]:

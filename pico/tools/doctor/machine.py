@@ -81,7 +81,8 @@ def fit_connections(config: ServerConfig, limit: float) -> ServerConfig:
     chosen = [fits and each != default for each, default in zip(given, _DEFAULTS, strict=True)]
     least = [each if keep else min(each, _FEW) for each, keep in zip(given, chosen, strict=True)]
     # A backend's requests to the admin port must not be refused to gain a few places for others.
-    least[-1] = max(least[-1], min(given[-1], int(limit) // 40)) if fits else least[-1]
+    if fits:
+        least[-1] = max(least[-1], min(given[-1], int(limit) // 40))
     share = max(0.0, (limit - OTHER_FILES - sum(least)) / max(1, sum(given) - sum(least)))
     clients, tunnels, handshakes, operators = (
         few + int((each - few) * share) for each, few in zip(given, least, strict=True)
@@ -103,7 +104,9 @@ def judge_clock(now: float) -> Finding:
     """
     moment = datetime.fromtimestamp(now, UTC)
     text = f"{moment:%Y-%m-%d %H:%M:%S} UTC"
-    return fail("clock", f"not set: {text}", _SET_CLOCK) if moment < _EARLIEST else ok("clock", text)
+    if moment < _EARLIEST:
+        return fail("clock", f"not set: {text}", _SET_CLOCK)
+    return ok("clock", text)
 
 
 def judge_congestion_control(algorithm: str | None, *, bbr: bool) -> list[Finding]:

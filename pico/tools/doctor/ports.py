@@ -282,7 +282,9 @@ def parse_node_name(body: bytes) -> str:
         node = json.loads(body)
     except (ValueError, RecursionError):
         return ""
-    name = node.get("id", "") if isinstance(node, dict) and "proxy_addr" in node else ""
+    name = ""
+    if isinstance(node, dict) and "proxy_addr" in node:
+        name = node.get("id", "")
     return name if isinstance(name, str) and name.isprintable() else ""
 
 
@@ -319,7 +321,10 @@ def _command(process: Path) -> str:
     except OSError:
         words = []
     names = [Path(word).name for word in words if Path(word).name.strip() and not word.startswith("-")] or ["?"]
-    name = names[1] if names[0].startswith("python") and len(names) > 1 else names[0]
+    if names[0].startswith("python") and len(names) > 1:
+        name = names[1]
+    else:
+        name = names[0]
     return "".join(char if char.isprintable() else "?" for char in name.split()[0].rstrip(":"))[:40]
 
 

@@ -137,7 +137,10 @@ def _start_tls(
         raise ConnectError(fail(subject, f"{where} does not respond to the TLS handshake", advice)) from None
     except OSError as error:
         connection.close()
-        reason = describe_tls_error(error) if isinstance(error, ssl.SSLError) else reason_of(error)
+        if isinstance(error, ssl.SSLError):
+            reason = describe_tls_error(error)
+        else:
+            reason = reason_of(error)
         if "alert" in reason or "unrecognized name" in reason:
             advice = handshake_advice(reason, settings_of(tls), setting) or "look for the cause in the server's log"
             raise _HandshakeError(fail(subject, f"{where} refuses the TLS handshake: {reason}", advice)) from None
@@ -248,7 +251,9 @@ def _connect_to_node(settings: DialSettings, limit: float) -> socket.socket:
     if problem:
         connection.close()
         raise ConnectError(fail("node", f"the proxy {address} {problem}", advice or "ask its operator for the cause"))
-    return connection if tls is None else _start_tls(tls, connection, url.host, url.text, "node", "connect.tls")
+    if tls is None:
+        return connection
+    return _start_tls(tls, connection, url.host, url.text, "node", "connect.tls")
 
 
 def nodes_of(connect: Connect) -> list[DialSettings]:
@@ -351,11 +356,10 @@ def judge_reply(reply: Reply, subject: str, *, token: bool) -> Finding:
         advice = "log in to the portal, or ask the network's administrator to allow the node; otherwise, " + _WRONG_PORT
         return fail(subject, status, advice)
     if reply.status in (401, 403):
-        advice = (
-            "use a token that the node accepts for this endpoint"
-            if token
-            else "ask its operator for one, and save it with pico login, or use --connect.token-file"
-        )
+        if token:
+            advice = "use a token that the node accepts for this endpoint"
+        else:
+            advice = "ask its operator for one, and save it with pico login, or use --connect.token-file"
         problem = status.partition("; use --connect.token-file")[0]  # as the advice says
         return fail(subject, f"the node refuses the agent: {problem}", advice)
     if reply.status == 400 and "needs TLS" in reply.error:

@@ -82,7 +82,9 @@ def parent_folder(*, is_system: bool) -> Path:
     """Return the folder with the installations. ``install.sh`` and ``install.ps1`` download into the same folder."""
     if sys.platform == "win32":
         return Path(os.environ.get("PROGRAMW6432") or r"C:\Program Files", "pico-fleets")
-    return Path("/opt/pico-fleets") if is_system else Path(os.path.expanduser("~/.local/lib/pico-fleets"))
+    if is_system:
+        return Path("/opt/pico-fleets")
+    return Path(os.path.expanduser("~/.local/lib/pico-fleets"))
 
 
 @attrs.frozen
@@ -323,7 +325,9 @@ def find_installations() -> list[FleetInstallation]:
 
 def own_installation() -> FleetInstallation | None:
     """Return the installation whose own command this process runs."""
-    folder = RUNTIME.parent.resolve() if RUNTIME is not None and ANY_FLEET not in os.environ else None
+    folder = None
+    if RUNTIME is not None and ANY_FLEET not in os.environ:
+        folder = RUNTIME.parent.resolve()
     return next((each for each in find_installations() if each.folder.resolve() == folder), None)
 
 

@@ -246,7 +246,10 @@ def explain_failure(plan: ServicePlan, manager: Manager) -> str:
         log = ""
         problem = str(error)
     if not log:
-        match = f"--unit {plan.unit}" if manager.is_system else f"_SYSTEMD_USER_UNIT={plan.unit}"
+        if manager.is_system:
+            match = f"--unit {plan.unit}"
+        else:
+            match = f"_SYSTEMD_USER_UNIT={plan.unit}"
         log = (
             f"cannot read the service's log in the journal{f' ({problem})' if problem else ''}; to see the reason, run "
             f"the same command without 'service install', or run: sudo journalctl {match}"

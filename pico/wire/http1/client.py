@@ -184,7 +184,10 @@ class ClientConnection:
         events: list[Event] = []
         try:
             while data:
-                data = self._read_head(data, events) if self.reading is _R_HEAD else self._read_body(data, events)
+                if self.reading is _R_HEAD:
+                    data = self._read_head(data, events)
+                else:
+                    data = self._read_body(data, events)
         except RemoteProtocolError as error:
             self._end()
             events.append(Failed(RemoteProtocolError(502, error.reason)))

@@ -336,7 +336,9 @@ class HeaderCache:
         as a cookie. It keeps the most recent such block to itself. Called on a view, this method returns the same view,
         so that all streams of the connection share it.
         """
-        return self if self._is_private else HeaderCache(self._tag_of, skip_first=self._skip_first, shared=self)
+        if self._is_private:
+            return self
+        return HeaderCache(self._tag_of, skip_first=self._skip_first, shared=self)
 
     def fields(self, section: bytes, max_headers: int = 2**31) -> Fields:
         """Parse a header section: lines separated by CRLF.

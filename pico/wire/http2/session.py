@@ -220,7 +220,9 @@ class HTTP2Session:
         """The number of buffered bytes of a header section that has not arrived completely."""
         if self._block_stream:
             return self._block_size + len(self._rest)
-        return len(self._rest) if len(self._rest) > 3 and self._rest[3] == HEADERS and not self.held else 0
+        if len(self._rest) > 3 and self._rest[3] == HEADERS and not self.held:
+            return len(self._rest)
+        return 0
 
     # Receiving
 

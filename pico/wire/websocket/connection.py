@@ -387,7 +387,9 @@ class ByteStream:
         """Return a ping with a message for the peer's log, truncated to fit. After :meth:`close`, return empty
         bytes.
         """
-        return self._control_frame(PING, (NOTICE + text)[: IN_16_BITS - 1]) if self._state is _OPEN else b""
+        if self._state is not _OPEN:
+            return b""
+        return self._control_frame(PING, (NOTICE + text)[: IN_16_BITS - 1])
 
     def data_to_send(self) -> bytes:
         """Return the Pong and Close frames that are due."""

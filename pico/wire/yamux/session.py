@@ -414,7 +414,10 @@ class YamuxSession:
         """
         out = self._out
         pacer = self.pacer
-        pieces = out.take(limit) if pacer is None or now is None else pacer.take(limit, now)
+        if pacer is None or now is None:
+            pieces = out.take(limit)
+        else:
+            pieces = pacer.take(limit, now)
         if out.finished:
             for stream in out.finished:
                 if stream.state is _CLOSED:

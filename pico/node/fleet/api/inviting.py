@@ -247,15 +247,24 @@ class Inviting:
         flags = (wanted.install or InstallRequest()).flags()
         (release, no_release) = await self._release_for(wanted)
         key = retry.idempotency_key
-        invitation_id = sha256(f"{tenant}/{key}".encode()).hexdigest()[:20] if key else random_text(12)
+        if key:
+            invitation_id = sha256(f"{tenant}/{key}".encode()).hexdigest()[:20]
+        else:
+            invitation_id = random_text(12)
         # The database has only the hash of a secret, so a secret that must be shown again is derived. It depends on the
         # time of creation, so that a key cannot revive an invitation that was used, and then deleted or lost.
         request = msgspec.json.encode(msgspec.structs.replace(wanted, tenant=tenant), order="sorted").decode()
-        seeds = self._tokens.derive_secrets(f"{invitation_id} {request}") if key else [secrets.token_hex(32)]
+        if key:
+            seeds = self._tokens.derive_secrets(f"{invitation_id} {request}")
+        else:
+            seeds = [secrets.token_hex(32)]
 
         def add(transaction: Transaction) -> tuple[Invitation, str, str, list[str]]:
             found = select_invitations(transaction, "id = ?", invitation_id)
-            record = found[0] if found else _add(transaction, caller, wanted, invitation_id, seeds[0])
+            if found:
+                record = found[0]
+            else:
+                record = _add(transaction, caller, wanted, invitation_id, seeds[0])
             for secret in (_secret(seed, record.created) for seed in seeds):
                 if stored_as(hash_of(secret), private=record.private) == record.hash:
                     overlaps = list(_overlaps(transaction, record)) if is_named else []
@@ -375,7 +384,10 @@ def _first_services(
         detail = "an invitation with services also needs the right expose, for the endpoints of these services"
         raise RemoteProtocolError(403, "not permitted", detail)
     # No pattern can contain this name, which is as long as any real name.
-    name = record.name if record.name and record.uses == 1 else "\N{SECTION SIGN}" + "x" * 62
+    if record.name and record.uses == 1:
+        name = record.name
+    else:
+        name = "\N{SECTION SIGN}" + "x" * 62
     permitted = Endpoints(each.replace(OWN_NAME, name) for each in record.endpoints)
     services = [make_service(caller, record, each.endpoint, each, 0) for each in wanted[: MAX_SERVICES + 1]]
     named = [msgspec.structs.replace(each, endpoint=each.endpoint.replace(OWN_NAME, name)) for each in services]

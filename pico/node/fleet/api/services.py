@@ -251,7 +251,9 @@ class Services:
 
         def look(transaction: Transaction) -> Diagnosis | None:
             diagnosis = read_report(transaction, agent.id).diagnosis
-            return diagnosis if diagnosis is not None and diagnosis.id == request.id else None
+            if diagnosis is not None and diagnosis.id == request.id:
+                return diagnosis
+            return None
 
         await self._prepare()
         agent = await self._ledger.change(tenant, ask)

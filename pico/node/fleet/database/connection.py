@@ -180,7 +180,10 @@ class Connection:
 
     def describe(self, error: Exception) -> str:
         """Describe an error of the driver in one line."""
-        reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
+        if isinstance(error, OSError) and error.strerror:
+            reason = error.strerror
+        else:
+            reason = str(error)
         # After trying several hosts, psycopg lists the error of each.
         lines = [line[2:] for line in reason.splitlines() if line.startswith("- host")] or reason.splitlines()[:1]
         advice = _ADVICE.get(getattr(error, "sqlstate", None) or "")
@@ -400,8 +403,13 @@ def _system_authorities(given: dict[str, Any]) -> dict[str, str]:
     """
     named = given.get("sslrootcert") or os.environ.get("PGSSLROOTCERT")
     mode = given.get("sslmode") or os.environ.get("PGSSLMODE") or ("verify-full" if named == "system" else "")
-    has_own = named != "system" if named else os.path.exists(os.path.expanduser("~/.postgresql/root.crt"))
-    bundle = system_bundle() if mode == "verify-full" and not has_own and "service" not in given else ""
+    if named:
+        has_own = named != "system"
+    else:
+        has_own = os.path.exists(os.path.expanduser("~/.postgresql/root.crt"))
+    bundle = ""
+    if mode == "verify-full" and not has_own and "service" not in given:
+        bundle = system_bundle()
     return {"sslmode": mode, "sslrootcert": bundle} if bundle else {}
 
 
@@ -411,4 +419,6 @@ def make_connection(address: DatabaseAddress, time_of_day: Callable[[], float]) 
     :param time_of_day: the clock of an SQLite database, which has no server.
     :raises ConfigError: the address cannot be used.
     """
-    return _PostgreSQL(address.url) if address.url else _SQLite(Path(address.path), time_of_day)
+    if address.url:
+        return _PostgreSQL(address.url)
+    return _SQLite(Path(address.path), time_of_day)

@@ -310,7 +310,9 @@ def _parse(sql: str, test: str, is_set: bool) -> _Statement:
             replacements.append((*match.span(2), f"(SELECT * FROM {table} WHERE {condition}){name}"))
     replacements.sort(reverse=True)
     tenant_at = [sql.count("?", 0, start) for start, _, _ in replacements]
-    closing = ")" if is_confined and mode is not Mode.READ and TENANT_FILTERS[found[0][2]] else ""
+    closing = ""
+    if is_confined and mode is not Mode.READ and TENANT_FILTERS[found[0][2]]:
+        closing = ")"
     for start, end, text in replacements:
         sql = sql[:start] + text + sql[end:]
     return _Statement(sql + closing, mode, tenant_at)

@@ -91,7 +91,9 @@ def describe_progress(agents: Mapping[str, int]) -> str:
 
 def describe_state(state: str, since: datetime | None, now: float) -> str:
     """Return a text such as ``offline for 3 h``."""
-    return "never connected" if since is None else f"{state} for {duration(now - since.timestamp())}"
+    if since is None:
+        return "never connected"
+    return f"{state} for {duration(now - since.timestamp())}"
 
 
 def describe_duration(started: datetime, ended: datetime | None, state: str, requests: int, now: float) -> str:

@@ -82,7 +82,9 @@ class InvitationRecord(msgspec.Struct, frozen=True):
             return "used"
         if self.withdrawn is not None and self.withdrawn < self.expires:
             return "withdrawn"
-        return "expired" if self.withdrawn is not None or self.expires <= now else "open"
+        if self.withdrawn is not None or self.expires <= now:
+            return "expired"
+        return "open"
 
 
 def hash_of(secret: str) -> str:

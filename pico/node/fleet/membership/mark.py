@@ -101,7 +101,9 @@ class MarkFile:
 
     def _write(self) -> tuple[Mark, str]:
         def merge(stored: Mark | None) -> Mark | None:
-            return None if stored is not None and stored.id == mark.id and stored.changes > mark.changes else mark
+            if stored is not None and stored.id == mark.id and stored.changes > mark.changes:
+                return None
+            return mark
 
         with self._lock:
             mark = self.mark

@@ -192,7 +192,10 @@ class Downloads:
         """Send a chunk in parts that take an eighth of a second, so that all archives get their turns often."""
         server = transfer.server
         is_paced = transfer in self._archives
-        step = max(self.bandwidth // 8, 1) if self.bandwidth and is_paced else CHUNK_BYTES
+        if self.bandwidth and is_paced:
+            step = max(self.bandwidth // 8, 1)
+        else:
+            step = CHUNK_BYTES
         for start in range(0, len(data), step):
             part = data[start : start + step]
             if is_paced:

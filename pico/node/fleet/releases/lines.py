@@ -65,7 +65,9 @@ class LineContents:
     def _script_checksum(self, script: str, system: str) -> str:
         """Return the checksum of a script; empty if the release lacks it, or has no program for the system."""
         files = self.release.manifest.files
-        return files[script].sha256 if script in files and any(system in name for name in files) else ""
+        if script in files and any(system in name for name in files):
+            return files[script].sha256
+        return ""
 
     def _steps_for_cas(self) -> Iterator[str]:
         """Cut the certificates out of the invitation. With a second copy, a line would exceed the 4095 bytes that a

@@ -100,7 +100,9 @@ class Statement(NamedTuple):
         """The version that serves; empty during a trial, in which two versions check in."""
         if self.update.state == UpdateState.APPLIED:
             return self.update.version
-        return "" if self.update.state == UpdateState.ON_TRIAL or self.update.version == self.version else self.version
+        if self.update.state == UpdateState.ON_TRIAL or self.update.version == self.version:
+            return ""
+        return self.version
 
 
 class Chosen(NamedTuple):
@@ -241,7 +243,9 @@ def _reported(update: UpdateRecord, said: Statement) -> UpdateRecord:
     report = said.update
     state = update.state
     is_about_attempt = state is UpdateState.UPDATED or (update.attempt and report.attempt == update.attempt)
-    answer = report.state if is_about_attempt and report.version == update.version else ""
+    answer = ""
+    if is_about_attempt and report.version == update.version:
+        answer = report.state
     if state in _FINAL:
         return update
     if answer in _FINAL:
@@ -274,7 +278,9 @@ def _time_passed(update: UpdateRecord, event: TimePassed, now: float, settle: fl
 def _settled(update: UpdateRecord, event: Settled, now: float) -> UpdateRecord:
     if update.version not in event.versions:
         # An agent without a tunnel is about to be lost. Another process can keep it online forever.
-        return _become(update, UpdateState.PENDING) if event.versions and now >= update.due + MAX_ABSENCE else update
+        if event.versions and now >= update.due + MAX_ABSENCE:
+            return _become(update, UpdateState.PENDING)
+        return update
     if not event.broken:
         return _become(update, UpdateState.UPDATED)
     if update.problem:

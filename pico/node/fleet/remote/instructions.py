@@ -50,7 +50,9 @@ class Stored(msgspec.Struct, frozen=True, omit_defaults=True):
 def read_stored(transaction: Transaction, agent: str) -> Stored | None:
     """Return what is stored for an agent's ID; ``None`` if it has never had instructions."""
     rows = transaction.execute("SELECT data FROM agent_instructions WHERE agent = ?", agent)
-    return transaction.decode(rows[0][0], Stored, f"the row of {agent} in agent_instructions") if rows else None
+    if not rows:
+        return None
+    return transaction.decode(rows[0][0], Stored, f"the row of {agent} in agent_instructions")
 
 
 def read_instructions(transaction: Transaction, agent: str) -> Instructions:
@@ -62,7 +64,9 @@ def read_instructions(transaction: Transaction, agent: str) -> Instructions:
 def read_report(transaction: Transaction, agent: str) -> Report:
     """Return the latest report for an agent's ID; an empty report if it has sent none."""
     rows = transaction.execute("SELECT data FROM agent_reports WHERE agent = ?", agent)
-    return transaction.decode(rows[0][0], Report, f"the row of {agent} in agent_reports") if rows else Report()
+    if rows:
+        return transaction.decode(rows[0][0], Report, f"the row of {agent} in agent_reports")
+    return Report()
 
 
 def write_report(transaction: Transaction, agent: AgentRecord, report: Report) -> None:
