@@ -63,6 +63,8 @@ COMPILED = (
     "node/proxy/headers.py",
     "node/proxy/port.py",
     "node/proxy/private.py",
+    "node/proxy/request_checks.py",
+    "node/proxy/routing.py",
     "node/proxy/metrics.py",
     "node/proxy/middleware.py",
     "node/proxy/tokens.py",

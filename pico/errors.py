@@ -68,8 +68,8 @@ class Sender(Protocol):
     def id(self) -> str: ...
 
 
-class RemoteProtocolError(ProtocolError):
-    """The peer violated the protocol.
+class RequestError(PicoError):
+    """A peer's request is not fulfilled, whichever side is to blame. The error has what the peer is told.
 
     :param code: the HTTP status, WebSocket close code or yamux go-away code to respond with.
     :param detail: an explanation or the next step.
@@ -82,6 +82,17 @@ class RemoteProtocolError(ProtocolError):
         self.reason = reason
         self.detail = detail
         self.sender = sender
+
+
+class RemoteProtocolError(RequestError, ProtocolError):
+    """The peer is to blame: it has violated the protocol, or has asked for something that it cannot have."""
+
+
+class Unavailable(RequestError):
+    """This side cannot serve a request at the moment, for example because its database is down. The status is 503."""
+
+    def __init__(self, reason: str, detail: str = "") -> None:
+        super().__init__(503, reason, detail)
 
 
 class TokenExpired(RemoteProtocolError):

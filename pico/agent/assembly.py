@@ -67,15 +67,18 @@ def make_agent(
     def make(listener: ListenerConfig) -> Endpoint:
         return factory.make(listener, local.get(listener.endpoint_id))
 
-    agent = AgentService(EndpointSet([*map(make, config.listeners)], make, runtime.deadlines, config.grace_period))
+    endpoints = EndpointSet([*map(make, config.listeners)], make, runtime.deadlines, config.grace_period)
+    check_in = None
+    make_managed = None
     if isinstance(factory.token, FleetToken):
         from pico.agent.connect.check_in import CheckIn  # Only agents of a fleet need it.
 
-        agent.check_in = CheckIn(factory.token, factory.make_control, runtime.clock, runtime.time_of_day)
-        agent.make_managed = partial(_add_managed, agent, factory, runtime)
+        check_in = CheckIn(factory.token, factory.make_control, runtime.clock, runtime.time_of_day)
+        make_managed = partial(_make_managed, factory, runtime)
+    agent = AgentService(endpoints, inspector=observers.inspector, check_in=check_in, make_managed=make_managed)
     prepare_targets(agent, config.targets)()
     if observers.inspector is not None:
-        _add_inspector(agent, observers.inspector, config.connect.tenant_id)
+        _inspect(endpoints, observers.inspector, config.connect.tenant_id)
     if config.server.enabled:
         _add_port(agent, config, runtime)
     return agent
@@ -101,14 +104,14 @@ def prepare_targets(agent: AgentService, written: Sequence[str], *, always: bool
 
     def use() -> None:
         if agent.managed is None:
-            agent.managed = make(targets)
+            agent.managed = make(agent, targets)
         else:
             agent.managed.use_targets(targets)
 
     return use
 
 
-def _add_managed(agent: AgentService, factory: EndpointFactory, runtime: Runtime, targets: Targets) -> ManagedServices:
+def _make_managed(factory: EndpointFactory, runtime: Runtime, agent: AgentService, targets: Targets) -> ManagedServices:
     """Let the fleet's operator open and check services within the targets."""
     from pico.agent.managed.checks import Checks  # Most agents do not need these.
     from pico.agent.managed.limits import DialLimits
@@ -121,26 +124,25 @@ def _add_managed(agent: AgentService, factory: EndpointFactory, runtime: Runtime
     limits = DialLimits(targets, lambda: agent.own_ports)
     assert check_in is not None
     services = ManagedServices(limits, check_in, agent.endpoints, make, runtime.reactor, runtime.clock)
-    agent.endpoints.on_use = services.reconcile
     check_in.add(services)
     check_in.add(Checks(limits, check_in, agent.endpoints, runtime.reactor, runtime.clock))
     return services
 
 
-def _add_inspector(agent: AgentService, inspector: Inspector, tenant: str) -> None:
+def _inspect(endpoints: EndpointSet, inspector: Inspector, tenant: str) -> None:
+    """Let the inspector show the endpoints, now and after each change."""
     from pico.agent.endpoints.inspection import describe_endpoint  # services run without it
 
-    inspector.endpoints = lambda: [
-        describe_endpoint(each.status, str(checked_service(each.config)), tenant) for each in agent.endpoints.serving
-    ]
-    agent.inspector = inspector
-
-    def forget_replaced(current: Sequence[Endpoint]) -> None:
+    def show(current: Sequence[Endpoint]) -> None:
         names = {each.config.endpoint_id for each in current}
         backends = {each.backend for each in current}
-        inspector.keep(lambda target: target.endpoint in names if target.route else target.backend in backends)
+        inspector.use_endpoints(
+            [partial(describe_endpoint, each.status, str(checked_service(each.config)), tenant) for each in current],
+            lambda target: target.endpoint in names if target.route else target.backend in backends,
+        )
 
-    agent.endpoints.on_change = forget_replaced
+    show(endpoints.serving)
+    endpoints.changed.subscribe(show)
 
 
 def _add_port(agent: AgentService, config: AgentConfig, runtime: Runtime) -> None:

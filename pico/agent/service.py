@@ -21,23 +21,30 @@ if TYPE_CHECKING:
 class AgentService(Service):
     """Keeps the tunnels of every endpoint while it runs. It can be started only once."""
 
-    def __init__(self, endpoints: EndpointSet) -> None:
+    def __init__(
+        self,
+        endpoints: EndpointSet,
+        *,
+        inspector: Inspector | None,
+        check_in: CheckIn | None,
+        make_managed: Callable[[AgentService, Targets], ManagedServices] | None,
+    ) -> None:
         #: Call its method ``use`` to change the listeners while the agent runs.
         self.endpoints = endpoints
         self._stopped = False
         #: Opened before the agent connects, and closed last.
         self.port: AgentPort | None = None
-        self.inspector: Inspector | None = None
+        self.inspector = inspector
         #: The own ports of the process that this process is about to replace.
         self.other_ports: Sequence[int] = ()
         #: Changes the listeners while the agent runs. It is started after the endpoints, and stopped before them.
         self.source: Service | None = None
         #: Follows the fleet's instructions once it has a handler; ``None`` for an agent without an identity.
-        self.check_in: CheckIn | None = None
+        self.check_in = check_in
         #: The services of the fleet's operator; ``None`` while the agent has never had targets.
         self.managed: ManagedServices | None = None
-        #: Creates :attr:`managed`. It is set for an agent with an identity.
-        self.make_managed: Callable[[Targets], ManagedServices] | None = None
+        #: Creates :attr:`managed`; ``None`` for an agent without an identity.
+        self.make_managed = make_managed
 
     @property
     def own_ports(self) -> Sequence[int]:

@@ -36,7 +36,7 @@ from pico.client.browsers import is_browser_stream
 from pico.client.forwarding import ForwardedPort, LocalConnection, errno_of
 from pico.client.web import ForwardedWebPort, Nodes
 from pico.config.addresses import Address
-from pico.errors import ListenError, RemoteProtocolError
+from pico.errors import ListenError, RemoteProtocolError, RequestError, Unavailable
 from pico.net.http.transport import IStreamTransport, hand_over
 from pico.net.splice import SpliceEnd
 
@@ -93,7 +93,7 @@ class AddressBook:
         for name in names:
             try:
                 self._open(split_name(name))
-            except RemoteProtocolError as error:
+            except RequestError as error:
                 self._unopened.add(name)
                 _log.warn("{name}: {reason}", name=name, reason=error.detail)
 
@@ -128,7 +128,7 @@ class AddressBook:
         detail = ""
         for address in derive_addresses(self._nodes.urls, key):
             if self._keys.get(address) == key:  # Its port is still bound, so the next candidate would be chosen.
-                raise RemoteProtocolError(503, "address is closing", "another request has just closed it; ask again")
+                raise Unavailable("address is closing", "another request has just closed it; ask again")
             if address in self._keys:
                 detail = f"its address belongs to {self._keys[address].name}; use pico forward tcp for one of them"
                 raise RemoteProtocolError(409, "address collision", detail)
@@ -144,7 +144,7 @@ class AddressBook:
                     break
             else:
                 return
-        raise RemoteProtocolError(503, "cannot listen", detail)
+        raise Unavailable("cannot listen", detail)
 
     def _close(self, key: EndpointKey) -> Deferred[EndpointKey]:
         port, listening = self._ports.pop(key)

@@ -26,7 +26,7 @@ from pico.client.web import Nodes, WebForwarder
 from pico.config.addresses import Address
 from pico.config.agent import GatewayConfig
 from pico.config.kinds import parse_full_name
-from pico.errors import ListenError, RemoteProtocolError
+from pico.errors import ListenError, RemoteProtocolError, RequestError
 from pico.net.http.responses import Response, error_response
 from pico.net.pages.routes import json_page
 from pico.net.ports import listen_tcp
@@ -84,7 +84,7 @@ class _GatewayPort(WebForwarder):
             return Response(200, entry_page("localhost", "Pico gateway", [content]), OWN_PAGE_LINES)
         try:
             return self._answer(head, path)
-        except RemoteProtocolError as error:
+        except RequestError as error:
             response = error_response(error.code, error.reason, error.detail)
             allow = b"Allow: GET" if path == _ADDRESSES else b"Allow: PUT, DELETE"
             if error.code != 405:

@@ -13,7 +13,7 @@ from typing import Protocol, cast
 
 from OpenSSL.SSL import Connection, Context
 from twisted.internet.defer import CancelledError, Deferred
-from twisted.internet.interfaces import IAddress, IProtocolFactory, IReactorTime
+from twisted.internet.interfaces import IAddress, IProtocol, IProtocolFactory, IReactorTime
 from twisted.internet.protocol import connectionDone
 from twisted.logger import Logger
 from twisted.protocols.tls import TLSMemoryBIOProtocol
@@ -160,10 +160,12 @@ class OnDemandTLSPort(TLSPortFactory):
         factory: IProtocolFactory,
         clock: IReactorTime,
         *,
+        ssh: IProtocolFactory | None = None,
+        use_http2: Callable[[IProtocol], None] | None = None,
         on_refused: Callable[[str, str, str], None] | None = None,
     ) -> None:
         """:param certificates: the certificates from files, which take precedence over issued certificates."""
-        super().__init__(certificates, factory, clock, on_refused=on_refused)
+        super().__init__(certificates, factory, clock, ssh=ssh, use_http2=use_http2, on_refused=on_refused)
         self._issued = issued
         self._by_name = Counter[str]()
         self.waiting = 0

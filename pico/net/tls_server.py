@@ -447,8 +447,6 @@ class TLSPortFactory(TLSMemoryBIOFactory):
     """
 
     noisy = False
-    ssh: IProtocolFactory | None = None
-    use_http2: Callable[[IProtocol], None] | None = None
 
     def __init__(
         self,
@@ -457,6 +455,8 @@ class TLSPortFactory(TLSMemoryBIOFactory):
         clock: IReactorTime,
         *,
         accepts_plain: bool = False,
+        ssh: IProtocolFactory | None = None,
+        use_http2: Callable[[IProtocol], None] | None = None,
         on_refused: Callable[[str, str, str], None] | None = None,
     ) -> None:
         """:param on_refused: is given the address of a client whose handshake fails, a fixed text, and the reason."""
@@ -464,6 +464,8 @@ class TLSPortFactory(TLSMemoryBIOFactory):
         self.certificates = certificates
         self.handshakes = Counter[str]()
         self.accepts_plain = accepts_plain
+        self.ssh = ssh
+        self.use_http2 = use_http2
         self.on_refused = on_refused
 
     def buildProtocol(self, addr: IAddress | None) -> TLSMemoryBIOProtocol | None:  # type: ignore[override]

@@ -18,6 +18,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from math import ceil
 from typing import Final, NamedTuple
 
+from pico.base.notifier import Notifier
+
 #: The maximum number of facts of one kind for each tenant.
 MAX_FACTS: Final = 10_000
 
@@ -89,13 +91,13 @@ class Facts:
     """This process's table of facts: the expiring records that all nodes must remember, such as logouts and protected
     endpoints.
 
-    :ivar observers: are called with the keys of facts that are new or last longer, wherever they come from.
-    :ivar on_added: is called with the facts that this process has added itself, which it has to publish.
+    :ivar changed: reports the keys of facts that are new or last longer, wherever they come from.
+    :ivar added: reports the facts that this process has added itself, which it has to publish.
     """
 
     def __init__(self, time_of_day: Callable[[], float], max_facts: int = MAX_FACTS) -> None:
-        self.observers: list[Callable[[Sequence[FactKey]], object]] = []
-        self.on_added: Callable[[Sequence[FactKey]], object] = lambda keys: None
+        self.changed: Notifier[[Sequence[FactKey]]] = Notifier()
+        self.added: Notifier[[Sequence[FactKey]]] = Notifier()
         self._time_of_day = time_of_day
         self._max_facts = max_facts
         self._tables: dict[tuple[FactKind, str | None], OrderedDict[str, Period]] = {}
@@ -107,7 +109,11 @@ class Facts:
         :param expires: when the record expires, in seconds since the epoch.
         """
         period = Period(ceil(self._time_of_day()), ceil(expires))
-        self.on_added(self.learn({FactKey(kind, tenant, name): period}))
+        self.add_all({FactKey(kind, tenant, name): period})
+
+    def add_all(self, facts: Mapping[FactKey, Period]) -> None:
+        """Add and publish several records."""
+        self.added.notify(self.learn(facts))
 
     def learn(self, facts: Mapping[FactKey, Period]) -> Sequence[FactKey]:
         """Merge records from another node or a file into this table, and return the keys of the records that
@@ -116,8 +122,7 @@ class Facts:
         now = self._time_of_day()
         changed = [each for key, period in facts.items() if period.expires > now for each in self._merge(key, period)]
         if changed:
-            for observer in self.observers:
-                observer(changed)
+            self.changed.notify(changed)
         return changed
 
     def applies(self, kind: FactKind, tenant: str, name: str, began: float) -> bool:

@@ -10,6 +10,7 @@ import attrs
 from zope.interface import Attribute, Interface
 
 from pico.base.names import OWNER_DIGITS, EndpointKey, NodeId, TenantId
+from pico.base.notifier import Notifier
 from pico.net.http.client import Backend
 from pico.node.grants import Grant
 from pico.wire.link_streams import Caller
@@ -137,21 +138,20 @@ class PrivateUse:
     age: float = 0.0
 
 
-class PrivateObserver:
-    """Is told about each use of a private endpoint at one node: the node to which the client is connected, because
-    only that node sees individual requests. Assign a subclass to ``Clients.private.observer``.
+class PrivateUseReports:
+    """Reports each use of a private endpoint at one node: the node to which the client is connected, because only that
+    node sees individual requests.
+
+    :ivar opened: reports that a TCP connection, UDP session or upgraded connection opens, that a response turns out to
+        be long, or that the endpoint of either becomes private.
+    :ivar closed: reports the end of each use that ``opened`` has reported.
+    :ivar requested: reports the end of an HTTP request that was sent to an agent, unless it was reported as open.
     """
 
-    def opened(self, use: PrivateUse) -> None:
-        """Called when a TCP connection, UDP session or upgraded connection opens, when a response turns out to be long,
-        or when the endpoint of either becomes private.
-        """
-
-    def closed(self, use: PrivateUse) -> None:
-        """Called once with each object that :meth:`opened` was given."""
-
-    def requested(self, use: PrivateUse) -> None:
-        """Called when an HTTP request that was sent to an agent has ended, unless it was reported as open."""
+    def __init__(self) -> None:
+        self.opened: Notifier[[PrivateUse]] = Notifier()
+        self.closed: Notifier[[PrivateUse]] = Notifier()
+        self.requested: Notifier[[PrivateUse]] = Notifier()
 
 
 class ISelector(Interface):

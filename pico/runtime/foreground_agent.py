@@ -9,6 +9,7 @@ import os
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
@@ -25,7 +26,6 @@ from pico.agent.endpoints.own_name import with_own_name
 from pico.agent.events import AgentConnected, AgentEvent
 from pico.agent.local.loop_check import LoopCheck
 from pico.agent.options import DialOptions, Observers, Runtime
-from pico.agent.service import AgentService
 from pico.base.standalone import INSTALLATION
 from pico.base.state_files import STATUS_FILE, StateFile
 from pico.config.addresses import parse_service_of
@@ -105,9 +105,9 @@ class ForegroundAgent:
         self._is_installed = INSTALLATION in os.environ
         if self._is_installed:
             self._follow_administrator(Path(os.environ[INSTALLATION]))
-        _keep_summary(self.service)
+        self._keep_summary()
         if fleet is not None:
-            fleet.on_change = self._follow_name
+            fleet.changed.subscribe(self._follow_name)
         if source is not None:
             self.service.source = source(self._use, reactor)
 
@@ -126,8 +126,32 @@ class ForegroundAgent:
         prepare_targets(service, self.config.targets, always=True)()
         assert service.managed is not None and service.check_in is not None
         state = Path(state_directory())
-        link = OwnerLink(folder, state, service.managed, service.check_in, runtime.clock, runtime.time_of_day)
-        link.on_removed = lambda: self.loops.stop(PicoError(f"the installation in {folder} has been removed"))
+
+        def stop() -> None:
+            self.loops.stop(PicoError(f"the installation in {folder} has been removed"))
+
+        OwnerLink(folder, state, service.managed, service.check_in, runtime.clock, runtime.time_of_day, on_removed=stop)
+
+    def _keep_summary(self) -> None:
+        """Keep the targets and managed services in a file for ``pico service status`` on Windows, whose services have
+        no status text.
+        """
+        if sys.platform == "win32":
+            if self.service.managed is not None:
+                self.service.managed.changed.subscribe(self._save_summary)
+            self._save_summary()
+
+    def _save_summary(self) -> None:
+        managed = self.service.managed
+        if managed is None:
+            with suppress(OSError):
+                self._summary_file.path.unlink()
+        else:
+            self._summary_file.save(lambda _: managed.summary, "pico service status shows former services")
+
+    @cached_property
+    def _summary_file(self) -> StateFile[str]:
+        return StateFile(Path(state_directory(), STATUS_FILE), bytes.decode, str.encode)
 
     def _named(self, config: AgentConfig, listeners: Sequence[ListenerConfig]) -> AgentConfig:
         if self._fleet is not None:
@@ -161,7 +185,7 @@ class ForegroundAgent:
         changes = self.service.endpoints.use(self._to_serve(new).listeners, hand_over=hand_over)
         self._written = listeners
         use_targets()
-        _keep_summary(self.service)
+        self._keep_summary()
         self._output.use(new, changes)
         self.progress.use(changes)
         self.log.use(new, changes)
@@ -219,22 +243,3 @@ def _misnamed(event: AgentEvent) -> str:
     if not problem:
         return ""
     return f"{event.endpoint}: {problem}; --endpoints NAME/ADDR accepts the name as it is"
-
-
-def _keep_summary(service: AgentService) -> None:
-    """Keep the targets and managed services in a file for ``pico service status`` on Windows, whose services have no
-    status text.
-    """
-    if sys.platform == "win32":
-        file = StateFile(Path(state_directory(), STATUS_FILE), bytes.decode, str.encode)
-        managed = service.managed
-        if managed is None:
-            with suppress(OSError):
-                file.path.unlink()
-            return
-
-        def save() -> None:
-            file.save(lambda _: managed.summary, "pico service status shows former services")
-
-        managed.on_change = save
-        save()

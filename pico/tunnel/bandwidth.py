@@ -20,6 +20,7 @@ from weakref import WeakValueDictionary
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from pico.base.names import TenantId
+from pico.base.notifier import Notifier
 from pico.wire.link_streams import DatagramReader, encode_datagram
 
 #: The seconds' worth of bytes that may pass at once after a pause.
@@ -244,7 +245,7 @@ class Bandwidth:
 class TenantBandwidths:
     """The limits of the tenants that have tunnels or streams at this node.
 
-    :ivar on_drop: called for each datagram that is dropped.
+    :ivar dropped: reports each datagram that is dropped.
     """
 
     def __init__(self, clock: IReactorTime, rate_of: Callable[[TenantId], int]) -> None:
@@ -252,7 +253,7 @@ class TenantBandwidths:
         self._clock = clock
         self._rate_of = rate_of
         self._tenants: WeakValueDictionary[TenantId, Bandwidth] = WeakValueDictionary()
-        self.on_drop: Callable[[], None] = lambda: None
+        self.dropped: Notifier[[]] = Notifier()
 
     def configure(self, rate_of: Callable[[TenantId], int]) -> None:
         """Apply new limits, also to transfers in progress."""
@@ -266,5 +267,5 @@ class TenantBandwidths:
             return None
         found = self._tenants.get(tenant)
         if found is None:
-            found = self._tenants[tenant] = Bandwidth(self._clock, self._rate_of(tenant), self.on_drop)
+            found = self._tenants[tenant] = Bandwidth(self._clock, self._rate_of(tenant), self.dropped.notify)
         return found

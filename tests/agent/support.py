@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 
+from twisted.internet.defer import succeed
 from twisted.internet.interfaces import IAddress, IReactorTime
 from twisted.internet.protocol import Protocol, ServerFactory
 
@@ -97,7 +98,10 @@ class AgentNetwork(MemoryNetwork):
         """:param inspect: turns on the inspector."""
         super().__init__()
         self.agent_host = self.host("agent")
-        self.inspector = Inspector(inspect, self.agent_host, clock=self.agent_host) if inspect is not None else None
+        self.inspector = None
+        if inspect is not None:
+            host = self.agent_host
+            self.inspector = Inspector(inspect, host, clock=host, check_address=lambda url: succeed(""))
         self.node_host = self.host("node")
         self.service_host = self.host("service")
         self.events: list[AgentEvent] = []

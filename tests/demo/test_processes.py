@@ -28,11 +28,10 @@ class CommandTests(SynchronousTestCase):
     def test_nodes_join_each_other_and_the_balancer_knows_all_of_them(self) -> None:
         commands = make_commands(make_nodes(3, PORTS, linux=True), PORTS, Path("demo"), sample=False)
         self.assertEqual(list(commands), ["node 1", "node 2", "node 3", "the load balancer"])
-        self.assertIn("127.0.1.1:8003,127.0.1.3:8003", commands["node 2"])
+        self.assertIn("--cluster.join=127.0.1.1:8003,127.0.1.3:8003", commands["node 2"])
         self.assertIn("8001=127.0.1.1:8001,127.0.1.2:8001,127.0.1.3:8001", commands["the load balancer"])
-        self.assertNotIn(
-            "--cluster.join", make_commands(make_nodes(1, PORTS), PORTS, Path("demo"), sample=False)["node 1"]
-        )
+        alone = make_commands(make_nodes(1, PORTS), PORTS, Path("demo"), sample=False)["node 1"]
+        self.assertNotIn("--cluster.join=", " ".join(alone))
 
     def test_all_busy_ports_are_named_with_their_flags(self) -> None:
         with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as other:

@@ -46,7 +46,7 @@ class DemoTests(SynchronousTestCase):
         return re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "\n", self.output.getvalue())
 
     def start(self, command: Sequence[str]) -> Child:
-        script = next((script for word, script in self.scripts.items() if word in command), "exec sleep 1000")
+        script = next((script for word, script in self.scripts.items() if word in " ".join(command)), "exec sleep 1000")
         self.children.append(self.group.start(["/bin/sh", "-c", script]))
         return self.children[-1]
 

@@ -50,8 +50,9 @@ class SSHClientTests(SynchronousTestCase):
         self.http, self.ssh = Accepting(), Accepting()
         certificates = ServerCertificates(TLS(cert=(cert,), key=(key,)), server, setting="proxy.tls")
         self.refused: list[str] = []
-        tls = TLSPortFactory(certificates, self.http, server, on_refused=lambda *why: self.refused.append(why[1]))
-        tls.ssh = self.ssh
+        tls = TLSPortFactory(
+            certificates, self.http, server, ssh=self.ssh, on_refused=lambda *why: self.refused.append(why[1])
+        )
         server.listenTCP(443, cast(ServerFactory, tls))
         server.listenTCP(80, cast(ServerFactory, PortWithSSH(self.http, self.ssh)))
 

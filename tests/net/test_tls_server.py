@@ -63,9 +63,10 @@ class TLSServerTests(SynchronousTestCase):
         certs, keys = zip(*pairs, strict=True)
         return TLS(cert=certs, key=keys, client_cas=client_cas)
 
-    def listen(self, files: TLS) -> TLSPortFactory:
+    def listen(self, files: TLS, **options) -> TLSPortFactory:
         self.echo = EchoFactory()
-        port = TLSPortFactory(ServerCertificates(files, self.server, setting="proxy.tls"), self.echo, self.server)
+        certificates = ServerCertificates(files, self.server, setting="proxy.tls")
+        port = TLSPortFactory(certificates, self.echo, self.server, **options)
         self.server.listenTCP(443, cast(ServerFactory, port))
         return port
 
@@ -268,9 +269,8 @@ class TLSServerTests(SynchronousTestCase):
         return tls.get_alpn_proto_negotiated()
 
     def test_http2_is_chosen_by_clients_that_know_it_while_it_is_on(self) -> None:
-        port = self.listen(self.files("default.org", "a.org"))
         replaced: list[IProtocol] = []
-        port.use_http2 = replaced.append
+        port = self.listen(self.files("default.org", "a.org"), use_http2=replaced.append)
         self.assertEqual(self.negotiate(b"h2", b"http/1.1"), b"http/1.1")
         port.certificates.http2 = True
         self.assertEqual(self.negotiate(b"http/1.1"), b"http/1.1")

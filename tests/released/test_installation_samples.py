@@ -43,7 +43,8 @@ class InstallationSampleTests(SynchronousTestCase):
         targets = read_settings(installation.folder)[1].targets
         config = AgentConfig(connect=Connect(url=(f"http://a:{UPSTREAM}",), identity=str(identity)), targets=targets)
         agent = make_agent(config, Runtime(host, host, rng=random.Random(1)))
-        OwnerLink(installation.folder, installation.state, agent.managed, agent.check_in, host, fleet.time_of_day)
+        parts = (agent.managed, agent.check_in, host, fleet.time_of_day)
+        OwnerLink(installation.folder, installation.state, *parts, on_removed=self.fail)
         agent.startService()
         fleet.advance(3)
         return fleet.get("/", f"Authorization: Bearer {client_token('visitor')}", endpoint="web", node="a").status

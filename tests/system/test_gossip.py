@@ -46,8 +46,7 @@ class RealTests(TestCase):
                 now=reactor.seconds(),
             )
 
-        gossip = Gossip(reactor, reactor.nameResolver, make, seeds=seeds)
-        gossip.observe(self.look)
+        gossip = Gossip(reactor, reactor.nameResolver, make, on_events=self.look, seeds=seeds)
         port = IReactorUDP(reactor).listenUDP(0, gossip, interface=interface, maxPacketSize=MAX_DATAGRAM)
         self.addCleanup(port.stopListening)
         return gossip, port

@@ -19,6 +19,7 @@ from twisted.logger import Logger
 from pico.agent.connect.core import FILE_INTERVAL, MIN_RETRY, TOKEN_TIMEOUT, TokenPlan
 from pico.agent.connect.member import Member
 from pico.agent.connect.settings import TokenCommand, read_token_file
+from pico.base.notifier import Notifier
 from pico.config.agent import NodeConnection
 from pico.errors import ConfigError, PicoError
 from pico.net.waiters import Waiters, background
@@ -65,7 +66,7 @@ class RenewingToken:
         self._reading: Deferred[None] | None = None
         self._answered: Waiters[None] = Waiters()
         self._timer: IDelayedCall | None = None
-        self._watchers: dict[Callable[[], None], None] = {}
+        self._renewed: Notifier[[]] = Notifier()
         if not is_valid_header_value(text):
             raise ConfigError(f"the token {NOT_IN_HEADER}")
         self._use(text)
@@ -96,14 +97,14 @@ class RenewingToken:
 
     def watch(self, renewed: Callable[[], None]) -> None:
         """Call ``renewed`` each time the token changes, until :meth:`unwatch`."""
-        self._watchers[renewed] = None
+        self._renewed.subscribe(renewed)
         self._schedule()
 
     def unwatch(self, renewed: Callable[[], None]) -> None:
         """Stop calling ``renewed``."""
-        self._watchers.pop(renewed, None)
+        self._renewed.unsubscribe(renewed)
         self._schedule()
-        if not self._watchers and self._reading is not None:
+        if not self._renewed.subscribers and self._reading is not None:
             self._reading.cancel()
 
     def _schedule(self) -> None:
@@ -112,7 +113,7 @@ class RenewingToken:
             self._timer.cancel()
             self._timer = None
         delay = self._next_read()
-        if self._watchers and delay < inf:
+        if self._renewed.subscribers and delay < inf:
             self._timer = self._clock.callLater(delay, self._timed)
 
     def _next_read(self) -> float:
@@ -161,8 +162,7 @@ class RenewingToken:
         self._answered.notify(None)
 
     def _notify(self) -> None:
-        for renewed in list(self._watchers):
-            renewed()
+        self._renewed.notify()
 
     async def _ask(self) -> str:
         answer = self._read()
@@ -226,7 +226,7 @@ class FleetToken(RenewingToken):
     :ivar environment: the variables that may name a proxy for the fleet's next address.
     :ivar waiting: the connection over which a node announces new permissions; see :meth:`wait`.
     :ivar refused: the endpoints that the token does not permit, which are not dialled while that connection is open.
-    :ivar on_change: is called when there is a new token, before the tunnels get it. The agent may have a new name.
+    :ivar changed: reports a new token, before the tunnels get it. The agent may have a new name.
     :ivar follower: is set while this process follows the fleet's instructions.
     :ivar listeners: the running listeners that use the token.
     """
@@ -235,7 +235,7 @@ class FleetToken(RenewingToken):
         super().__init__(member.token, clock=clock)
         self.member = member
         self.environment = environment
-        self.on_change: Callable[[], None] = lambda: None
+        self.changed: Notifier[[]] = Notifier()
         self.follower: Follower | None = None
         self.listeners: dict[TunnelOwner, None] = {}
         self.waiting: TunnelSession | None = None
@@ -272,7 +272,7 @@ class FleetToken(RenewingToken):
     @property
     def can_wait(self) -> bool:
         """Whether a connection should be kept if a node refuses an endpoint."""
-        return bool(self._watchers)
+        return bool(self._renewed.subscribers)
 
     def wait(self, endpoint: str, session: TunnelSession) -> None:
         """Take the connection that a node has kept open instead of a tunnel. One is enough for all endpoints."""
@@ -301,12 +301,12 @@ class FleetToken(RenewingToken):
 
     def unwatch(self, renewed: Callable[[], None]) -> None:
         super().unwatch(renewed)
-        if not self._watchers:
+        if not self._renewed.subscribers:
             self._stop_waiting()
 
     def _notify(self) -> None:
         self._stop_waiting()
-        self.on_change()
+        self.changed.notify()
         super()._notify()
 
     def _next_read(self) -> float:

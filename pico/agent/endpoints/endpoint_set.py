@@ -29,6 +29,7 @@ from pico.agent.events import AgentEvent
 from pico.agent.http.backend import ServiceBackend
 from pico.agent.raw.tcp import TCPListener
 from pico.agent.raw.udp import UDPListener
+from pico.base.notifier import Notifier
 from pico.config.agent import ListenerConfig
 from pico.errors import PicoError
 from pico.net.deadlines import Deadline, Deadlines
@@ -193,10 +194,10 @@ class EndpointSet:
         """
         self.current = endpoints
         self.managed: Sequence[Endpoint] = []
-        #: Called after each new list of listeners.
-        self.on_use: Callable[[], None] = lambda: None
-        #: Called with the current and the managed endpoints after each change.
-        self.on_change: Callable[[Sequence[Endpoint]], None] = lambda current: None
+        #: Reports each new list of listeners.
+        self.listeners_replaced: Notifier[[]] = Notifier()
+        #: Reports the current and the managed endpoints after each change.
+        self.changed: Notifier[[Sequence[Endpoint]]] = Notifier()
         self._clock = deadlines.clock
         self._deadlines = deadlines
         self.grace = grace
@@ -254,14 +255,14 @@ class EndpointSet:
         except PicoError:
             for endpoint in made:
                 endpoint.close()
-            self.on_change(self.serving)
+            self.changed.notify(self.serving)
             raise
         before = _names(self.current)
         new = iter(made)
         self.current = [found or next(new) for found in kept]
         self._replace(unused, made, HANDOVER_TIMEOUT if hand_over else 0.0)
-        self.on_use()
-        self.on_change(self.serving)
+        self.listeners_replaced.notify()
+        self.changed.notify(self.serving)
         after = _names(self.current)
         return ListenerChanges(
             added=[name for name in after if name not in before],
@@ -274,7 +275,7 @@ class EndpointSet:
         self.managed = [*self.managed, endpoint]
         if self._running:
             endpoint.start()
-        self.on_change(self.serving)
+        self.changed.notify(self.serving)
 
     def cut_managed(self, endpoint: Endpoint) -> None:
         """Close a managed service and its open connections at once."""
@@ -282,7 +283,7 @@ class EndpointSet:
         endpoint.status.mute()
         self._retired[endpoint] = 0.0
         self._drain(endpoint, 0.0)
-        self.on_change(self.serving)
+        self.changed.notify(self.serving)
 
     def _replace(self, old: Sequence[Endpoint], new: Sequence[Endpoint], handover_seconds: float) -> None:
         if not self._running:

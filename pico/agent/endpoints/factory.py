@@ -146,7 +146,7 @@ class EndpointFactory:
         status = EndpointStatus(
             config.endpoint_id, connections, (terms or self._observers).on_event, runtime.time_of_day
         )
-        reach = _Reach(local, terms, ServiceState(runtime.clock))
+        reach = _Reach(local, terms, ServiceState(status, runtime.clock))
         service = checked_service(config)
         served, server = self._make_listener(config, service, reach, gate)
         status.listener = listener = Listener(
@@ -159,8 +159,6 @@ class EndpointFactory:
             connections=status.wanted,
             refusals=refusal_delays(connect.keepalive_interval, joined=bool(connect.identity)),
         )
-        reach.state.tunnels = lambda: listener.tunnels
-        status.on_tunnel.append(reach.state.watch)
         is_checked = config.health.seconds or config.health.status
         check = self._make_check(config, service, reach, status) if is_checked else None
         return Endpoint(
@@ -375,10 +373,10 @@ class EndpointFactory:
             access_log=AccessLogger(config.access_log, self._config.log, "proxy.udp.access"),
             deadlines=self._runtime.deadlines,
             on_served=self._on_served,
+            on_result=partial(reach.state.seen, ""),
             permit=reach.permit,
         )
-        listener.on_result = partial(reach.state.seen, "")
-        reach.state.tests[""] = listener.test
+        reach.state.add_service("", listener.test)
         return listener
 
     def _make_check(
@@ -401,7 +399,7 @@ class EndpointFactory:
             if probe.use_link(link.url, certain=bool(tunnel.proxy.host)):
                 check.restart()
 
-        status.on_tunnel.append(use_link)
+        status.tunnel_connected.subscribe(use_link)
         return check
 
     def _make_backend(
@@ -441,10 +439,16 @@ class EndpointFactory:
             return make_folder_service(
                 self._config, config, route, reactor, deadlines, may_be_missing=self._wait_for_folders
             )
-        connector = ServiceConnector(config, service, self._runtime.reactor, self._runtime.clock, reach.permit)
         path = route.config.path if route is not None else ""
-        connector.on_result = partial(reach.state.seen, path)
-        reach.state.tests[path] = connector.test
+        connector = ServiceConnector(
+            config,
+            service,
+            self._runtime.reactor,
+            self._runtime.clock,
+            on_result=partial(reach.state.seen, path),
+            permit=reach.permit,
+        )
+        reach.state.add_service(path, connector.test)
         return connector
 
 

@@ -88,9 +88,13 @@ def describe_endpoint(status: EndpointStatus, service: str, tenant: str) -> Endp
 
 def make_inspector(config: AgentConfig, reactor: IReactorTCP, clock: IReactorTime) -> Inspector:
     """Create the inspector of an agent; see :meth:`pico.config.agent.AgentConfig.is_inspected`."""
-    made = Inspector(config.inspect, reactor, clock=clock, socket_path=socket_in(state_directory()))
-    made.check_address = lambda url: check_address(url, reactor, clock)
-    return made
+    return Inspector(
+        config.inspect,
+        reactor,
+        clock=clock,
+        check_address=lambda url: check_address(url, reactor, clock),
+        socket_path=socket_in(state_directory()),
+    )
 
 
 def check_address(url: str, reactor: IReactorTCP, clock: IReactorTime) -> Deferred[str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from math import inf
 from typing import Any, Final
 
@@ -14,6 +14,7 @@ from twisted.internet.error import TimeoutError as ConnectTimeout
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from pico.agent.connect.dialer import Tunnel
+from pico.agent.endpoints.status import EndpointStatus
 from pico.errors import describe_error
 from pico.net.ports import LookupTimeout
 from pico.wire.check_in import SERVICE_FAILS, SERVICE_STATE, SERVICE_WORKS
@@ -51,23 +52,26 @@ def describe_failure(error: BaseException) -> str:
 class ServiceState:
     """The results of the connections to the services of one endpoint.
 
-    :ivar tunnels: returns the endpoint's connected tunnels.
     :ivar worked_at: when each service last accepted a connection, by its route's path; empty for the main service.
-    :ivar tests: by the same paths, functions that try a service and pass the result to :meth:`seen`.
     """
 
-    def __init__(self, clock: IReactorTime) -> None:
-        self.tunnels: Callable[[], Sequence[Tunnel]] = tuple
+    def __init__(self, status: EndpointStatus, clock: IReactorTime) -> None:
         self.worked_at: dict[str, float] = {}
-        self.tests: dict[str, Callable[[], Deferred[Any]]] = {}
+        #: ``None`` once this object is closed, which breaks a reference cycle.
+        self._status: EndpointStatus | None = status
+        self._tests: dict[str, Callable[[], Deferred[Any]]] = {}
         self._clock = clock
         self._problems: dict[str, str] = {}
         self._errors = 0
         self._error_timer: IDelayedCall | None = None
-        self._is_closed = False
         self._notice = ""
         self._told_at = -inf
         self._timer: IDelayedCall | None = None
+        status.tunnel_connected.subscribe(self._watch)
+
+    def add_service(self, route: str, test: Callable[[], Deferred[Any]]) -> None:
+        """:param test: tries the service of a route, and passes the result to :meth:`seen`."""
+        self._tests[route] = test
 
     def seen(self, route: str, error: BaseException | None) -> None:
         """Record the result of a connection."""
@@ -82,10 +86,10 @@ class ServiceState:
         """If the nodes were last told that the endpoint works, test its services and return whether one fails."""
         if self._notice != SERVICE_WORKS:
             return succeed(False)
-        tests = [test().addTimeout(_TEST_TIMEOUT, self._clock) for test in self.tests.values()]
+        tests = [test().addTimeout(_TEST_TIMEOUT, self._clock) for test in self._tests.values()]
         return DeferredList(tests, consumeErrors=True).addCallback(lambda _: any(self._problems.values()))
 
-    def watch(self, tunnel: Tunnel) -> None:
+    def _watch(self, tunnel: Tunnel) -> None:
         """Send the state over a new tunnel, and count the internal errors on its streams."""
         tunnel.session.on_broken = self._count_error
         self._tell(tunnel)
@@ -93,7 +97,7 @@ class ServiceState:
     def _count_error(self) -> None:
         if self._error_timer is not None:
             self._error_timer.reset(_ERROR_MEMORY)
-        elif not self._is_closed:
+        elif self._status is not None:
             self._error_timer = self._clock.callLater(_ERROR_MEMORY, self._forget_errors)
         self._errors += 1
         if self._errors == _MAX_ERRORS:
@@ -107,7 +111,7 @@ class ServiceState:
             self._changed()
 
     def _changed(self) -> None:
-        if self._timer is None and not self._is_closed:
+        if self._timer is None and self._status is not None:
             delay = max(0.0, self._told_at + DAMPING - self._clock.seconds())
             self._timer = self._clock.callLater(delay, self._tell_all)
 
@@ -117,9 +121,8 @@ class ServiceState:
 
     def close(self) -> None:
         """Send no more notices."""
-        self.tunnels = tuple
-        self._is_closed = True
-        self.tests.clear()
+        self._status = None
+        self._tests.clear()
         for timer in filter(None, (self._timer, self._error_timer)):
             timer.cancel()
         self._timer = self._error_timer = None
@@ -130,8 +133,8 @@ class ServiceState:
         if self._errors >= _MAX_ERRORS:
             failing.append("the agent has internal errors; see its log")
         notice = SERVICE_FAILS + failing[0] if failing else SERVICE_WORKS
-        if notice != self._notice:
+        if notice != self._notice and self._status is not None:
             self._told_at = self._clock.seconds()
             self._notice = notice
-            for tunnel in self.tunnels():
+            for tunnel in self._status.listener.tunnels:
                 self._tell(tunnel)

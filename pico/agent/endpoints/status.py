@@ -16,6 +16,7 @@ from pico.agent.events import (
     AgentRefused,
     ServiceChecked,
 )
+from pico.base.notifier import Notifier
 from pico.net.http.server import Phase
 from pico.tunnel.session import TunnelSession
 
@@ -80,7 +81,7 @@ class EndpointStatus:
         self.disconnects = 0
         self.failed_dials = 0
         self.refusals = 0
-        self.on_tunnel: list[Callable[[Tunnel], None]] = []
+        self.tunnel_connected: Notifier[[Tunnel]] = Notifier()
         self.service_problem = ""
         self.service_up: bool | None = None
         # All that may still carry streams, and the bytes of those that are over.
@@ -115,8 +116,7 @@ class EndpointStatus:
                 wanted=self.wanted,
             )
         )
-        for call in self.on_tunnel:
-            call(tunnel)
+        self.tunnel_connected.notify(tunnel)
 
     def refused(self, endpoint: str, reason: str) -> None:
         self.refusals += 1

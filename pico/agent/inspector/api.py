@@ -159,13 +159,13 @@ class Api:
         feed = _Feed(self._store, self._search(request), self._state, self._run, seen)
         stream = EventStream(feed.make, self._closed)
         self._streams.add(stream)
-        self._store.watcher = self._changed
+        self._store.changed.subscribe(self._changed)
         return stream
 
     def _closed(self, stream: EventStream) -> None:
         self._streams.discard(stream)
         if not self._streams:
-            self._store.watcher = None
+            self._store.changed.unsubscribe(self._changed)
 
     def _changed(self) -> None:
         if not self._due:

@@ -15,7 +15,7 @@ from pathlib import Path
 from secrets import token_hex
 from typing import Final, cast
 
-from twisted.internet.defer import Deferred, gatherResults, maybeDeferred, succeed
+from twisted.internet.defer import Deferred, gatherResults, maybeDeferred
 from twisted.internet.interfaces import IListeningPort, IReactorTCP, IReactorTime, IReactorUNIX
 from twisted.internet.protocol import ServerFactory
 from twisted.logger import Logger
@@ -95,8 +95,6 @@ def _is_ours(host: str) -> bool:
 class Inspector:
     """Records the requests of an agent, and serves them to the inspector's page and to commands.
 
-    :ivar check_address: set by the agent; checks an endpoint's URL, and fires with the problem or an empty string.
-    :ivar endpoints: set by the agent; returns the current state of its endpoints.
     :ivar link: the URL of the page once its port is open; empty if there is no page.
     """
 
@@ -106,11 +104,12 @@ class Inspector:
         reactor: IReactorTCP,
         *,
         clock: IReactorTime,
+        check_address: Callable[[str], Deferred[str]],
         socket_path: Path | None = None,
         time_of_day: Callable[[], float] = time.time,
     ) -> None:
-        """:param socket_path: the Unix socket through which commands reach this agent. Only file permissions protect
-        it.
+        """:param check_address: checks an endpoint's URL, and fires with the problem or an empty string.
+        :param socket_path: the Unix socket through which commands reach this agent. Only file permissions protect it.
         """
         deadlines = Deadlines(clock)
         self._clock = clock
@@ -125,23 +124,18 @@ class Inspector:
         self._watched: list[ReplayTarget] = []
         self._time_of_day = time_of_day
         self._ports: list[IListeningPort] = []
-        self.check_address: Callable[[str], Deferred[str]] = lambda url: succeed("")
+        self._endpoints: Sequence[Callable[[], EndpointState]] = ()
         self._api = Api(
             self._store,
             self._targets,
             self.state,
             token_hex(4),
-            check_address=lambda url: self.check_address(url),
+            check_address=check_address,
             deadlines=deadlines,
             time_of_day=time_of_day,
         )
         self._page = Site(InspectorSite(self._api, self._key).answer, deadlines)
         self._local = Site(lambda request: self._api.answer(request, request.decoded_path.removeprefix("/")), deadlines)
-        self.endpoints: Callable[[], Sequence[EndpointState]] = lambda: [
-            EndpointState(name=target.endpoint, service=target.service)
-            for target in self._targets.values()
-            if not target.route
-        ]
         self.link = ""
 
     def watch(self, target: ReplayTarget) -> Tap:
@@ -150,10 +144,16 @@ class Inspector:
         self._watched.append(target)
         return Tap(self._store, target.endpoint, self._clock.seconds, self._time_of_day, target.route)
 
-    def keep(self, is_current: Callable[[ReplayTarget], bool]) -> None:
-        """Unregister the services for which ``is_current`` is false, so that no recorded request is replayed to an
-        address that may have a new owner.
+    def use_endpoints(
+        self, endpoints: Sequence[Callable[[], EndpointState]], is_current: Callable[[ReplayTarget], bool]
+    ) -> None:
+        """Show these endpoints from now on.
+
+        :param endpoints: for each endpoint, a function that returns its present state.
+        :param is_current: returns whether a service stays registered. No recorded request may be replayed to an address
+            that may have a new owner.
         """
+        self._endpoints = endpoints
         self._watched = [each for each in self._watched if is_current(each)]
         self._targets.clear()
         self._targets.update({each.endpoint + each.route: each for each in self._watched})
@@ -162,14 +162,14 @@ class Inspector:
 
     def state(self) -> AgentView:
         return AgentView(
-            endpoints=self.endpoints(),
+            endpoints=[describe() for describe in self._endpoints],
             max_memory=self._config.max_memory,
             max_body=self._config.max_body,
             link=self.link,
         )
 
     def changed(self) -> None:
-        """Update the open pages. Call this whenever the result of :attr:`endpoints` may have changed."""
+        """Update the open pages. Call this whenever the state of an endpoint may have changed."""
         self._api.wake()
 
     @property

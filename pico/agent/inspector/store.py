@@ -7,11 +7,12 @@ is counted once, when they end. :mod:`pico.agent.inspector.views` interprets the
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from pico.agent.inspector.messages import Message, MessageReader
 from pico.base.names import CLIENT_HEADER
+from pico.base.notifier import Notifier
 from pico.wire.http1.events import RequestHead, ResponseHead
 from pico.wire.http1.headers import Fields, Header
 
@@ -234,7 +235,7 @@ class Store:
     :ivar first: the number of the oldest entry, or of the next one if there is none.
     :ivar used: the bytes of memory that are counted for all entries.
     :ivar version: a counter that increases with each change.
-    :ivar watcher: an optional callback for each change. The callback must not modify the store.
+    :ivar changed: reports each change. Its subscribers must not modify the store.
     """
 
     def __init__(self, max_memory: int, max_body: int) -> None:
@@ -251,7 +252,7 @@ class Store:
         self.max_memory = max_memory
         self.used = 0
         self.version = 0
-        self.watcher: Callable[[], None] | None = None
+        self.changed: Notifier[[]] = Notifier()
 
     def find(self, number: int) -> Entry | None:
         position = number - self.first
@@ -269,8 +270,7 @@ class Store:
         while self.entries:
             self._drop_oldest()
         self.version += 1
-        if self.watcher is not None:
-            self.watcher()
+        self.changed.notify()
 
     # Recording a request
 
@@ -424,12 +424,12 @@ class Store:
         return cost
 
     def touch(self, entry: Entry) -> None:
-        """Mark a recorded request as changed, and call the store's ``watcher`` callback."""
+        """Mark a recorded request as changed, and report that."""
         if entry.kept:
             self.version += 1
             entry.changed = self.version
-            if self.watcher is not None:
-                self.watcher()
+            if self.changed.subscribers:
+                self.changed.notify()
 
     def _settle(self, entry: Entry) -> None:
         """Add the memory of a recorded request that is not counted yet to the total, and evict the oldest requests

@@ -71,7 +71,6 @@ class ServiceConnector:
 
     :ivar problem: why the latest connection has failed, with the next step; empty if it has not failed, or if it was
         only refused or timed out.
-    :ivar on_result: is called with the error of each connection that fails, and with ``None`` for each other.
     """
 
     def __init__(
@@ -80,11 +79,15 @@ class ServiceConnector:
         service: ServiceAddress,
         reactor: IReactorTCP,
         clock: IReactorTime,
+        *,
+        on_result: Callable[[BaseException | None], None],
         permit: Permit | None = None,
     ) -> None:
-        """:raises pico.errors.ConfigError: a file of the TLS settings cannot be used."""
+        """:param on_result: is called with the error of each connection that fails, and with ``None`` for each other.
+        :raises pico.errors.ConfigError: a file of the TLS settings cannot be used.
+        """
         self.problem = ""
-        self.on_result: Callable[[BaseException | None], None] = lambda error: None
+        self._on_result = on_result
         self._config = config
         self._service = service
         plain = limit_sockets(make_service_endpoint(reactor, clock, service, config.timeout, permit), reactor)
@@ -107,7 +110,7 @@ class ServiceConnector:
         return connecting.addCallbacks(self._connected, self._failed)
 
     def test(self) -> Deferred[IProtocol]:
-        """Connect and disconnect at once, to give :attr:`on_result` a result."""
+        """Connect and disconnect at once, to give ``on_result`` a result."""
         return self.connect(cast(IProtocolFactory, Factory.forProtocol(_HangUp)))
 
     def _try_next(
@@ -120,7 +123,7 @@ class ServiceConnector:
 
     def _connected(self, protocol: IProtocol) -> IProtocol:
         self.problem = ""
-        self.on_result(None)
+        self._on_result(None)
         return protocol
 
     def _failed(self, reason: Failure) -> Failure:
@@ -128,7 +131,7 @@ class ServiceConnector:
             self._tls_failed(reason.getErrorMessage())
             return Failure(TLSFailed(self.problem))
         if not reason.check(CancelledError, ConnectingCancelledError):
-            self.on_result(reason.value)
+            self._on_result(reason.value)
         if reason.check(DNSLookupError):
             self.problem = f"there is no address for the name {self._service.host}; correct it"
         elif reason.check(LookupTimeout):
@@ -144,7 +147,7 @@ class ServiceConnector:
         return reason
 
     def _tls_failed(self, reason: str) -> None:
-        self.on_result(TLSFailed(reason))
+        self._on_result(TLSFailed(reason))
         if "alert internal error" in reason:
             # Servers that are written in Go, such as Caddy, send this alert for an unknown name.
             name = self._config.server_names(self._service)[0]

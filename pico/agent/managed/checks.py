@@ -184,8 +184,8 @@ class _Test:
                 self._guard.permit(found)
             return
         # The shorter timeout shows which step is slow.
-        connector = ServiceConnector(replace(config, timeout=TIMEOUT - 1), service, reactor, clock, self._permit)
-        connector.on_result = self._connected
+        hurried = replace(config, timeout=TIMEOUT - 1)
+        connector = ServiceConnector(hurried, service, reactor, clock, on_result=self._connected, permit=self._permit)
         is_own = isinstance(self._subject, ManagedService) and self._subject.own_host
         request = _request_for(replace(config, rewrite_host=True) if is_own else config, service, self._node)
         outcome = await probe(connector, clock, request, expected=())

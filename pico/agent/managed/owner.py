@@ -98,10 +98,7 @@ def read_approvals(folder: Path) -> Sequence[Approval]:
 
 
 class OwnerLink:
-    """Applies the administrator's files until the process ends, and reports to the administrator and to the fleet.
-
-    :ivar on_removed: is called when the installation's folder has been deleted.
-    """
+    """Applies the administrator's files until the process ends, and reports to the administrator and to the fleet."""
 
     def __init__(
         self,
@@ -111,8 +108,10 @@ class OwnerLink:
         check_in: CheckIn,
         clock: IReactorTime,
         time_of_day: Callable[[], float],
+        on_removed: Callable[[], object],
     ) -> None:
-        self.on_removed: Callable[[], object] = lambda: None
+        """:param on_removed: is called when the installation's folder has been deleted."""
+        self._on_removed = on_removed
         self._folder = folder
         self._services = services
         self._check_in = check_in
@@ -196,7 +195,7 @@ class OwnerLink:
         self._approvals = approvals
         self._versions = None if problems else versions
         if is_missing(self._folder):
-            self.on_removed()
+            self._on_removed()
 
     def _announce(self, known: set[TimedTarget]) -> bool:
         """Log and report each start and end, and return whether there was any."""

@@ -20,6 +20,7 @@ from pico.agent.connect.core import PROTECTED
 from pico.agent.endpoints.endpoint_set import Endpoint, EndpointSet, ManagedTerms
 from pico.agent.events import AgentConnected, AgentEvent, AgentLost, AgentRefused
 from pico.agent.managed.limits import DialLimits, Guard, NotAllowed, listener_for, only_names_node
+from pico.base.notifier import Notifier
 from pico.config.addresses import ServiceAddress, is_ip, without_secrets
 from pico.config.agent import ListenerConfig
 from pico.config.targets import Targets
@@ -79,7 +80,7 @@ class _Entry:
 class ManagedServices:
     """The :class:`~pico.agent.connect.check_in.InstructionHandler` for services.
 
-    :ivar on_change: is called when :attr:`summary` may have changed.
+    :ivar changed: reports that :attr:`summary` may have changed.
     """
 
     def __init__(
@@ -91,7 +92,7 @@ class ManagedServices:
         reactor: IReactorTCP,
         clock: IReactorTime,
     ) -> None:
-        self.on_change: Callable[[], None] = lambda: None
+        self.changed: Notifier[[]] = Notifier()
         self._limits = limits
         self._check_in = check_in
         self._endpoints = endpoints
@@ -102,6 +103,7 @@ class ManagedServices:
         self._timer: IDelayedCall | None = None
         self._is_stopped = False
         self._logged_targets: Sequence[str] | None = None
+        endpoints.listeners_replaced.subscribe(self.reconcile)
 
     @property
     def summary(self) -> str:
@@ -322,7 +324,7 @@ class ManagedServices:
 
     def _changed(self) -> None:
         self._check_in.changed(settling=not all(each.state for each in self._entries))
-        self.on_change()
+        self.changed.notify()
 
     def _log_end(self, entry: _Entry, by: str) -> None:
         if 0 < entry.service.expires <= self._check_in.node_time():

@@ -71,6 +71,7 @@ class UDPListener(RawListener):
         reactor: IReactorUDP,
         access_log: AccessLogger,
         deadlines: Deadlines,
+        on_result: Callable[[BaseException | None], None],
         on_served: Callable[[ConnectionServed], None] | None = None,
         permit: Permit | None = None,
     ) -> None:
@@ -82,7 +83,7 @@ class UDPListener(RawListener):
         self._service = service
         self.deadlines = deadlines
         self.dropped = 0
-        self.on_result: Callable[[BaseException | None], None] = lambda error: None
+        self.on_result = on_result
         self.sockets: dict[tuple[str, bytes], ServiceSocket] = {}
 
     def serve(self, stream: TunnelStream) -> None:

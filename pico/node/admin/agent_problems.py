@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 from urllib.parse import urlencode
 
-from pico.errors import RemoteProtocolError
+from pico.errors import RequestError
 from pico.node.admin.overview import Problem
 from pico.node.admin.sessions import AGENTS
 from pico.node.fleet.api.summary import COPIED, FAILING, MISSED
@@ -37,7 +37,7 @@ async def find_problems(ledger: Ledger, tenant: str) -> Sequence[Problem]:
         return await ledger.read(
             tenant, lambda read: [*_offline(read), *_failing(read), *_copied(read)], timeout=_TIMEOUT
         )
-    except RemoteProtocolError:
+    except RequestError:
         return [Problem(unknown, "the database has not responded", urgent=False)]
 
 

@@ -23,7 +23,7 @@ from twisted.web import http
 from pico.base.metrics import Metrics
 from pico.base.names import ACCOUNT_HEADER, DEFAULT_TENANT, NodeId, TenantId
 from pico.config.text import format_time
-from pico.errors import ConfigError, PicoError, RemoteProtocolError
+from pico.errors import ConfigError, PicoError, RemoteProtocolError, RequestError
 from pico.net.http.responses import Response
 from pico.net.pages.routes import (
     MAX_CONNECTIONS,
@@ -134,7 +134,7 @@ class AdminAccess:
             if reads:
                 return attrs.evolve(request, tenant=identity.tenant)
             self._check_origin(request, identity)
-        except RemoteProtocolError as error:
+        except RequestError as error:
             log_refusal("admin", request.peer, error.reason, error.detail, sender=error.sender or identity)
             return error_page(error.code, error.reason, error.detail)
         path = route.decode("latin-1")[:MAX_SHOWN]

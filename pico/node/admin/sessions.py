@@ -23,7 +23,7 @@ import msgspec
 
 from pico.access.sealed import NONCE_SIZE, SECRET_SIZE, Sealer
 from pico.config.addresses import is_local
-from pico.errors import RemoteProtocolError
+from pico.errors import RequestError
 from pico.net.http.origins import SAME_ORIGIN, parse_origin
 from pico.net.http.responses import Response
 from pico.net.pages.routes import Check, Handler, error_page, make_page
@@ -86,7 +86,7 @@ class DashboardSessions:
             empty to use a random secret.
         :param secure: whether the port uses TLS.
         :param api: the fleet's API.
-        :param has_token: returns whether the API has verified a token, and raises :class:`RemoteProtocolError` if it
+        :param has_token: returns whether the API has verified a token, and raises :class:`RequestError` if it
             does not let the client read.
         """
         self._api = api
@@ -141,7 +141,7 @@ class DashboardSessions:
         try:
             if self._has_token(request) or not needs_token:
                 return request
-        except RemoteProtocolError as error:
+        except RequestError as error:
             return error_page(error.code, error.reason, error.detail)
         return error_page(HTTPStatus.UNAUTHORIZED, "", "This link or token is not valid, or has expired.")
 

@@ -195,7 +195,7 @@ class LinkServer:
         self._settings = settings
         self._clock = deadlines.clock
         self._deadlines = deadlines
-        self._accept = accept or {}
+        self._accept = accept if accept is not None else {}
         #: Connections in the handshake by host, the oldest first.
         self._pending: dict[str, dict[HandshakeProtocol, None]] = {}
         self._links: dict[AcceptedLink, None] = {}

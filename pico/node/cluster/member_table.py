@@ -188,8 +188,8 @@ class MemberTable:
     :ivar skipped: keys and values of other nodes that this version did not understand.
     """
 
-    def __init__(self) -> None:
-        self.own_tag = ""
+    def __init__(self, own_tag: str = "") -> None:
+        self.own_tag = own_tag
         self.skipped = 0
         self._entries: dict[NodeId, Entry] = {}
         self._by_key: dict[EndpointKey, dict[NodeId, Entry]] = {}

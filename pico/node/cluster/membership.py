@@ -124,9 +124,11 @@ class Membership:
         random: Random,
         remotes: Remotes,
         on_changes: Callable[[EndpointChanges], object] = lambda _: None,
+        pass_on: Callable[[bytes, tuple[str, int]], bool] | None = None,
     ) -> None:
         """:param dialer: connects to other nodes, and holds this node's credentials.
         :param loads: returns the load of each endpoint whose tunnels on this node have any.
+        :param pass_on: see :class:`~pico.node.gossip.udp.Gossip`.
         :param reactor: provides UDP, the clock and name resolution.
         :param random: the source of randomness, which must be unpredictable.
         :raises ConfigError: the node's ID is too long, or a setting cannot be used.
@@ -168,12 +170,13 @@ class Membership:
                 clock,
                 IReactorPluggableNameResolver(reactor).nameResolver,
                 self._make_member,
+                on_events=self._process,
+                pass_on=pass_on,
                 seeds=config.join,
                 default_port=self._default_port,
             )
         except ValueError as error:
             raise ConfigError(f"cluster.join: {error}") from None
-        self.gossip.observe(self._process)
         self.push_pulls = PushPulls(self.gossip, dialer, clock, random)
 
     @property

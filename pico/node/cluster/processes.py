@@ -58,7 +58,6 @@ class Processes(DatagramProtocol):
         udp = listen_udp(cast(IReactorUDP, reactor), LOCAL_HOST, 0, self, setting=_SETTING, max_size=MAX_DATAGRAM)
         self._ports.append(udp)
         self.port = port_of(tcp.getHost())
-        self._gossip.pass_on = self._pass_on
         return f"{self._table.own_tag} {self.port} {port_of(udp.getHost())}"
 
     async def close(self) -> None:
@@ -66,7 +65,8 @@ class Processes(DatagramProtocol):
         self._ports = []
         await DeferredList([maybeDeferred(port.stopListening) for port in ports], consumeErrors=True)
 
-    def _pass_on(self, datagram: bytes, source: Address) -> bool:
+    def pass_on(self, datagram: bytes, source: Address) -> bool:
+        """Forward a datagram if it is addressed to another process of this node, and return whether it is."""
         header = read_header(datagram)
         peer = self._gossip.member.peers.get(header.receiver) if header is not None else None
         entry = self._table.find(NodeId(peer.id)) if peer is not None else None

@@ -10,7 +10,8 @@ import attrs
 
 from pico.base.bounded import BoundedDict
 from pico.base.metrics import OTHER, Number
-from pico.base.names import EndpointKey, NodeId
+from pico.base.names import EndpointKey, NodeId, TenantId
+from pico.base.notifier import Notifier
 from pico.errors import TunnelError
 from pico.net.addresses import format_host_port
 from pico.net.deadlines import Deadline, Deadlines
@@ -18,6 +19,7 @@ from pico.net.http.client import FailureKind, HTTPClientProtocol, Requester
 from pico.node.cluster.handshake import NodeDialer
 from pico.node.cluster.link_client import Link, LinkSettings
 from pico.node.cluster.member_table import EndpointLocation, Members
+from pico.tunnel.bandwidth import Bandwidth
 from pico.tunnel.session import TunnelSession
 from pico.tunnel.stream import TunnelStream
 from pico.tunnel.stream_pool import AVOID, StreamPool, StreamPoolSettings
@@ -281,8 +283,8 @@ class RemoteUpstreams:
     :ivar requests: the number of requests sent to each node, by node ID. Nodes beyond :data:`MAX_NODES` are counted
         under :data:`pico.base.metrics.OTHER`.
     :ivar answers: how often other nodes gave each verdict.
-    :ivar on_opened: called with each new upstream.
-    :ivar on_closed: called with each upstream that gets no more requests.
+    :ivar opened: reports each new upstream.
+    :ivar closed: reports each upstream that gets no more requests.
     """
 
     def __init__(
@@ -295,14 +297,17 @@ class RemoteUpstreams:
         cache: HeaderCache,
         links: LinkSettings,
         stream_pool: StreamPoolSettings,
+        bandwidth_of: Callable[[TenantId], Bandwidth | None],
     ) -> None:
         """:param cache: the header cache for responses from other nodes.
+        :param bandwidth_of: returns the limit on a tenant's bandwidth.
         :param stream_pool: the settings of the stream pool that each endpoint has for each node.
         """
         self._cache = cache
         self._rng = rng
         self._deadlines = deadlines
         self._dialer = dialer
+        self._bandwidth_of = bandwidth_of
         #: Each endpoint's upstreams, and the locations that they were made from, which are compared by identity;
         #: ``None`` after a link was dropped, so that the next request makes a new one.
         self._known: dict[EndpointKey, tuple[Sequence[EndpointLocation] | None, Sequence[RemoteUpstream]]] = {}
@@ -320,8 +325,8 @@ class RemoteUpstreams:
         self._turn = deadlines.turn
         self.requests: dict[str, Number] = {}
         self.answers: dict[Verdict, int] = dict.fromkeys(Verdict, 0)
-        self.on_opened: Callable[[RemoteUpstream], object] = lambda upstream: None
-        self.on_closed: Callable[[RemoteUpstream], object] = lambda upstream: None
+        self.opened: Notifier[[RemoteUpstream]] = Notifier()
+        self.closed: Notifier[[RemoteUpstream]] = Notifier()
 
     def of(self, key: EndpointKey) -> Sequence[RemoteUpstream]:
         """Return an endpoint's upstreams at other nodes. The upstreams with a replica name come last."""
@@ -402,7 +407,8 @@ class RemoteUpstreams:
                     requests=self._requests_to(location.peer.id),
                 )
                 upstream.replica = replica
-                self.on_opened(upstream)
+                upstream.bandwidth = self._bandwidth_of(key.tenant)
+                self.opened.notify(upstream)
             else:
                 upstream.renew(location)
             upstreams.append(upstream)
@@ -418,7 +424,7 @@ class RemoteUpstreams:
 
     def _close(self, upstream: RemoteUpstream) -> None:
         upstream.close()
-        self.on_closed(upstream)
+        self.closed.notify(upstream)
 
     def _requests_to(self, node: NodeId) -> Number:
         name = str(node)

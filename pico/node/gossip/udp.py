@@ -135,13 +135,11 @@ _MAPPED = "::ffff:"
 
 
 class Gossip(DatagramProtocol):
-    """A member on a UDP port, with its timer, its seeds and observers.
+    """A member on a UDP port, with its timer and its seeds.
 
     Pass it to ``listenUDP``. The member is created when the port is bound, because it publishes the port's number. When
     the port is closed, everything stops; call :meth:`leave` before, to notify other members.
 
-    :ivar pass_on: a hook that is called with each datagram and its source. It returns true if it has forwarded the
-        datagram to another process that shares this address, in which case the datagram is not handled here.
     :ivar unsent: number of datagrams that could not be sent.
     """
 
@@ -154,23 +152,28 @@ class Gossip(DatagramProtocol):
         resolver: IHostnameResolver,
         make_member: Callable[[IAddress], Member],
         *,
+        on_events: Callable[[Sequence[Event]], object],
+        pass_on: Callable[[bytes, Address], bool] | None = None,
         seeds: Sequence[str] = (),
         default_port: int = 8003,
     ) -> None:
         """:param resolver: resolves the hostnames of seeds and members.
         :param make_member: creates the member, given the address of the bound port.
+        :param on_events: is called at the end of each reactor iteration with that iteration's events, if any.
+        :param pass_on: is called with each datagram and its source. It returns true if it has forwarded the datagram to
+            another process that shares this address, in which case the datagram is not handled here.
         :param seeds: the seed addresses, in a form that :func:`~pico.node.gossip.seeds.parse_seed` accepts.
         :raises ValueError: a seed is invalid.
         """
-        self.pass_on: Callable[[bytes, Address], bool] = lambda datagram, source: False
         self.unsent = 0
+        self._on_events = on_events
+        self._pass_on = pass_on
         self._clock = clock
         self._make_member = make_member
         self._member: Member | None = None
         self._turn = Turn(clock)
         self._resolver = NameResolver(clock, resolver)
         self._seeds = [parse_seed(seed, default_port) for seed in seeds]
-        self._observers: list[Callable[[Sequence[Event]], object]] = []
         self._events: list[Event] = []
         self._timer: IDelayedCall | None = None
         #: When the timer fires.
@@ -211,12 +214,6 @@ class Gossip(DatagramProtocol):
     def seed_addresses(self) -> Sequence[Address]:
         """The resolved addresses of the seeds, the nodes that are configured for joining the cluster."""
         return self._resolver.seed_addresses
-
-    def observe(self, observer: Callable[[Sequence[Event]], object]) -> None:
-        """Register an observer, which is called at the end of each reactor iteration with that iteration's events, if
-        any.
-        """
-        self._observers.append(observer)
 
     def put(self, key: bytes, value: bytes) -> None:
         """Set a key-value pair that gossip replicates to all other members; see
@@ -276,7 +273,7 @@ class Gossip(DatagramProtocol):
         host, port = addr
         if "." in host:
             host = host.removeprefix(_MAPPED)
-        if not self.pass_on(datagram, (host, port)):
+        if self._pass_on is None or not self._pass_on(datagram, (host, port)):
             self.receive(datagram, (host, port))
 
     def receive(self, datagram: bytes, source: Address) -> None:
@@ -320,11 +317,10 @@ class Gossip(DatagramProtocol):
                 self._leave_completed(event.acked)
             elif isinstance(event, Replaced | IdTaken):
                 self._leave_completed(0)
-        for observer in self._observers:
-            try:
-                observer(events)
-            except Exception:
-                self._log.failure("an observer of gossip events failed")
+        try:
+            self._on_events(events)
+        except Exception:
+            self._log.failure("an observer of gossip events failed")
 
     def _leave_completed(self, acked: int) -> None:
         if self._acked is None:
@@ -338,7 +334,7 @@ class Gossip(DatagramProtocol):
     # Sending
 
     def _send(self, data: bytes, address: Address) -> None:
-        if self.pass_on(data, self.member.local.address):
+        if self._pass_on is not None and self._pass_on(data, self.member.local.address):
             return
         host, port = address
         if not is_address(host):

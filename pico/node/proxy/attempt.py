@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple, cast
 
 from pico.base.names import DEFAULT_TENANT, EndpointKey
-from pico.errors import RemoteProtocolError, Sender
+from pico.errors import RequestError, Sender
 from pico.net.http.exchange import Exchange
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.proxy.domains import HostRoute
@@ -120,7 +120,7 @@ class Refusal:
         self.challenge = b""
 
 
-def refusal_for(error: RemoteProtocolError) -> Refusal:
+def refusal_for(error: RequestError) -> Refusal:
     return Refusal(error.code, error.reason, error.detail, error.sender)
 
 

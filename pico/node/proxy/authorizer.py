@@ -2,9 +2,9 @@
 
 An entry point describes its client as an :class:`~pico.node.proxy.attempt.Attempt`, and gets ``None`` or a
 :class:`~pico.node.proxy.attempt.Refusal`. :meth:`Authorizer.authenticate` and :meth:`Authorizer.authorize` have all
-checks in their order. An HTTP request then passes the middleware, whose access rules may ask for a password or a login.
+checks in their order. An HTTP request also passes the middleware, whose access rules may ask for a password or a login.
 
-The only ways to an agent are :class:`~pico.node.proxy.port.ProxyPort` for requests and
+The only ways to an agent are :class:`~pico.node.proxy.request_checks.RequestChecks` for requests and
 :class:`~pico.node.proxy.streams.ClientStream` for everything else. Both ask the authorizer themselves.
 """
 
@@ -17,7 +17,7 @@ from typing import Final, Protocol, cast
 from twisted.logger import Logger
 
 from pico.base.names import DEFAULT_TENANT, EndpointKey, TenantId, tenant_header
-from pico.errors import RemoteProtocolError, TenantNotCovered, TokenExpired, TokenRevoked
+from pico.errors import RemoteProtocolError, RequestError, TenantNotCovered, TokenExpired, TokenRevoked
 from pico.net.deadlines import Deadlines
 from pico.net.http.exchange import Exchange, Stage
 from pico.net.http.responses import preflight_response
@@ -27,6 +27,7 @@ from pico.node.proxy.attempt import (
     PROTECTED_HOST,
     AllowList,
     Attempt,
+    HeaderLookup,
     Refusal,
     RequestAttempt,
     attempt_of,
@@ -103,14 +104,11 @@ class Policy:
 class Authorizer:
     """Answers the question whether a client may reach an endpoint now, and writes refusals to the audit log.
 
-    ``policy`` and ``port_refusal`` have no default, so no client is admitted before both have been assigned.
-
-    :ivar port_refusal: returns the setting whose allow lists refuse a client's IP address at all public ports of an
-        endpoint; empty if one allows it, or if there is no such port.
+    :ivar policy: has no default, so no client is admitted before it has been assigned. It cannot be an argument,
+        because its middleware needs the proxy port, which needs this object.
     """
 
     policy: Policy
-    port_refusal: Callable[[EndpointKey, Kind, str], str]
 
     def __init__(
         self,
@@ -118,13 +116,17 @@ class Authorizer:
         private: set[EndpointKey],
         with_rules: set[EndpointKey],
         is_known: Callable[[EndpointKey], bool],
+        port_refusal: Callable[[EndpointKey, Kind, str], str],
         deadlines: Deadlines,
     ) -> None:
         """:param private: the private endpoints of all nodes; see :class:`pico.node.upstream.privacy.Privacy`.
         :param with_rules: the endpoints whose agents have access rules.
         :param is_known: returns whether an endpoint is served, or has only just lost its last upstream.
+        :param port_refusal: returns the setting whose allow lists refuse a client's IP address at all public ports of
+            an endpoint; empty if one allows it, or if there is no such port.
         """
-        self.private = private
+        self._port_refusal = port_refusal
+        self._private = private
         self.with_rules = with_rules
         self._is_known = is_known
         self._clock = deadlines.clock
@@ -160,9 +162,10 @@ class Authorizer:
                 self._accept(attempt, identify(verifier, route.tenant, attempt.header))
             elif has_credentials and not self._use_optional_token(attempt):
                 return HIDDEN
-        except RemoteProtocolError as error:
+        except RequestError as error:
             return self._refuse_token(attempt, error, resource)
-        if has_credentials and (route.tenant or attempt.token is None) and self._names_other_tenant(attempt):
+        token_chooses_tenant = attempt.token is not None and not route.tenant
+        if has_credentials and not token_chooses_tenant and self._names_other_tenant(attempt):
             return HIDDEN
         attempt.is_authenticated = True
         return None
@@ -186,11 +189,11 @@ class Authorizer:
             return Refusal(403, "access denied", "the rules of this node do not permit it", rule=rule)
         if attempt.token is not None:
             return None
-        if self.private and attempt.key in self.private:
+        if self.is_private(attempt.key):
             return HIDDEN
         # Without this, the proxy port would be a way around the allow lists of the endpoint's public ports.
         if as_bytes and not isinstance(attempt.credentials, AllowList):
-            rule = self.port_refusal(attempt.key, attempt.kind, attempt.client)
+            rule = self._port_refusal(attempt.key, attempt.kind, attempt.client)
         return Refusal(403, "access denied", _NOT_LISTED, rule=rule) if rule else None
 
     def admit(self, connection: RawConnection, endpoint: str) -> Refusal | None:
@@ -202,12 +205,20 @@ class Authorizer:
             self.watch(connection)
         return refusal
 
-    def hides(self, attempt: Attempt, key: EndpointKey) -> bool:
-        """Return whether an endpoint does not exist for a client, which may then try its next candidate."""
-        if attempt.token is not None or not self.private or key not in self.private:
+    def is_private(self, key: EndpointKey) -> bool:
+        """Return whether only clients with a token can reach an endpoint. To decide about one, use :meth:`hides`."""
+        return len(self._private) > 0 and key in self._private
+
+    def hides(self, attempt: Attempt, key: EndpointKey, *, is_final: bool = True) -> bool:
+        """Return whether an endpoint does not exist for a client, which may then try its next candidate.
+
+        :param is_final: false if the client can still send a token, so that there is no refusal to log yet.
+        """
+        if attempt.token is not None or not self.is_private(key):
             return False
-        attempt.key = key
-        self.note_refusal(attempt, HIDDEN)
+        if is_final:
+            attempt.key = key
+            self.note_refusal(attempt, HIDDEN)
         return True
 
     def explain_absence(self, attempt: Attempt) -> Refusal | None:
@@ -222,8 +233,8 @@ class Authorizer:
         if isinstance(found, Identity) and found.grants is not None and not found.may_use(route.endpoints[0]):
             return self._logged(attempt, refusal_for(not_permitted(found)))
         if isinstance(found, TokenExpired | TokenRevoked | TenantNotCovered) or _has_grants(found):
-            return self._logged(attempt, refusal_for(cast(RemoteProtocolError, found)))
-        if isinstance(found, RemoteProtocolError) and has_token_of_tenant(attempt.header):
+            return self._logged(attempt, refusal_for(cast(RequestError, found)))
+        if isinstance(found, RequestError) and has_token_of_tenant(attempt.header):
             self._logged(attempt, refusal_for(found))  # The response sends such clients to the log.
         named = route.tenant or TenantId(tenant_header(attempt.header).decode("utf-8", "replace"))
         self.hides(attempt, EndpointKey(named, route.endpoints[0]))
@@ -237,10 +248,12 @@ class Authorizer:
         :raises RemoteProtocolError: it does not cover the endpoint, or another endpoint that the host belongs to.
         """
         name = attempt.route.endpoints[0]
-        alone = attempt.oauth_key is not None and self.policy.required
+        is_for_one_endpoint = attempt.oauth_key is not None and self.policy.required
+        is_limited = is_for_one_endpoint or identity.endpoints is not None
         check_permitted(identity, name)
-        if isinstance(attempt, RequestAttempt) and (alone or identity.endpoints is not None):
-            check_other_site(identity, self.other_site(attempt, identity.tenant, name), alone=alone)
+        if isinstance(attempt, RequestAttempt) and is_limited:
+            other = self.other_site(attempt, identity.tenant, name)
+            check_other_site(identity, other, alone=is_for_one_endpoint)
         attempt.tenant = attempt.route.tenant or identity.tenant
         if identity.authorization:
             attempt.token = identity
@@ -260,7 +273,7 @@ class Authorizer:
         found = optional.verify(owner, attempt.header)
         if found is None:
             return True
-        if isinstance(found, RemoteProtocolError):
+        if isinstance(found, RequestError):
             misleads = not owner and is_for_tenant(found, attempt.header, name)
             if misleads or self._needs_token(attempt):
                 self._logged(attempt, refusal_for(found))
@@ -268,7 +281,7 @@ class Authorizer:
         if owner or found.tenant or self._needs_token(attempt):
             try:
                 check_permitted(found, name)
-            except RemoteProtocolError as error:
+            except RequestError as error:
                 self._logged(attempt, refusal_for(error))
                 return True
             self._accept(attempt, found)
@@ -304,7 +317,7 @@ class Authorizer:
         keys = request.by_host.keys
         if not keys or keys[0].endpoint == request.route.keys[0].endpoint:
             return False
-        return any(key in self.with_rules or key in self.policy.resources or key in self.private for key in keys)
+        return any(key in self.with_rules or key in self.policy.resources or key in self._private for key in keys)
 
     def other_site(self, request: RequestAttempt, tenant: TenantId, endpoint: str) -> str:
         """Return the name of the endpoint that a request's host belongs to, if that is served and is not ``endpoint``.
@@ -321,7 +334,7 @@ class Authorizer:
         policy = self.policy
         resource = policy.resources.get(attempt.key)
         issuer_key = attempt.key if resource is not None else None
-        needs_token = resource is not None or policy.required or attempt.key in self.private
+        needs_token = resource is not None or policy.required or attempt.key in self._private
         if attempt.oauth_key == issuer_key or not needs_token:
             return None
         issuer = "Pico" if resource is None else "its authorization server"
@@ -330,10 +343,13 @@ class Authorizer:
 
     def has_own_token(self, attempt: Attempt) -> bool:
         """Return whether the node has accepted one of Pico's tokens, which the service must not get."""
-        policy = self.policy
-        if policy.required:
-            return attempt.key not in policy.resources
-        return attempt.token is not None and attempt.oauth_key is None and policy.optional is not None
+        if self.policy.required:
+            return attempt.key not in self.policy.resources
+        return self.has_optional_token(attempt)
+
+    def has_optional_token(self, attempt: Attempt) -> bool:
+        """Return whether the node has accepted one of Pico's tokens, although not every client needs one."""
+        return attempt.token is not None and attempt.oauth_key is None and self.policy.optional is not None
 
     # Open connections
 
@@ -363,7 +379,8 @@ class Authorizer:
         """
         self._reviewed = self._clock.seconds()
         for exchange in requests:
-            is_due = exchange.in_transit or (exchange.caller is not None and exchange.endpoint in self.private)
+            uses_private_endpoint = exchange.caller is not None and exchange.endpoint in self._private
+            is_due = exchange.in_transit or uses_private_endpoint
             if is_due and exchange.endpoint.endpoint and not attempt_of(exchange).is_watched:
                 refusal = self._decide_again(exchange)
                 if refusal is not None:
@@ -389,11 +406,11 @@ class Authorizer:
                 refusal = Refusal(403, "access denied", _RULES_CHANGED, rule="rules that have changed")
             # At a public endpoint, a request that has been forwarded completely gets its response.
             is_sending = connection.uploading or connection.stage is Stage.PENDING
-            depends_on_token = is_sending or attempt.is_watched or attempt.key in self.private
+            depends_on_token = is_sending or attempt.is_watched or attempt.key in self._private
         try:
             if refusal is None and depends_on_token:
                 self._verify_again(attempt)
-        except RemoteProtocolError as error:
+        except RequestError as error:
             if error.code == 503 and attempt.is_watched:
                 raise
             refusal = refusal_for(error) if is_withdrawal(error) else None
@@ -407,7 +424,12 @@ class Authorizer:
         route = attempt.route
         token = attempt.token
         # A long-lived connection cannot rely on a token that was passed over, because its expiry is not watched.
-        header = (token or _ANONYMOUS).header if token is not None or attempt.is_watched else attempt.header
+        if token is not None:
+            header: HeaderLookup = token.header
+        elif attempt.is_watched:
+            header = _ANONYMOUS.header
+        else:
+            header = attempt.header
         resource = policy.resources.get(attempt.key) or policy.resources.get(attempt.oauth_key or attempt.key)
         verifier = attempt.verifier or policy.verifier
         if resource is not None:
@@ -450,7 +472,7 @@ class Authorizer:
 
     def note_refusal(self, attempt: Attempt, refusal: Refusal) -> None:
         """Write a refusal to the audit log if its endpoint is private."""
-        if attempt.key in self.private:
+        if attempt.key in self._private:
             if refusal is HIDDEN:
                 refusal = Refusal(502, "token required", f"{attempt.key.name} is private, and the client has no token")
             self._logged(attempt, refusal, attempt.key)
@@ -464,15 +486,13 @@ class Authorizer:
             sender = refusal.sender or attempt.token
             attempt.is_logged = True
             key = key or attempt.route.keys_in(attempt.tenant)[0]
-            shows_tenant = sender is None and (key in self.private or isinstance(attempt.credentials, AllowList))
+            shows_tenant = sender is None and (key in self._private or isinstance(attempt.credentials, AllowList))
             name = key.name if shows_tenant else key.endpoint
             detail = f"by {refusal.rule}" if refusal.rule else refusal.detail
             log_refusal(attempt.port, attempt.client, refusal.reason, detail, endpoint=name, sender=sender)
         return refusal
 
-    def _refuse_token(
-        self, attempt: Attempt, error: RemoteProtocolError, resource: ProtectedResource | None
-    ) -> Refusal:
+    def _refuse_token(self, attempt: Attempt, error: RequestError, resource: ProtectedResource | None) -> Refusal:
         refusal = refusal_for(error)
         if isinstance(attempt, RequestAttempt):
             refusal.challenge = resource.challenge(attempt.head) if resource is not None else b""
@@ -481,9 +501,9 @@ class Authorizer:
         return self._logged(attempt, refusal)
 
 
-def _has_grants(found: Identity | RemoteProtocolError | None) -> bool:
+def _has_grants(found: Identity | RequestError | None) -> bool:
     """Return whether the refusal of a token concerns staff, or a token for several tenants."""
-    return isinstance(found, RemoteProtocolError) and getattr(found.sender, "grants", None) is not None
+    return isinstance(found, RequestError) and getattr(found.sender, "grants", None) is not None
 
 
 def _describe(refusal: Refusal) -> str:

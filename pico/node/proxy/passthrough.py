@@ -93,11 +93,10 @@ class Passthrough(ConnectedClients):
 
     def find(self, transport: IStreamTransport, host: str) -> EndpointKey | None:
         """Return the passthrough endpoint of a client's host, or ``None`` if the node should terminate TLS itself."""
-        authorizer = self.streams.authorizer
         for key in self._endpoints_of(host):
             protocol = self._protocol_of(key)
             # A client of any other private endpoint can still send its token, once the node has terminated TLS.
-            if key in authorizer.private and (protocol != TLS or authorizer.hides(self._attempt(transport, host), key)):
+            if self.streams.authorizer.hides(self._attempt(transport, host), key, is_final=protocol == TLS):
                 continue
             if protocol is not None:
                 if protocol == TLS:

@@ -125,10 +125,7 @@ class LostEndpoints:
 
 
 class PendingRequests:
-    """Holds exchanges until an upstream is available or their waiting time has run out.
-
-    :ivar take_over: offered each exchange before it is resumed; returns whether it holds the exchange from now on.
-    """
+    """Holds exchanges until an upstream is available or their waiting time has run out."""
 
     def __init__(
         self,
@@ -136,12 +133,14 @@ class PendingRequests:
         selector: ISelector,
         is_served: Callable[[EndpointKey], bool],
         has_tunnel: Callable[[EndpointKey], bool],
+        take_over: Callable[[object], bool],
         proxy: Proxy,
         deadlines: Deadlines,
         proxy_metrics: ProxyMetrics,
     ) -> None:
         """:param is_served: returns whether any node, including this node, is known to serve an endpoint.
         :param has_tunnel: returns whether this node has a tunnel for an endpoint.
+        :param take_over: is offered each exchange before it is resumed, and returns whether it holds the exchange now.
         """
         self._selector = selector
         self._is_served = is_served
@@ -155,7 +154,7 @@ class PendingRequests:
         self._pending: FairTable[Pending, FailureKind] = FairTable()
         #: The endpoints that gained an upstream in this reactor iteration.
         self._announced: set[EndpointKey] = set()
-        self.take_over: Callable[[object], bool] = lambda exchange: False
+        self._take_over = take_over
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -276,7 +275,7 @@ class PendingRequests:
             return False
         self._pending.pop(exchange)
         self._proxy_metrics.waited(outcome)
-        if self.take_over(exchange):
+        if self._take_over(exchange):
             return True
         if exchange.tried:
             self._proxy_metrics.retries.value += 1

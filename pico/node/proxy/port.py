@@ -1,14 +1,14 @@
-"""The proxy port: accepts clients, routes their requests to upstreams and retries them.
+"""The proxy port: accepts clients, finds the endpoints of their requests, and rewrites requests and responses.
 
-:meth:`ProxyPort.route` routes a request that the authorizer (:mod:`pico.node.proxy.authorizer`) and the middleware
-(:mod:`pico.node.proxy.middleware`) allow. If the request fails, :mod:`pico.net.http.exchange` decides whether to retry
-it, and :meth:`ProxyPort.reroute` chooses the upstream.
+:mod:`pico.node.proxy.request_checks` decides whether a request may reach its endpoint, and
+:mod:`pico.node.proxy.routing` chooses the upstream. If the request fails, :mod:`pico.net.http.exchange` decides whether
+to retry it.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from math import inf
 from typing import Final, Literal
 
@@ -27,6 +27,7 @@ from pico.base.names import (
     TUNNEL_PATHS,
     EndpointKey,
 )
+from pico.base.notifier import Notifier
 from pico.config.proxy import Proxy
 from pico.errors import RemoteProtocolError
 from pico.net.http.access_log import AccessLogger, Route
@@ -51,9 +52,10 @@ from pico.node.proxy.headers import (
 )
 from pico.node.proxy.logout import LOGOUT_TARGET, logout_response, logs_out_at_agent
 from pico.node.proxy.metrics import ProxyMetrics
-from pico.node.proxy.middleware import ErrorResponses, Middleware
-from pico.node.proxy.oauth import METADATA_PATH
+from pico.node.proxy.middleware import ErrorResponses
+from pico.node.proxy.request_checks import RequestChecks
 from pico.node.proxy.responses import NO_PAGES, ErrorPages, failure_response, failure_to_log
+from pico.node.proxy.routing import RequestRouter
 from pico.node.proxy.sticky import StickyVisitors
 from pico.node.proxy.streams import RawStreams
 from pico.node.proxy.tcp_over_websocket import (
@@ -65,7 +67,6 @@ from pico.node.proxy.tcp_over_websocket import (
 )
 from pico.wire.http1.events import RequestHead, ResponseHead
 from pico.wire.http1.headers import HeaderCache
-from pico.wire.http1.parser import REASONS
 from pico.wire.websocket.handshake import refusal_lines
 
 _log: Final = Logger(namespace="proxy")
@@ -108,21 +109,19 @@ class ProxyPort(Gateway):
     """The protocol factory of the proxy port, and the gateway that routes its exchanges.
 
     :ivar clients: the clients' connections.
-    :ivar domains: maps hosts to endpoints.
-    :ivar sticky: keeps visitors on their agents.
-    :ivar on_error: called with each failed request and its path, from which secrets have been removed.
-    :ivar is_down: returns whether an agent of an endpoint reports that its service is down.
-    :ivar logout_answered: see :meth:`pico.node.proxy.logout.Logouts.agent_answered`.
+    :ivar domains: maps hosts to endpoints. A reload replaces it.
+    :ivar failed: reports each failed request with its path, from which secrets have been removed.
     """
-
-    #: This has no default, so no request is routed before :meth:`use_policy` has been called.
-    _middleware: tuple[Middleware, ...]
 
     def __init__(
         self,
         streams: RawStreams,
         *,
+        sticky: StickyVisitors,
+        domains: Domains,
         errors: ErrorResponses,
+        is_down: Callable[[EndpointKey], bool],
+        logout_answered: Callable[[Exchange, ResponseHead], Response | None],
         settings: ProxySettings,
         cache: HeaderCache,
         proxy_metrics: ProxyMetrics,
@@ -130,6 +129,8 @@ class ProxyPort(Gateway):
         shared_host: str = "",
     ) -> None:
         """:param streams: opens the streams of TCP and UDP clients, which use the same upstreams as requests.
+        :param is_down: returns whether an agent of an endpoint reports that its service is down.
+        :param logout_answered: see :meth:`pico.node.proxy.logout.Logouts.agent_answered`.
         :param cache: the cache of request and response headers, tagged by :func:`pico.node.proxy.headers.header_rule`.
         :param ids: generates the IDs of requests that arrive without an ID.
         :param shared_host: the host at which agents connect to this port. If set, tunnel paths are reserved only there.
@@ -147,25 +148,24 @@ class ProxyPort(Gateway):
         self._proxy_metrics = proxy_metrics
         self._node_id = streams.node_id
         self._ids = ids
-        self._pending_requests = streams.pending
+        self._router = RequestRouter(streams.selector, sticky, streams.pending, proxy_metrics, clock)
+        self._checks = RequestChecks(streams.authorizer, self._router)
         self._shared_host = shared_host
         self.clients = ClientConnections(deadlines)
         self._idle = self.clients.idle
-        self.domains = Domains(())
-        self.sticky = StickyVisitors(streams.pending, deadlines)
-        self._sticky_endpoints = self.sticky.endpoints
-        self.on_error: Callable[[Exchange, str], None] | None = None
+        self.domains = domains
+        self._sticky = sticky
+        self._sticky_endpoints = sticky.endpoints
+        self.failed: Notifier[[Exchange, str]] = Notifier()
         #: The endpoints whose agents have access rules, and so need the clients' addresses.
         self._with_rules = streams.authorizer.with_rules
-        self.is_down: Callable[[EndpointKey], bool] = lambda key: False
-        self.logout_answered: Callable[[Exchange, ResponseHead], Response | None] = lambda exchange, head: None
+        self._is_down = is_down
+        self._logout_answered = logout_answered
         self.passing_tags = OF_REQUESTS
         self.errors = errors
         #: See :attr:`ServerSettings.own_lines`. All connections share them, so that a reload changes them everywhere.
         self._own_lines: list[bytes] = []
         self._head_memory = HeadMemory()
-        #: The requests that a middleware keeps pending, each with its route and the middleware that is still to run.
-        self._undecided: dict[Exchange, tuple[HostRoute, Iterator[Middleware]]] = {}
         #: The exchanges that have switched to another protocol, and so are no longer among their servers' handlers.
         self._switched: set[Exchange] = set()
         self.configure(settings)
@@ -189,7 +189,6 @@ class ProxyPort(Gateway):
     def use_policy(self, policy: Policy) -> None:
         """Apply these settings to the new clients of all entry points."""
         self._authorizer.policy = policy
-        self._middleware = policy.middleware
 
     def review(self) -> None:
         """Abort the requests and connections of all entry points that are no longer allowed, and record the others if
@@ -303,7 +302,7 @@ class ProxyPort(Gateway):
     # Gateway
 
     def route(self, exchange: Exchange) -> Backend | Response | Literal[Stage.PENDING]:
-        """Find the endpoint, run the middleware, and choose an upstream."""
+        """Find the endpoint of a request, and return the upstream, unless the request is refused or has to wait."""
         head = exchange.head
         if head.method == b"CONNECT":
             return self.errors.refusal(
@@ -312,7 +311,7 @@ class ProxyPort(Gateway):
         if head.path[1:2] in (b"_", b"p") and head.path.startswith(_OWN_PATHS if self._shared_host else _RESERVED):
             return self._own_path(exchange)
         found = self._route_to_endpoint(exchange)
-        if self._middleware and isinstance(found, Response):
+        if isinstance(found, Response):
             return self._own_response(exchange, found)
         return found
 
@@ -328,21 +327,10 @@ class ProxyPort(Gateway):
             route = route_to(route.tenant, named)
         if not route.endpoints:
             return self._missing_endpoint(exchange, route)
-        attempt = exchange.attempt = RequestAttempt(exchange, route, by_host, self.errors.trusted)
-        policy = self._authorizer.policy
-        if policy.resources and head.path.startswith(METADATA_PATH) and head.method in (b"GET", b"HEAD"):
-            key = policy.oauth_key_of(route)
-            if key is not None:
-                return policy.resources[key].metadata()
-        refusal = self._authorizer.authenticate(attempt)
-        if refusal is not None:
-            return self._refuse(exchange, refusal)
-        if attempt.token is not None:
-            exchange.caller = attempt.token.caller
-        if not self._middleware:
-            return self._choose(exchange, route)
-        exchange.endpoint = attempt.key = route.keys_in(attempt.tenant)[0]
-        return self._run_middleware(exchange, route, iter(self._middleware))
+        attempt = RequestAttempt(exchange, route, by_host, self.errors.trusted)
+        exchange.attempt = attempt
+        decision = self._checks.admit(exchange, attempt)
+        return self._refuse(exchange, decision) if isinstance(decision, Refusal) else decision
 
     def _refuse(self, exchange: Exchange, refusal: Refusal) -> Response:
         attempt = attempt_of(exchange)
@@ -351,8 +339,9 @@ class ProxyPort(Gateway):
         return self.errors.unauthorized(exchange, refusal)
 
     def _own_response(self, exchange: Exchange, response: Response) -> Response:
-        for step in self._middleware if exchange.attempt is not None else ():
-            response = step.own_response(exchange, response)
+        if exchange.attempt is not None:
+            for step in self._authorizer.policy.middleware:
+                response = step.own_response(exchange, response)
         return response
 
     def _no_endpoint(self, exchange: Exchange, key: EndpointKey) -> Response:
@@ -374,110 +363,39 @@ class ProxyPort(Gateway):
             forwarded = header_value(head.headers, b"x-forwarded-host").partition(b",")[0].strip()
         return self.domains.routed_host(exchange.endpoint, forwarded, head.host or b"")
 
-    def _run_middleware(
-        self, exchange: Exchange, route: HostRoute, middleware: Iterator[Middleware]
-    ) -> Backend | Response | Literal[Stage.PENDING]:
-        for step in middleware:
-            response = step.request(exchange, route)
-            if response is Stage.PENDING:
-                self._undecided[exchange] = route, middleware
-                exchange.set_deadline(self.response_timeout)
-            if response is not None:
-                return response
-        return self._choose(exchange, route)
-
     def decided(self, exchange: Exchange, response: Response | None = None) -> None:
         """Continue a request on which a middleware had postponed its decision: send ``response``, or run the next
         middleware if there is no response.
 
         This does nothing if the client has disconnected.
         """
-        undecided = self._undecided.pop(exchange, None)
-        if undecided is not None:
-            found = response or self._run_middleware(exchange, *undecided)
-            if isinstance(found, Response):
-                exchange.answer(self._own_response(exchange, found))
-            elif isinstance(found, Backend):
-                exchange.resume(found)
-
-    def _choose(self, exchange: Exchange, route: HostRoute) -> Backend | Response | Literal[Stage.PENDING]:
-        attempt = attempt_of(exchange)
-        authorizer = self._authorizer
-        for key in route.keys_in(attempt.tenant):
-            exchange.endpoint = key
-            if authorizer.hides(attempt, key):
-                continue
-            upstream = None
-            if self._sticky_endpoints and key in self._sticky_endpoints:
-                upstream = self.sticky.route(exchange)
-            if upstream is None:
-                upstream = self._selector.choose(key, ())
-            if upstream is None:
-                if not self._pending_requests.add(exchange):
-                    continue
-                upstream = Stage.PENDING
-            # An agent for TCP passes requests on like any other bytes. A pending request may still get such an agent.
-            refusal = authorizer.authorize(attempt, key, as_bytes=bool(getattr(upstream, "protocol", True)))
-            if refusal is not None:
-                if upstream is Stage.PENDING:
-                    self._stop_waiting(exchange)
-                return self._refuse(exchange, refusal)
-            for step in self._middleware:
-                response = step.reached(exchange, route)
-                if response is not None:
-                    if upstream is Stage.PENDING:
-                        self._stop_waiting(exchange)
-                    if response is Stage.PENDING:
-                        self._undecided[exchange] = route, iter(())
-                    return response
-            return upstream
-        return self._no_endpoint(exchange, route.keys_in(attempt.tenant)[0])
+        decision = self._checks.resume(exchange, response)
+        if isinstance(decision, Refusal):
+            exchange.answer(self._own_response(exchange, self._refuse(exchange, decision)))
+        elif isinstance(decision, Response):
+            exchange.answer(self._own_response(exchange, decision))
+        elif isinstance(decision, Backend):
+            exchange.resume(decision)
 
     def reroute(
         self, exchange: Exchange, failed: Backend, kind: FailureKind
     ) -> Backend | Literal[Stage.PENDING] | None:
-        """Choose another upstream for a request that failed at ``failed``, or let the request wait until an upstream
-        connects.
-        """
-        failed.failed()
-        own = self.sticky.route(exchange, kind)
-        if own is not None:
-            self._proxy_metrics.retries.value += 1
-            return own
-        if kind is FailureKind.TIMEOUT and self.sticky.is_at_own_agent(exchange):
-            return None  # A slow agent still has the visitor's session.
-        upstream = self._selector.choose(exchange.endpoint, exchange.tried)
-        if kind is FailureKind.TIMEOUT and upstream is not None and upstream.is_avoided(self._clock.seconds()):
-            return None  # It may be as slow as the first.
-        if upstream is not None:
-            self._proxy_metrics.retries.value += 1
-            return upstream
-        return Stage.PENDING if self._pending_requests.add(exchange, kind) else None
+        return self._router.choose_again(exchange, failed, kind)
 
     def pending_received(self, exchange: Exchange) -> None:
-        if exchange in self._undecided:
-            for step in self._middleware:
-                step.pending_received(exchange)
+        self._checks.body_received(exchange)
 
     def pending_timed_out(self, exchange: Exchange) -> None:
-        if exchange in self.sticky.waiting:
-            self.sticky.timed_out(exchange)
-            return
-        if exchange not in self._undecided:
-            self._pending_requests.timed_out(exchange)
-            return
-        for step in self._middleware:
-            step.pending_timed_out(exchange)
-        if self._undecided.pop(exchange, None) is not None:
-            exchange.fail(FailureKind.TIMEOUT)
+        if self._checks.is_undecided(exchange):
+            self._checks.timed_out(exchange)
+        else:
+            self._router.timed_out(exchange)
 
     def pending_cancelled(self, exchange: Exchange) -> None:
-        if self._undecided.pop(exchange, None) is None:
-            self._stop_waiting(exchange)
-
-    def _stop_waiting(self, exchange: Exchange) -> None:
-        if self.sticky.waiting.pop(exchange, None) is None:
-            self._pending_requests.cancel(exchange)
+        if self._checks.is_undecided(exchange):
+            self._checks.cancel(exchange)
+        else:
+            self._router.stop_waiting(exchange)
 
     def rewrite_request(self, exchange: Exchange) -> tuple[bytes, list[bytes]]:
         lines = request_lines(
@@ -493,7 +411,7 @@ class ProxyPort(Gateway):
             # Not among the lines above, which requests share.
             client = self._client_of(exchange)
             lines += lines_for_rules(exchange.head, client, self.routed_host(exchange))
-        for step in self._middleware:
+        for step in self._authorizer.policy.middleware:
             lines = step.request_lines(exchange, lines)
         caller = exchange.caller
         if caller is not None and getattr(exchange.backend, "logs_callers", False):
@@ -513,7 +431,7 @@ class ProxyPort(Gateway):
         if self._access_log.on:
             exchange.responded = self._clock.seconds()
         if exchange.head.path == LOGOUT_TARGET:
-            return self.logout_answered(exchange, head) if head.status >= 200 else None
+            return self._logout_answered(exchange, head) if head.status >= 200 else None
         is_final = head.status >= 200 or head.status == 101
         refusal = self._authorizer.review_response(exchange) if is_final else None
         if refusal is not None:
@@ -523,13 +441,13 @@ class ProxyPort(Gateway):
             return None
         attempt = attempt_of(exchange)
         policy = self._authorizer.policy
-        if attempt.token is not None and head.status >= 200 and policy.optional and attempt.oauth_key is None:
+        if head.status >= 200 and self._authorizer.has_optional_token(attempt):
             lines = private_lines(lines)
         if self._sticky_endpoints and is_final:
-            lines = self.sticky.response_lines(exchange, lines, secure=self._secure)
-        if self._middleware:
+            lines = self._sticky.response_lines(exchange, lines, secure=self._secure)
+        if policy.middleware:
             lines = lines.copy()  # They are shared with other responses.
-            for step in self._middleware:
+            for step in policy.middleware:
                 found = step.response(exchange, head, lines)
                 if isinstance(found, Response):
                     return self._own_response(exchange, found)
@@ -545,7 +463,7 @@ class ProxyPort(Gateway):
     def failure_response(self, exchange: Exchange, kind: FailureKind) -> Response:
         if kind is FailureKind.NO_BACKEND:
             attempt = attempt_of(exchange)
-            if self.is_down(exchange.endpoint) and not self._authorizer.hides(attempt, exchange.endpoint):
+            if self._is_down(exchange.endpoint) and not self._authorizer.hides(attempt, exchange.endpoint):
                 kind = FailureKind.DECLINED
             elif (refusal := self._authorizer.explain_absence(attempt)) is not None:
                 exchange.failure = FailureKind.REFUSED
@@ -559,19 +477,13 @@ class ProxyPort(Gateway):
     def finished(self, exchange: Exchange) -> None:
         now = self._clock.seconds()
         self._idle[exchange.server] = now
-        for step in self._middleware:
-            step.finished(exchange)
+        self._checks.finished(exchange)
         attempt = exchange.attempt
         if isinstance(attempt, RequestAttempt):
             if attempt.is_watched:
                 self._switched.discard(exchange)
-                self._authorizer.release(exchange)
             if attempt.token is not None:
                 self._private.finished(exchange, now)
-            if exchange.failure is FailureKind.REFUSED:
-                # The middleware has refused it, unless the authorizer has logged a reason already.
-                reason = "access denied" if exchange.rule else REASONS.get(exchange.status, b"").decode().lower()
-                self._authorizer.note_refusal(attempt, Refusal(exchange.status, reason, "", rule=exchange.rule))
         self._proxy_metrics.finished(exchange, now)
         self._usage.add_exchange(exchange)
         if self._access_log.wants(exchange.status):
@@ -582,8 +494,8 @@ class ProxyPort(Gateway):
     def _failed(self, exchange: Exchange) -> None:
         """Log and report a request that failed or got a 5xx response."""
         failure = failure_to_log(exchange)
-        if self.on_error is not None and (failure or exchange.status >= 500):
-            self.on_error(exchange, self._access_log.path_of(exchange).partition("?")[0])
+        if failure or exchange.status >= 500:
+            self.failed.notify(exchange, self._access_log.path_of(exchange).partition("?")[0])
         if failure:
             route = self._logged_route(exchange)
             _log.warn(
@@ -611,14 +523,8 @@ class ProxyPort(Gateway):
                 return found
             # Without the agent, the browser still has to forget its cookies.
             exchange.failure = None
-        for step in self._middleware:
-            response = step.own_path(exchange)
-            if response is Stage.PENDING:
-                self._undecided[exchange] = NO_ROUTE, iter(())
-                exchange.set_deadline(exchange.response_timeout)
-            if response is not None:
-                return response
-        return self._reserved(exchange)
+        response = self._checks.own_path(exchange)
+        return self._reserved(exchange) if response is None else response
 
     def _reserved(self, exchange: Exchange) -> Response:
         if exchange.head.path.startswith(TUNNEL_PATHS):

@@ -1,4 +1,4 @@
-"""Reports each use of a private endpoint by a client of this node to an observer."""
+"""Reports each use of a private endpoint by a client of this node."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Final, cast
 
 from pico.net.deadlines import Deadlines
 from pico.net.http.exchange import Exchange, Stage
-from pico.node.interfaces import Identity, PrivateObserver, PrivateUse
+from pico.node.interfaces import Identity, PrivateUse, PrivateUseReports
 from pico.node.proxy.attempt import Attempt, attempt_of
 from pico.node.proxy.authorizer import Authorizer
 from pico.tunnel.stream_pool import StreamPool
@@ -18,16 +18,12 @@ SWEEP_INTERVAL: Final = 1.0
 
 
 class PrivateUses:
-    """The connections to private endpoints. A long response counts as a connection, and a short one as a request.
-
-    :ivar observer: is told about each use.
-    """
+    """The connections to private endpoints. A long response counts as a connection, and a short one as a request."""
 
     def __init__(self, authorizer: Authorizer, deadlines: Deadlines) -> None:
-        self.observer = PrivateObserver()
+        self.reports = PrivateUseReports()
         self._authorizer = authorizer
         self._clock = deadlines.clock
-        self._keys = authorizer.private
         self._open: dict[object, PrivateUse] = {}
         #: The responses that are not long yet, and whether a sweep has seen each of them.
         self._responses: dict[Exchange, bool] = {}
@@ -44,37 +40,33 @@ class PrivateUses:
         transferred: Callable[[], tuple[int, int]],
     ) -> None:
         """Report an open connection, unless its endpoint is public or it has been reported before."""
-        if attempt.token is not None and attempt.key in self._keys and connection not in self._open:
+        if attempt.token is not None and self._authorizer.is_private(attempt.key) and connection not in self._open:
             use = _make_use(attempt, agent, protocol, self._clock.seconds() - started, transferred)
             self._open[connection] = use
-            self.observer.opened(use)
+            self.reports.opened.notify(use)
 
     def closed(self, connection: object) -> None:
         use = self._open.pop(connection, None)
         if use is not None:
-            self.observer.closed(use)
+            self.reports.closed.notify(use)
 
     def open_exchange(self, exchange: Exchange, protocol: str) -> None:
         """Report an upgraded connection or a long response."""
 
         def transferred() -> tuple[int, int]:
             splice = exchange.splice if exchange.stage is Stage.SWITCHED else None
-            if splice is not None:
-                more_in = splice.left.received
-                more_out = splice.right.received
-            else:
-                more_in = 0
-                more_out = 0
-            return exchange.bytes_in + more_in, exchange.bytes_out + more_out
+            if splice is None:
+                return exchange.bytes_in, exchange.bytes_out
+            return exchange.bytes_in + splice.left.received, exchange.bytes_out + splice.right.received
 
-        if exchange.endpoint in self._keys:
+        if self._authorizer.is_private(exchange.endpoint):
             self.opened(exchange, attempt_of(exchange), _agent_of(exchange), protocol, exchange.started, transferred)
 
     def responding(self, exchange: Exchange) -> None:
         """Note that a response has begun, or that its endpoint may have become private."""
         if exchange.stage is Stage.SWITCHED:
             self.open_exchange(exchange, "upgrade")
-        elif exchange.endpoint in self._keys and exchange not in self._responses:
+        elif self._authorizer.is_private(exchange.endpoint) and exchange not in self._responses:
             self._responses[exchange] = False
             if not self._is_sweeping:
                 self._is_sweeping = True
@@ -100,10 +92,11 @@ class PrivateUses:
             self._responses.pop(exchange, None)
         if self._open and exchange in self._open:
             self.closed(exchange)
-        elif exchange.connection is not None and self._keys and exchange.endpoint in self._keys:
+        elif exchange.connection is not None and self._authorizer.is_private(exchange.endpoint):
             sizes = (exchange.bytes_in, exchange.bytes_out)
             age = now - exchange.started
-            self.observer.requested(_make_use(attempt_of(exchange), _agent_of(exchange), "http", age, lambda: sizes))
+            use = _make_use(attempt_of(exchange), _agent_of(exchange), "http", age, lambda: sizes)
+            self.reports.requested.notify(use)
 
 
 def _make_use(

@@ -21,7 +21,7 @@ from pico.net.deadlines import Deadlines
 from pico.net.http.client import Backend, FailureKind
 from pico.net.http.exchange import Exchange, Stage
 from pico.node.cluster.replicas import sticky_agent_of
-from pico.node.proxy.pending import GONE, PendingRequests
+from pico.node.proxy.pending import GONE
 
 #: Seconds for which requests wait for a missing agent after the endpoint's agents have changed.
 RECONNECT_TIMEOUT: Final = 3.0
@@ -60,19 +60,20 @@ class StickyVisitors:
 
     :ivar endpoints: the endpoints that have sticky agents at any node, or had some within :data:`RECONNECT_TIMEOUT`.
     :ivar waiting: the requests that wait for their agent, each with the time at which its visitor moves.
-    :ivar choose: chooses an upstream of the named agent, or of any agent if the name is empty; see
-        :meth:`pico.node.upstream.registry.Selector.choose_agent`.
     """
 
-    def __init__(self, pending: PendingRequests, deadlines: Deadlines) -> None:
+    def __init__(
+        self, choose: Callable[[EndpointKey, Sequence[object], str], Backend | None], deadlines: Deadlines
+    ) -> None:
+        """:param choose: chooses an upstream of the named agent, or of any agent if the name is empty; see
+        :meth:`pico.node.upstream.registry.Selector.choose_agent`.
+        """
+        self._choose = choose
         self._deadlines = deadlines
-        self._pending = pending
         self._sweep_deadline = deadlines.watch(self._sweep)
         self._unserved: set[EndpointKey] = set()
-        self.choose: Callable[[EndpointKey, Sequence[object], str], Backend | None] = lambda key, tried, agent: None
         self.endpoints: dict[EndpointKey, _Agents] = {}
         self.waiting: dict[Exchange, float] = {}
-        pending.take_over = self._take_over
 
     def update(self, key: EndpointKey, replicas: Iterable[str]) -> None:
         """Record the replica names of an endpoint's tunnels at all nodes."""
@@ -101,7 +102,7 @@ class StickyVisitors:
         if not cookies:
             return None
         agent = self._agent_of(exchange, cookies)
-        upstream = self.choose(exchange.endpoint, exchange.tried, agent) if agent else None
+        upstream = self._choose(exchange.endpoint, exchange.tried, agent) if agent else None
         if upstream is not None or exchange.declined or (failure is not None and failure not in GONE):
             return upstream
         if agent and (failure is None or not self.is_at_own_agent(exchange)):
@@ -113,21 +114,24 @@ class StickyVisitors:
         agent = _agent_behind(exchange)
         return bool(agent) and any(_names(cookie, agent) for cookie in self._cookies_of(exchange))
 
-    def timed_out(self, exchange: Exchange) -> None:
-        """Look for the agent of a waiting request again, and move the visitor if the time is over."""
+    def timed_out(self, exchange: Exchange) -> bool:
+        """Look for the agent of a waiting request again, and move the visitor if the time is over.
+
+        :return: false if the time is over and the endpoint has no agent, so that the caller has to handle the request.
+        """
         key = exchange.endpoint
         now = self._deadlines.now
         agent = self._agent_of(exchange, self._cookies_of(exchange))
         upstream = self._choose_again(exchange, agent) if agent else None
         if upstream is None and now < self.waiting[exchange]:
             exchange.set_deadline(_CHECK_INTERVAL)
-            return
+            return True
         del self.waiting[exchange]
-        upstream = upstream or self.choose(key, exchange.tried, "") or self.choose(key, (), "")
-        if upstream is not None:
-            exchange.resume(upstream)
-        elif not self._pending.add(exchange):
-            exchange.fail(FailureKind.NO_BACKEND)
+        upstream = upstream or self._choose(key, exchange.tried, "") or self._choose(key, (), "")
+        if upstream is None:
+            return False
+        exchange.resume(upstream)
+        return True
 
     def response_lines(self, exchange: Exchange, lines: list[bytes], *, secure: bool) -> list[bytes]:
         """Return a response's header lines, with a new cookie if the visitor has none for the responding agent."""
@@ -142,15 +146,15 @@ class StickyVisitors:
         """Choose where to retry a request for a sticky agent. If only one attempt has failed, the same node may be
         chosen again, because the agent may have reconnected to that node since.
         """
-        upstream = self.choose(exchange.endpoint, exchange.tried, agent)
+        upstream = self._choose(exchange.endpoint, exchange.tried, agent)
         if upstream is not None or len(exchange.tried) != 1:
             return upstream
-        upstream = self.choose(exchange.endpoint, (), agent)
+        upstream = self._choose(exchange.endpoint, (), agent)
         if upstream is not None and not upstream.is_avoided(self._deadlines.now):
             return upstream
         return None
 
-    def _take_over(self, request: object) -> bool:
+    def take_over(self, request: object) -> bool:
         """Let a request that has waited for any agent of its endpoint go on waiting for its own agent."""
         if not isinstance(request, Exchange) or not self._cookies_of(request):
             return False

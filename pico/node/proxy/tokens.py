@@ -10,7 +10,7 @@ from twisted.internet.interfaces import IReactorTime
 from pico.access.shared_caches import private_lines
 from pico.base.bounded import BoundedDict
 from pico.base.names import DEFAULT_TENANT, TENANT_HEADERS, EndpointKey, TenantId, authorization_of, tenant_header
-from pico.errors import RemoteProtocolError, TenantNotCovered
+from pico.errors import RemoteProtocolError, RequestError, TenantNotCovered, Unavailable
 from pico.net.http.exchange import Exchange
 from pico.net.http.responses import SHARED_LINES
 from pico.node.interfaces import Identity, IVerifier
@@ -36,9 +36,9 @@ class OptionalTokens:
     def __init__(self, verifier: IVerifier, clock: IReactorTime) -> None:
         self.verifier = verifier
         self._clock = clock
-        self._refused: BoundedDict[int, tuple[float, RemoteProtocolError]] = BoundedDict(_MAX_REFUSED)
+        self._refused: BoundedDict[int, tuple[float, RequestError]] = BoundedDict(_MAX_REFUSED)
 
-    def verify(self, owner: TenantId, header: HeaderLookup) -> Identity | RemoteProtocolError | None:
+    def verify(self, owner: TenantId, header: HeaderLookup) -> Identity | RequestError | None:
         """Return the identity in a bearer token, or why it is refused; ``None`` if there is no bearer token."""
         value = authorization_of(header)
         if value[:7].lower() != b"bearer ":
@@ -48,8 +48,10 @@ class OptionalTokens:
             return refused[1]
         try:
             return identify(self.verifier, owner, header)
-        except RemoteProtocolError as error:
-            # A copy, because the traceback holds the token.
+        # Errors are copied, because their traceback holds the token.
+        except Unavailable as error:
+            return Unavailable(error.reason, error.detail)
+        except RequestError as error:
             copy = type(error)(error.code, error.reason, error.detail, error.sender)
         if copy.code != 503:
             self._refused.put(_hash_of(owner, value, header), (self._clock.seconds() + _REFUSED_SECONDS, copy))
@@ -93,7 +95,7 @@ def identify(verifier: IVerifier, owner: TenantId, header: HeaderLookup) -> Iden
 
     try:
         identity = verifier.verify(with_owner)
-    except RemoteProtocolError as error:
+    except RequestError as error:
         if error.reason != "unknown tenant" or isinstance(error, TenantNotCovered):
             raise
         sender = error.sender
@@ -110,7 +112,7 @@ def _hash_of(owner: TenantId, authorization: bytes, header: HeaderLookup) -> int
     return hash((owner, authorization, tenant_header(header)))
 
 
-def is_for_tenant(error: RemoteProtocolError, header: HeaderLookup, endpoint: str) -> bool:
+def is_for_tenant(error: RequestError, header: HeaderLookup, endpoint: str) -> bool:
     """Return whether a refused token is, or may be, one of Pico's tokens for a tenant's endpoint of this name."""
     if error.sender is None:
         return error.code == 503 and has_token_of_tenant(header)
@@ -140,7 +142,7 @@ def check_permitted(identity: Identity, endpoint: str) -> None:
         raise not_permitted(identity)
 
 
-def not_permitted(identity: Identity) -> RemoteProtocolError:
+def not_permitted(identity: Identity) -> RequestError:
     """Return the refusal of an endpoint that a client's token does not permit."""
     detail = NOT_PERMITTED if identity.grants is None else "your token or rules do not cover this tenant's endpoint"
     return RemoteProtocolError(401, "endpoint not permitted", detail, identity)

@@ -104,9 +104,7 @@ class Gates:
         """:param check_token: see :class:`TokenHolders`."""
         self._port = port
         self._node = node
-        self._tokens = TokenHolders()
-        self._tokens.check = check_token
-        self._tokens.on_admitted = _note_token
+        self._tokens = TokenHolders(partial(identify, verifiers.access), check_token, on_admitted=_note_token)
         self._secrets = VisitorSecrets(node.config.state_dir)
         threads = make_threads(node.reactor, node.clock, os.urandom)
         sealer = Sealer(*self._secrets.find(node.config))
@@ -121,7 +119,6 @@ class Gates:
         ]
         self._bodies = HeldBodies()
         self.configure(node.config)
-        self.use_verifiers(verifiers)
 
     def configure(self, config: ServerConfig) -> None:
         """Apply the secrets and the public URL of a new configuration."""

@@ -2,29 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from pico.base.names import TenantId
-from pico.config.server import ServerConfig, tenant_limits
+from pico.base.names import EndpointKey, TenantId
+from pico.config.server import ServerConfig
 from pico.config.tenants import Tenant
 from pico.net.http.server import ServerSettings
 from pico.net.tls_on_demand import IssuedCertificates
-from pico.node.cluster.remote import RemoteUpstream
-from pico.node.fleet.membership.removals import Removals
 from pico.node.proxy.headers import TrustedProxies
-from pico.node.server.base import Node, Part, stream_pool_settings
+from pico.node.server.base import Node, Part, bandwidth_limits, stream_pool_settings
 from pico.node.server.cluster import Cluster
 from pico.node.server.listener import make_listener
 from pico.node.server.tokens import PortVerifiers, note_refused_rights
 from pico.node.upstream.admission import TunnelLimits
 from pico.node.upstream.known_endpoints import KnownEndpoints
 from pico.node.upstream.open_tunnels import TunnelChecks
-from pico.node.upstream.port import UpstreamPort, UpstreamPortSettings
+from pico.node.upstream.port import RequestReceiver, UpstreamPort, UpstreamPortSettings
 from pico.node.upstream.privacy import Privacy
 from pico.node.upstream.protection import Protection
 from pico.node.upstream.rebalancer import Rebalancer
-from pico.tunnel.bandwidth import TenantBandwidths
+from pico.node.upstream.tunnel import TunnelUpstream
 from pico.tunnel.session import TunnelSettings
 from pico.wire.http1.events import HTTP1Limits
 from pico.wire.yamux.stream import YamuxLimits
@@ -37,8 +35,7 @@ _GUARDED_ENDPOINTS = "endpoints-with-rules.json"
 class Agents(Part):
     """Accepts tunnels from agents, and adds them to the registry.
 
-    :ivar port: the upstream port. Other parts set attributes on it that tell agents how clients reach an endpoint.
-    :ivar bandwidths: the tenants' limits, which apply to this node's tunnels and to what it sends to other nodes.
+    :ivar port: the upstream port.
     :ivar privacy: knows which endpoints are private.
     :ivar protection: knows which endpoints have agents with access rules.
     """
@@ -49,8 +46,12 @@ class Agents(Part):
         verifiers: PortVerifiers,
         cluster: Cluster,
         issued: IssuedCertificates | None,
-        removals: Removals,
+        *,
+        fleet: RequestReceiver,
+        access_lines: Callable[[EndpointKey], Sequence[bytes]],
+        port_for: Callable[[TunnelUpstream], int],
     ) -> None:
+        """See :class:`UpstreamPort` for ``fleet``, and :class:`TunnelChecks` for the other functions."""
         config = node.config
         self._cluster = cluster
         self._started_with = config
@@ -65,38 +66,36 @@ class Agents(Part):
             clock=node.clock,
             metrics=node.metrics,
         )
-        self.bandwidths = TenantBandwidths(node.clock, _rates(config))
+        self._bandwidths = node.bandwidths
         known = _known_endpoints(node, _PRIVATE_ENDPOINTS, "are private")
         self.privacy = Privacy(node.registry, node.table, known, node.deadlines)
         known = _known_endpoints(node, _GUARDED_ENDPOINTS, "had access rules")
         self.protection = Protection(node.registry, node.members, node.facts, node.deadlines, node.time_of_day, known)
         checks = TunnelChecks(
-            closing_of=removals.closing_of,
+            closing_of=node.removals.closing_of,
             check_without_rules=self.protection.check_agent_without_rules,
             on_grant=self.privacy.tunnel_changed,
-            bandwidth_of=self.bandwidths.of,
+            bandwidth_of=node.bandwidths.of,
+            access_lines=access_lines,
+            port_for=port_for,
+            of_other_processes=node.view.tunnels_of_other_processes,
         )
         self.port = UpstreamPort(
             node.registry,
             verifier=verifiers.tunnels,
             checks=checks,
             settings=upstream_settings(config, node.id),
+            advertised=node.advertised,
+            fleet=fleet,
             cache=node.cache,
             deadlines=node.deadlines,
             metrics=node.metrics,
             rebalancer=self._rebalancer,
             time_of_day=node.time_of_day,
         )
-        self.port.client_of = TrustedProxies(config.proxy.trusted_proxies).client_of
-        self.port.open_tunnels.traffic.of_other_processes = node.view.tunnels_of_other_processes
-        cluster.remotes.on_opened = self._remote_opened
-        cluster.remotes.on_closed = self.port.open_tunnels.traffic.remote_closed
-        node.registry.on_down = cluster.publish_down
+        cluster.remotes.opened.subscribe(self.port.open_tunnels.traffic.remote_opened)
+        cluster.remotes.closed.subscribe(self.port.open_tunnels.traffic.remote_closed)
         self.listener = make_listener(node, "upstream", config.upstream, self.port, issued)
-
-    def _remote_opened(self, remote: RemoteUpstream) -> None:
-        remote.bandwidth = self.bandwidths.of(remote.key.tenant)
-        self.port.open_tunnels.traffic.remote_opened(remote)
 
     def open(self) -> None:
         note_refused_rights(self._started_with)
@@ -113,14 +112,12 @@ class Agents(Part):
     def prepare(self, config: ServerConfig) -> Callable[[], None]:
         use_certificates = self.listener.prepare(config.upstream.tls)
         settings = upstream_settings(config, self._id)
-        trusted = TrustedProxies(config.proxy.trusted_proxies)
 
         def commit() -> None:
             use_certificates()
             note_refused_rights(config)
             self.port.configure(settings)
-            self.port.client_of = trusted.client_of
-            self.bandwidths.configure(_rates(config))
+            self._bandwidths.configure(bandwidth_limits(config))
             self._rebalancer.configure(config.upstream.rebalance)
 
         return commit
@@ -178,6 +175,7 @@ def upstream_settings(config: ServerConfig, node_id: str = "") -> UpstreamPortSe
         end_with_token=not upstream.auth.disable_disconnect_on_expiry,
         tenants={TenantId(tenant.id): _tunnel_limits(tenant, config) for tenant in config.tenants},
         tenant_defaults=_tunnel_limits(Tenant(), config),
+        client_of=TrustedProxies(config.proxy.trusted_proxies).client_of,
     )
 
 
@@ -185,8 +183,3 @@ def _tunnel_limits(tenant: Tenant, config: ServerConfig) -> TunnelLimits:
     auth = tenant.auth if tenant.auth.required else config.upstream.auth
     limits = tenant.limits(config.tenant_defaults)
     return TunnelLimits(limits.max_tunnels, limits.max_endpoints, not auth.disable_disconnect_on_expiry)
-
-
-def _rates(config: ServerConfig) -> Callable[[TenantId], int]:
-    limits_of = tenant_limits(config)
-    return lambda tenant: limits_of(tenant).max_bytes_per_second

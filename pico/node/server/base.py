@@ -7,7 +7,6 @@ import socket
 from collections import Counter
 from collections.abc import Callable, ItemsView, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import Generic, ParamSpec
 
 from twisted.internet.interfaces import IReactorTCP, IReactorTime
 from zope.interface import implementer
@@ -16,17 +15,19 @@ from pico.base.exposition import Samples
 from pico.base.metrics import Metrics
 from pico.base.names import DEFAULT_TENANT, EndpointKey, NodeId, TenantId
 from pico.base.state_files import Saver
+from pico.config.addresses import parse_public_url
 from pico.config.cluster import make_node_id
 from pico.config.exposure import login_host
-from pico.config.server import ServerConfig
+from pico.config.server import ServerConfig, tenant_limits
 from pico.net.deadlines import Deadlines
 from pico.net.handshakes import HandshakeQueue
 from pico.net.http.headers import REQUEST_ID_LINE
 from pico.net.process import watch_process
 from pico.net.proxied import LoadBalancers
-from pico.node.cluster.member_table import EndpointChanges, Entry, Members, MemberTable, Status
+from pico.node.cluster.member_table import Entry, Members, MemberTable, Status
 from pico.node.cluster.published import NodeProperty, Served
 from pico.node.facts import Facts
+from pico.node.fleet.membership.removals import Removals
 from pico.node.interfaces import INodeView, NodeStatus
 from pico.node.proxy.domains import Domains
 from pico.node.proxy.headers import TrustedProxies, header_rule
@@ -34,7 +35,9 @@ from pico.node.proxy.streams import ConnectedClients
 from pico.node.server.tokens import PortVerifiers
 from pico.node.tokens.revocations import Revocations
 from pico.node.tokens.seen import SeenTokens
+from pico.node.upstream.advertised import AdvertisedPorts
 from pico.node.upstream.registry import Registry
+from pico.tunnel.bandwidth import TenantBandwidths
 from pico.tunnel.stream_pool import StreamPoolSettings
 from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http1.headers import HeaderCache
@@ -164,20 +167,6 @@ def watch_handshakes(metrics: Metrics, queue: HandshakeQueue) -> None:
     )
 
 
-Arguments = ParamSpec("Arguments")
-
-
-class Signal(Generic[Arguments]):
-    """A callable that forwards each call to its observers, so that a sender can be created before its receivers."""
-
-    def __init__(self) -> None:
-        self.observers: list[Callable[Arguments, object]] = []
-
-    def __call__(self, *args: Arguments.args, **kwargs: Arguments.kwargs) -> None:
-        for observer in self.observers:
-            observer(*args, **kwargs)
-
-
 class Node:
     """The state and services that all parts of a node share.
 
@@ -192,12 +181,13 @@ class Node:
     :ivar facts: the records that all nodes must remember, such as logouts. :class:`pico.node.server.facts.SharedFacts`
         stores and replicates them.
     :ivar revocations: the revoked subjects, which are among the facts.
+    :ivar removals: the removed and restricted agents of the fleet, which are among the facts.
     :ivar seen_tokens: the tokens that this node has accepted.
     :ivar registry: the tunnels of this node.
     :ivar table: the other nodes, as learned through gossip.
     :ivar members: the other nodes used for routing. This is ``table``, unless the cluster is static.
-    :ivar endpoint_changed: called with an endpoint whose tunnels at this node have changed.
-    :ivar others_changed: called with the changes that other nodes have announced.
+    :ivar bandwidths: the tenants' limits, which apply to this node's tunnels and to what it sends to other nodes.
+    :ivar advertised: the ports at which clients reach this node.
     """
 
     def __init__(
@@ -211,7 +201,9 @@ class Node:
         inherited: Mapping[str, Sequence[socket.socket]],
         metrics: Metrics,
         members: Members | None,
+        process_tag: str,
     ) -> None:
+        """:param process_tag: see :attr:`MemberTable.own_tag`."""
         self.config = config
         self.id = make_node_id(config.cluster.node_id, config.cluster.node_id_prefix, rng)
         self.reactor = reactor
@@ -224,14 +216,15 @@ class Node:
         balancers = TrustedProxies(config.proxy_protocol_from, "proxy_protocol_from")
         self.balancers = LoadBalancers(balancers, self.deadlines)
         self.cache = HeaderCache(header_rule, skip_first=REQUEST_ID_LINE)
-        self.endpoint_changed = Signal[[EndpointKey]]()
-        self.others_changed = Signal[[EndpointChanges]]()
         self.saver = Saver(clock)
         self.facts = Facts(time_of_day)
         self.revocations = Revocations(self.facts)
+        self.removals = Removals(self.facts, time_of_day)
         self.seen_tokens = SeenTokens()
-        self.registry = Registry(clock, self.endpoint_changed)
-        self.table = MemberTable()
+        self.registry = Registry(clock)
+        self.table = MemberTable(process_tag)
+        self.bandwidths = TenantBandwidths(clock, bandwidth_limits(config))
+        self.advertised = advertised_ports(config)
         self.members = members if members is not None else self.table
         self.view = NodeView(self.id, self.registry, self.table)
         watch_node(metrics, self.view)
@@ -302,6 +295,20 @@ def stream_pool_settings(config: ServerConfig) -> StreamPoolSettings:
         max_waiting=config.upstream.max_pending,
         limits=http_limits(config),
     )
+
+
+def bandwidth_limits(config: ServerConfig) -> Callable[[TenantId], int]:
+    """Return a function that gives each tenant's limit in bytes per second."""
+    limits_of = tenant_limits(config)
+    return lambda tenant: limits_of(tenant).max_bytes_per_second
+
+
+def advertised_ports(config: ServerConfig) -> AdvertisedPorts:
+    """Return what the settings say about the ports at which clients reach the node."""
+    if not config.proxy.public_url:
+        return AdvertisedPorts(is_secure=config.proxy.tls.enabled)
+    public = parse_public_url(config.proxy.public_url)
+    return AdvertisedPorts(public.port, is_secure=public.scheme == "https")
 
 
 def http_limits(config: ServerConfig) -> HTTP1Limits:

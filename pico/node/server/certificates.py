@@ -176,9 +176,7 @@ class Certificates(Part):
             listen_dns=listen_dns if config.acme.challenge == "dns-01" else None,
         )
         if trusts:
-            site = make_peer_site(credentials, node.clock, issued.respond)
-            # Twisted's method has no types.
-            self._cluster.accept[Purpose.CERTIFICATES] = lambda _: site.buildProtocol(None)
+            self._cluster.accept(Purpose.CERTIFICATES, make_peer_site(credentials, node.clock, issued.respond))
         return issued
 
     def open(self) -> None:

@@ -85,7 +85,6 @@ class ClientListeners(Part):
         self._raw = raw
         self.proxy = self._make_listener(certificates, ssh)
         self._issued = certificates.issued
-        clients.has_certificate = self._has_certificate
         self._redirect = self._make_redirect(certificates)
 
     def _make_listener(self, certificates: Certificates, ssh: IProtocolFactory | None) -> PortListener:
@@ -96,6 +95,7 @@ class ClientListeners(Part):
         if config.domain:
             shared = SharedPort(config.domain, port, self._agents, self._clients.pending.expect_agents)
         max_unsent = config.proxy.http.max_unsent_bytes
+        http2 = HTTP2Clients(port, shared, deadlines=node.deadlines, tunnel_streams=config.upstream.max_streams)
         listener = make_listener(
             node,
             "proxy",
@@ -105,10 +105,9 @@ class ClientListeners(Part):
             max_unsent=max_unsent,
             passthrough=self._raw.passthrough,
             ssh=ssh,
+            use_http2=http2.add,
         )
         if listener.tls is not None:
-            http2 = HTTP2Clients(port, shared, deadlines=node.deadlines, tunnel_streams=config.upstream.max_streams)
-            listener.tls.use_http2 = http2.add
             listener.tls.certificates.http2 = config.proxy.http2
         return listener
 
@@ -123,7 +122,7 @@ class ClientListeners(Part):
         site = make_redirect_site(
             certificates.issued.find_challenges if certificates.issued else None,
             self._is_served,
-            lambda: self._agents.public_port or getattr(self.proxy.host, "port", HTTPS_PORT),
+            lambda: node.advertised.public or getattr(self.proxy.host, "port", HTTPS_PORT),
             node.clock,
         )
         factory = behind_balancers(node, "proxy", site)
@@ -136,7 +135,7 @@ class ClientListeners(Part):
         tls = self.proxy.tls
         return tls is not None and tls.certificates.find(host) is not None
 
-    def _has_certificate(self, host: str) -> bool:
+    def has_certificate(self, host: str) -> bool:
         """Return whether the node has or can obtain a certificate for a host.
 
         The result is also true if the port has no TLS, because certificates are then the job of a proxy in front.
@@ -183,14 +182,11 @@ class ClientListeners(Part):
     def _publish_address(self) -> None:
         """Tell agents and other nodes where clients connect."""
         view = self._node.view
-        agents = self._agents
-        passthrough = self._raw.listener
         view.proxy_addr = self.proxy.advertised
-        agents.proxy_port = getattr(self.proxy.host, "port", 0)
-        if self.proxy.tls is not None:
-            agents.tls_port = agents.public_port or agents.proxy_port
-        elif passthrough is not None:
-            agents.tls_port = getattr(passthrough.host, "port", 0)
+        passthrough = None
+        if self.proxy.tls is None:
+            passthrough = self._raw.listener.number if self._raw.listener is not None else 0
+        self._node.advertised.bound(self.proxy.number, passthrough)
         self._cluster.publish(NodeProperty.PROXY_ADDR, view.proxy_addr)
 
     async def _wait_for_agents(self) -> None:

@@ -33,6 +33,7 @@ from pico.node.proxy.middleware import HSTS, ErrorResponses, Middleware, TenantL
 from pico.node.proxy.pending import PendingRequests
 from pico.node.proxy.port import ProxyPort, ProxySettings
 from pico.node.proxy.responses import ErrorPages
+from pico.node.proxy.sticky import StickyVisitors
 from pico.node.proxy.streams import RawStreams
 from pico.node.proxy.tokens import OptionalTokens, TokenResponses, check_other_site, check_permitted
 from pico.node.server.agents import Agents
@@ -40,6 +41,7 @@ from pico.node.server.base import Node, Part, http_limits, make_domains
 from pico.node.server.cluster import Cluster
 from pico.node.server.tokens import AllowAll, PortVerifiers
 from pico.node.upstream.sharing import SharingNotices
+from pico.wire.link_streams import Kind
 
 if TYPE_CHECKING:
     from pico.access.authenticators.login import Accounts
@@ -58,7 +60,7 @@ class Clients(Part):
     :ivar metrics: the metrics of the proxy port.
     :ivar port: the proxy port. Its listener belongs to :class:`~pico.node.server.client_listeners.ClientListeners`.
     :ivar pending: the waiting requests for endpoints that have just lost their last upstream.
-    :ivar private: reports the use of private endpoints to its ``observer``.
+    :ivar private_uses: reports the use of private endpoints.
     """
 
     def __init__(
@@ -67,65 +69,61 @@ class Clients(Part):
         verifiers: PortVerifiers,
         cluster: Cluster,
         agents: Agents,
+        *,
+        port_refusal: Callable[[EndpointKey, Kind, str], str],
+        has_certificate: Callable[[str], bool],
     ) -> None:
+        """:param port_refusal: see :class:`Authorizer`.
+        :param has_certificate: returns whether a host has a certificate, or can get one.
+        """
         config = node.config
         self._node = node
         self._cluster = cluster
-        self._agents = agents.port
-        self.metrics = metrics = ProxyMetrics(node.metrics)
+        self._has_certificate = has_certificate
+        self.metrics = ProxyMetrics(node.metrics)
+        self._sticky = StickyVisitors(cluster.selector.choose_agent, node.deadlines)
         self.pending = PendingRequests(
             selector=cluster.selector,
             is_served=lambda key: bool(node.registry.count(key) or node.members.locations(key)),
             has_tunnel=lambda key: bool(node.registry.count(key)),
+            take_over=self._sticky.take_over,
             proxy=config.proxy,
             deadlines=node.deadlines,
-            proxy_metrics=metrics,
+            proxy_metrics=self.metrics,
         )
-        public = parse_public_url(config.proxy.public_url) if config.proxy.public_url else None
-        self._domain = public.host if public else ""
-        self._agents.public_port = public.port if public else 0
-        self._agents.proxy_secure = public.scheme == "https" if public else config.proxy.tls.enabled
+        self._domain = parse_public_url(config.proxy.public_url).host if config.proxy.public_url else ""
         self._privacy = agents.privacy
         self._protection = agents.protection
-        self._privacy.observers.append(self._review_soon)
         self.authorizer = Authorizer(
             private=self._privacy.keys,
             with_rules=self._protection.with_clients,
             is_known=self.pending.is_known,
+            port_refusal=port_refusal,
             deadlines=node.deadlines,
         )
-        errors = ErrorResponses(metrics)
+        errors = ErrorResponses(self.metrics)
         self._limits = TenantLimits(errors, config)
-        self.port = self._make_port(errors, metrics)
-        self.private = self.port.streams.private
-        self.port.sticky.choose = cluster.selector.choose_agent
-        self.port.domains = make_domains(config)
+        self._logouts = Logouts(node.facts, node.time_of_day)
+        self.port = self._make_port(errors)
+        self.private_uses = self.port.streams.private.reports
         self._verifiers = verifiers
-        self._logouts = logouts = Logouts(node.facts, node.time_of_day)
-        self.port.logout_answered = logouts.agent_answered
         #: Whether any session has been logged out. Until then, requests skip the check for logouts.
         self._has_ended_sessions = any(node.facts.items([FactKind.ENDED_SESSION]))
         self._closing = node.deadlines.watch(self.port.review)
         self._next_closing = 0.0
-        node.facts.observers.append(self._facts_changed)
-        self._access = Access(self.port.errors, self._make_gate, lambda host: self.port.domains.find(host), logouts.end)
+        self._access = Access(errors, self._make_gate, lambda host: self.port.domains.find(host), self._logouts.end)
         self._gates: Gates | None = None
         self._login: Sequence[Middleware] = ()
-        #: Returns whether a host has a certificate, for :func:`pico.node.proxy.domains.access_lines`. It is set by the
-        #: part that opens the port.
-        self.has_certificate: Callable[[str], bool] = lambda host: True
         self._accounts: Accounts | None = None
         self._access.use_rules(load_rules(config))
         self.use_verifiers(verifiers)
-        # Agents show how clients reach them.
-        self._agents.access_lines = self.access_lines
         self._sharing_notices = SharingNotices(node.registry, node.members, node.deadlines.turn)
-        node.registry.on_unguarded = lambda key: self._protection.update(EndpointChanges(lost=[key]))
-        self.port.is_down = lambda key: key in node.registry.down or node.table.is_down(key)
-        node.endpoint_changed.observers.append(self._endpoint_changed)
-        node.others_changed.observers.append(self._others_changed)
+        self._privacy.added.subscribe(self._review_soon)
+        node.facts.changed.subscribe(self._facts_changed)
+        node.registry.endpoint_changed.subscribe(self._endpoint_changed)
+        cluster.others_changed.subscribe(self._others_changed)
 
-    def _make_port(self, errors: ErrorResponses, metrics: ProxyMetrics) -> ProxyPort:
+    def _make_port(self, errors: ErrorResponses) -> ProxyPort:
         node = self._node
         config = self._node.config
         settings = proxy_settings(config)
@@ -142,17 +140,21 @@ class Clients(Part):
         )
         port = ProxyPort(
             streams,
+            sticky=self._sticky,
+            domains=make_domains(config),
             errors=errors,
+            is_down=lambda key: key in node.registry.down or node.table.is_down(key),
+            logout_answered=self._logouts.agent_answered,
             settings=settings,
             cache=node.cache,
-            proxy_metrics=metrics,
+            proxy_metrics=self.metrics,
             ids=RequestIds(random.Random()),
             shared_host=config.domain,
         )
         node.metrics.gauge(
             "pico_proxy_waiting_requests",
             "Requests waiting because their endpoint recently lost its last upstream.",
-            lambda: len(self.pending) + len(port.sticky.waiting),
+            lambda: len(self.pending) + len(self._sticky.waiting),
         )
         node.metrics.gauge(
             "pico_proxy_connections", "Clients connected to the proxy port.", lambda: port.clients.connections
@@ -165,11 +167,10 @@ class Clients(Part):
         See :func:`pico.node.proxy.domains.access_lines`.
         """
         selects_tenant = bool(key.tenant) and not self.port.domains.host_of(key, self._domain)
-        needs_token = self._verifiers.config.proxy.auth.for_everyone or (
-            selects_tenant and bool(self._verifiers.optional)
-        )
+        token_selects_tenant = selects_tenant and bool(self._verifiers.optional)
+        needs_token = self._verifiers.config.proxy.auth.for_everyone or token_selects_tenant
         lines = access_lines(
-            key, self.port.domains, self._domain, needs_token=needs_token, has_certificate=self.has_certificate
+            key, self.port.domains, self._domain, needs_token=needs_token, has_certificate=self._has_certificate
         )
         return [*lines, b"x-pico-proxy-login: yes"] if self._login else lines
 
@@ -276,7 +277,7 @@ class Clients(Part):
 
     def _update_sticky(self, changes: EndpointChanges) -> None:
         node = self._node
-        sticky = self.port.sticky
+        sticky = self._sticky
         known = [key for key in (*changes.served, *changes.lost) if key in sticky.endpoints] if sticky.endpoints else []
         for key in {*changes.replicas, *known}:
             elsewhere = [name for location in node.members.locations(key) for name, _ in location.replicas]
@@ -326,7 +327,7 @@ class Clients(Part):
 
     async def close(self) -> None:
         self._closing.cancel()
-        self.port.sticky.stop()
+        self._sticky.stop()
 
 
 #: The maximum size of a custom error page in bytes. The page is sent for every failed request of a browser.

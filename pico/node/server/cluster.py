@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from hashlib import sha256
 
 import attrs
 from msgspec.structs import replace
@@ -14,12 +13,14 @@ from twisted.logger import Logger
 
 from pico import __version__
 from pico.base.names import EndpointKey, NodeId
+from pico.base.notifier import Notifier
 from pico.config.addresses import is_local, parse_address
 from pico.config.cluster import Cluster as ClusterConfig
 from pico.config.cluster import NodeTLS
 from pico.config.sections import TLS, ClientTLS
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError, ListenError
+from pico.net.pages.site import Site
 from pico.net.tls_endpoint import Trust, make_trust
 from pico.net.tls_server import ServerCertificates, TLSPortFactory
 from pico.net.waiters import background
@@ -67,8 +68,9 @@ class StaticCluster:
 class Cluster(Part):
     """Discovers the other nodes, connects to them, and accepts their connections.
 
-    :ivar accept: the protocol factories for connections from other nodes, by purpose, except for links. Other parts
-        register their factories here.
+    :ivar others_changed: reports the changes that other nodes have announced.
+    :ivar facts_arrived: reports the facts among these changes beforehand, so that they apply before the endpoints that
+        arrive with them are used.
     :ivar has_secret: whether other nodes must know a cluster secret to connect.
     :ivar joined: whether this node has joined the cluster, so that it can announce its tunnels.
     :ivar membership: the gossip membership; ``None`` in a static cluster.
@@ -81,6 +83,8 @@ class Cluster(Part):
         self._node = node
         self.has_secret = bool(config.secret_keys)
         self._briefing = briefing
+        self.others_changed: Notifier[[EndpointChanges]] = Notifier()
+        self.facts_arrived: Notifier[[Mapping[FactKey, Period]]] = Notifier()
         generation = static.generation if static is not None else round(node.time_of_day() * 1000)
         self.credentials = Credentials(NodeInstance(node.id, generation), cluster_keys(config.secret_keys, config.name))
         certificates, trust = load_node_tls(config.tls, node.clock) or (None, None)
@@ -101,6 +105,7 @@ class Cluster(Part):
             cache=node.cache,
             links=links,
             stream_pool=stream_pool_settings(node.config),
+            bandwidth_of=node.bandwidths.of,
         )
         self.selector = Selector(
             node.registry, self.remotes, clock=node.clock, local_preference=config.local_preference
@@ -108,15 +113,12 @@ class Cluster(Part):
         self.membership = self._make_membership() if static is None else None
         self._neighbours = Neighbours(node.config.state_dir, config, node.saver)
         self.joined = self.membership is None or not (self.membership.seeks or self._neighbours.addresses)
-        node.others_changed.observers.append(self._remember_neighbours)
         self.processes: Processes | None = None
         if briefing is not None and self.membership is not None:
-            node.table.own_tag = sha256(briefing.secret.encode()).hexdigest()[:16]
             self.processes = Processes(self.membership.gossip, node.table)
-            node.others_changed.observers.append(self._others_changed)
-        self.accept: dict[Purpose, Callable[[NodeInstance], IProtocol | Refusal]] = {
-            Purpose.PUSH_PULL: self.membership.push_pulls.accept if self.membership else lambda _: Refusal.PURPOSE
-        }
+        self._acceptors: dict[Purpose, Callable[[NodeInstance], IProtocol | Refusal]] = {}
+        if self.membership is not None:
+            self._acceptors[Purpose.PUSH_PULL] = self.membership.push_pulls.accept
         self._upstreams = NodeUpstreams(node.registry, self.remotes, node.table)
         self.links = LinkServer(
             self.credentials,
@@ -124,7 +126,7 @@ class Cluster(Part):
             members=node.members,
             settings=links,
             deadlines=node.deadlines,
-            accept=self.accept,
+            accept=self._acceptors,
         )
         watch_links(node.metrics, self.links, self.remotes)
         tls: TLSPortFactory | None = None
@@ -134,6 +136,7 @@ class Cluster(Part):
             tls = TLSPortFactory(certificates, self.links, node.clock, accepts_plain=optional, on_refused=on_refused)
         self._port = port = tls or self.links
         self.listener = PortListener(node, port, GOSSIP_BIND_SETTING, config.gossip.bind_addr, tls=tls)
+        node.registry.down_changed.subscribe(self._publish_down)
 
     def _make_membership(self) -> Membership:
         node = self._node
@@ -145,10 +148,27 @@ class Cluster(Part):
             reactor=node.reactor,
             random=node.rng,
             remotes=self.remotes,
-            on_changes=node.others_changed,
+            on_changes=self._others_changed,
+            pass_on=self._pass_on if self._briefing is not None else None,
         )
         watch_gossip(node.metrics, membership.gossip, node.table, membership.local_state, node.clock)
         return membership
+
+    def _pass_on(self, datagram: bytes, source: tuple[str, int]) -> bool:
+        return self.processes is not None and self.processes.pass_on(datagram, source)
+
+    def _others_changed(self, changes: EndpointChanges) -> None:
+        if changes.facts:
+            self.facts_arrived.notify(changes.facts)
+        if changes.nodes:
+            self._neighbours.update(self._node.table)
+        if self.processes is not None:
+            self._publish_for_other_processes([*changes.served, *changes.lost])
+        self.others_changed.notify(changes)
+
+    def accept(self, purpose: Purpose, site: Site) -> None:
+        """Let a site serve the connections that other nodes open for a purpose. Other purposes are refused."""
+        self._acceptors[purpose] = lambda _: site.buildProtocol(None)
 
     def endpoint_of(self, purpose: Purpose, node: NodeId) -> IStreamClientEndpoint | None:
         """Return a Twisted client endpoint for authenticated connections to a node; ``None`` if the node is unknown."""
@@ -173,15 +193,15 @@ class Cluster(Part):
         The serving process also announces the endpoints whose tunnels are held only by the node's older processes.
         """
         self._upstreams.is_serving = is_serving
-        self._others_changed(EndpointChanges(self._upstreams.endpoints()))
+        self._publish_for_other_processes(self._upstreams.endpoints())
 
-    def _others_changed(self, changes: EndpointChanges) -> None:
+    def _publish_for_other_processes(self, keys: Sequence[EndpointKey]) -> None:
         if self._upstreams.has_others:
-            for key in (*changes.served, *changes.lost):
+            for key in keys:
                 if not self._node.registry.count(key):
                     self.publish_served(key, None)
 
-    def publish_down(self, key: EndpointKey, down: bool) -> None:
+    def _publish_down(self, key: EndpointKey, down: bool) -> None:
         """Publish whether an agent at this node says that its service is down."""
         if self.membership is not None:
             self.membership.publish_down(key, down)
@@ -233,10 +253,6 @@ class Cluster(Part):
             if not await self.membership.rejoin(self._neighbours.addresses):
                 self._neighbours.store([])
         self.joined = True
-
-    def _remember_neighbours(self, changes: EndpointChanges) -> None:
-        if changes.nodes:
-            self._neighbours.update(self._node.table)
 
     @property
     def replaces_drained_process(self) -> bool:

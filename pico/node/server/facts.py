@@ -71,10 +71,10 @@ class SharedFacts(Part):
         self._reported_unpublished = False
         for file in self._files:
             file.load()
-        facts.on_added = self._publish
-        facts.observers.append(self._changed)
-        # Facts come first, so that they apply before the endpoints that arrive with them are used.
-        node.others_changed.observers.insert(0, self._others_changed)
+        facts.added.subscribe(self._publish)
+        facts.changed.subscribe(self._changed)
+        cluster.facts_arrived.subscribe(self._learn)
+        cluster.others_changed.subscribe(self._others_changed)
 
     async def order(self, key: FactKey, period: Period) -> Mapping[str, str]:
         """Add a fact that an operator has ordered, and wait until the other nodes have confirmed it.
@@ -99,12 +99,13 @@ class SharedFacts(Part):
                 problems[entry.peer.id] = problem
         return dict(sorted(problems.items()))
 
+    def _learn(self, facts: Mapping[FactKey, Period]) -> None:
+        now = ceil(self._node.time_of_day())
+        # Earlier versions do not say when they recorded a fact, nor for which tenant.
+        undated = {key: each._replace(recorded=now) for key, each in facts.items() if key.tenant is None}
+        self._facts.learn({**facts, **undated})
+
     def _others_changed(self, changes: EndpointChanges) -> None:
-        if changes.facts:
-            now = ceil(self._node.time_of_day())
-            # Earlier versions do not say when they recorded a fact, nor for which tenant.
-            undated = {key: each._replace(recorded=now) for key, each in changes.facts.items() if key.tenant is None}
-            self._facts.learn(changes.facts | undated)
         if changes.nodes and self._is_running:
             self._publish_for_others()
 

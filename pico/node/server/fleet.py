@@ -26,10 +26,11 @@ from pico.node.facts import FactKey, FactKind
 from pico.node.fleet.api.inviting import Reach, Terms
 from pico.node.fleet.api.summary import PublicSettings
 from pico.node.fleet.database.transaction import Transaction
+from pico.node.fleet.history.events import record_membership
+from pico.node.fleet.history.presence import track_membership
 from pico.node.fleet.membership.joining import Destination, Joining
 from pico.node.fleet.membership.ledger import DatabaseHealth, Ledger
 from pico.node.fleet.membership.records import AgentRecord
-from pico.node.fleet.membership.removals import Removals
 from pico.node.fleet.membership.tokens import MemberTokens
 from pico.node.fleet.releases.downloads import Downloads
 from pico.node.fleet.releases.rollouts import advance_all, forget_removed, note_report
@@ -70,6 +71,7 @@ class Fleet(Part):
 
     :ivar ledger: the way to the database.
     :ivar releases: the releases that agents download.
+    :ivar agent_routes: responds to the requests of agents on the upstream port.
     """
 
     def __init__(
@@ -78,7 +80,6 @@ class Fleet(Part):
         verifiers: PortVerifiers,
         cluster: Cluster,
         agents: Agents,
-        removals: Removals,
         tokens: MemberTokens,
     ) -> None:
         """:raises pico.errors.PicoError: a setting cannot be used, or the state directory cannot be read."""
@@ -86,36 +87,39 @@ class Fleet(Part):
         self._node = node
         self._agents = agents
         self.tokens = tokens
-        self.removals = removals
+        self._cluster = cluster
         try:
             address = parse_database(config.database.url, config.state_dir)
         except ValueError as error:
             raise ConfigError(f"database.url: {error}") from None
         self.ledger = ledger = Ledger(
             address,
-            removals,
+            node.removals,
             is_default=not config.database.url,
             state_dir=config.state_dir,
+            triggers=[forget_removed, track_membership, record_membership],
+            chores=[close_expired, advance_all],
+            publish=self._database_changed,
             deadlines=node.deadlines,
             time_of_day=node.time_of_day,
         )
         self._announcer = Announcer(ledger, node.clock)
-        self._cluster = cluster
-        ledger.on_published = self._database_changed
-        ledger.chores += [close_expired, advance_all]
-        ledger.observers.append(forget_removed)
-        agents.port.open_tunnels.observers.append(self._tunnel_changed)
-        node.facts.observers.append(self._facts_changed)
-        node.others_changed.observers.append(self._others_changed)
-        self._joining = Joining(ledger, tokens, removals, node.clock, node.metrics)
-        self._joining.destination = load_destination(config.fleet)
-        self._joining.check_in = self._check_in
-        self._joining.is_ready = lambda: cluster.joined
-        self.releases = ReleaseStore(check_location(config.fleet.releases), node.reactor, node.clock)
-        self.releases.state_dir = config.state_dir
-        self._downloads = Downloads(self.releases, ledger, tokens, node.clock)
-        self._downloads.bandwidth = config.fleet.release_bandwidth
-        agents.port.fleet = _AgentRoutes(self._joining, self._downloads, node.deadlines)
+        self._joining = Joining(
+            ledger,
+            tokens,
+            node.removals,
+            destination=load_destination(config.fleet),
+            check_in=self._check_in,
+            is_ready=lambda: cluster.joined,
+            clock=node.clock,
+            metrics=node.metrics,
+        )
+        self.releases = ReleaseStore(check_location(config.fleet.releases), config.state_dir, node.reactor, node.clock)
+        self._downloads = Downloads(self.releases, ledger, tokens, node.clock, config.fleet.release_bandwidth)
+        self.agent_routes = _AgentRoutes(self._joining, self._downloads, node.deadlines)
+        agents.port.open_tunnels.changed.subscribe(self._tunnel_changed)
+        node.facts.changed.subscribe(self._facts_changed)
+        cluster.others_changed.subscribe(self._others_changed)
         self.use_verifiers(verifiers)
         self._watch(
             "pico_database_up",
@@ -144,10 +148,9 @@ class Fleet(Part):
     def _check_in(
         self, transaction: Transaction, agent: AgentRecord, report: Report, is_new: bool
     ) -> Instructions | None:
-        instructions = check_in(self.removals, note_report, transaction, agent, report, is_new)
+        instructions = check_in(self._node.removals, note_report, transaction, agent, report, is_new)
         names = _own_names(self._config)
-        port = self._agents.port.public_port or self._agents.port.proxy_port
-        return instructions and replace(instructions, node_names=names, proxy_port=port)
+        return instructions and replace(instructions, node_names=names, proxy_port=self._node.advertised.http)
 
     def _facts_changed(self, keys: Sequence[FactKey]) -> None:
         if any(key.kind is FactKind.RESTRICTED_AGENT for key in keys):
@@ -172,7 +175,8 @@ class Fleet(Part):
         destination = self._joining.destination
         # Agents without a token have no tenant, so a node on a laptop, such as the demo's, can have both kinds.
         is_trial = tenant and is_local(parse_address(config.upstream.bind_addr).host)
-        if not (config.upstream.auth.required or is_trial or any(each.auth.required for each in config.tenants)):
+        requires_tokens = config.upstream.auth.required or any(each.auth.required for each in config.tenants)
+        if not requires_tokens and not is_trial:
             detail = "any agent can connect to this node without an invitation; set domain or upstream.auth"
             raise RemoteProtocolError(409, "no tokens required", detail)
         if self.is_cluster() and not self._node.config.cluster.secret_keys:
@@ -190,11 +194,11 @@ class Fleet(Part):
     def public_settings(self) -> PublicSettings:
         config = self._config
         ssh = self._node.config.ssh
-        port = parse_address(ssh.bind_addr).port if ssh.bind_addr else self._agents.port.public_port
+        port = parse_address(ssh.bind_addr).port if ssh.bind_addr else 0
         return PublicSettings(
             releases=bool(self.releases.location),
             update_keys=list(config.fleet.update_keys),
-            ssh=f"{config.domain}:{port or self._agents.port.proxy_port}" if ssh.active and config.domain else "",
+            ssh=f"{config.domain}:{port or self._node.advertised.http}" if ssh.active and config.domain else "",
         )
 
     def _own_url(self) -> str:
@@ -275,11 +279,11 @@ def _reach_of(config: ServerConfig, tenant: str, endpoints: Sequence[str], priva
     """Say who can reach endpoints of a tenant, as far as the node's settings decide that."""
     has_no_host = tenant and not any(each.id == tenant and each.domains for each in config.tenants)
     has_own_key = any(each.id == tenant and each.auth.can_verify for each in config.tenants)
-    if (private or has_no_host) and not (
-        config.proxy.auth.can_verify or config.upstream.auth.can_verify or has_own_key
-    ):
+    can_verify_tokens = config.proxy.auth.can_verify or config.upstream.auth.can_verify or has_own_key
+    needs_token = private or has_no_host
+    if needs_token and not can_verify_tokens:
         return "nobody", "No one can reach them until proxy.auth has a key that verifies the clients' tokens."
-    if private or has_no_host or config.proxy.auth.for_everyone:
+    if needs_token or config.proxy.auth.for_everyone:
         return "token", f"Only clients with a token{f' of the tenant {tenant}' if tenant else ''} can reach them."
     tables = make_tables(config)
     if all(find_rules(tables, EndpointKey(TenantId(tenant), each)) for each in endpoints):

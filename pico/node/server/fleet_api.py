@@ -35,12 +35,12 @@ class FleetAPI(Part):
         self.callers = Callers(node.config.state_dir, verifiers.status, verifiers.fleet, node.time_of_day)
         routes = [
             *Inviting(ledger, fleet.tokens, fleet.terms_of, fleet.releases).routes,
-            *Management(ledger, fleet.removals, facts.order).routes,
+            *Management(ledger, node.removals, facts.order).routes,
             *Updating(ledger, fleet.releases).routes,
             *Releases(fleet.releases, fleet.is_cluster).routes,
             *AgentListing(ledger, flush).routes,
             *SummaryRoutes(ledger, flush, fleet.public_settings).routes,
-            *Services(ledger, fleet.removals, flush, node.clock).routes,
+            *Services(ledger, node.removals, flush, node.clock).routes,
             *ReportRoutes(ledger, flush, monitoring.couriers, node.time_of_day).routes,
             *Connections(ledger, flush).routes,
         ]

@@ -81,6 +81,11 @@ class PortListener:
         return bool(self._inherited)
 
     @property
+    def number(self) -> int:
+        """The number of the bound port; 0 if it is not bound, or if the socket has no port."""
+        return getattr(self.host, "port", 0)
+
+    @property
     def privileged(self) -> bool:
         """Whether binding the port may need privileges that the process drops after its start."""
         return 0 < self.address.port < 1024
@@ -157,6 +162,7 @@ def make_listener(
     max_unsent: int = 0,
     passthrough: Passthrough | None = None,
     ssh: IProtocolFactory | None = None,
+    use_http2: Callable[[IProtocol], None] | None = None,
 ) -> PortListener:
     """Create the listener for the proxy, upstream or admin port from its configuration section.
 
@@ -164,6 +170,7 @@ def make_listener(
     :param issued: the automatic certificates.
     :param passthrough: takes over connections for TLS passthrough endpoints before the handshake.
     :param ssh: the factory for SSH connections that arrive on this port.
+    :param use_http2: see :class:`TLSPortFactory`.
     :raises pico.errors.ConfigError: a setting cannot be used.
     """
     certificates = load_certificates(section.tls, node.clock, setting=f"{name}.tls")
@@ -171,10 +178,11 @@ def make_listener(
     if certificates is not None:
         on_refused = partial(log_refusal, name)
         if section.tls.auto and issued is not None:
-            tls = OnDemandTLSPort(certificates, issued, factory, node.clock, on_refused=on_refused)
+            tls = OnDemandTLSPort(
+                certificates, issued, factory, node.clock, ssh=ssh, use_http2=use_http2, on_refused=on_refused
+            )
         else:
-            tls = TLSPortFactory(certificates, factory, node.clock, on_refused=on_refused)
-        tls.ssh = ssh
+            tls = TLSPortFactory(certificates, factory, node.clock, ssh=ssh, use_http2=use_http2, on_refused=on_refused)
         factory = tls if passthrough is None else PassthroughPort(passthrough, tls)
     elif ssh is not None:
         factory = PortWithSSH(factory, ssh)

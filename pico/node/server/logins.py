@@ -109,7 +109,7 @@ class Logins(Part):
         self._sessions: LoginSessions | None = None
         #: The provider name and callback URL that were last logged.
         self._shown = ("", "")
-        node.facts.observers.append(self._facts_changed)
+        node.facts.changed.subscribe(self._facts_changed)
         self.prepare(node.config)()
 
     def _make(self, config: ServerConfig) -> tuple[Flow, IdentityProvider, Sealer]:
@@ -166,7 +166,7 @@ class Logins(Part):
             self._sessions.used.check()
         ids = {key.name for key in ended if not key.tenant}
         if self._staff is not None and ids and self._staff.has_seen(ids):
-            self._node.revocations.on_change()
+            self._node.revocations.changed.notify()
 
     # Staff
 

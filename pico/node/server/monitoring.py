@@ -13,7 +13,7 @@ from twisted.internet.defer import TimeoutError as TimedOut
 from twisted.logger import Logger
 
 from pico.config.server import ServerConfig
-from pico.errors import RemoteProtocolError
+from pico.errors import RequestError
 from pico.net.waiters import background
 from pico.node.admin.agent_problems import find_problems
 from pico.node.fleet.database.runner import MAX_DURATION
@@ -21,9 +21,9 @@ from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
 from pico.node.fleet.history import usage
 from pico.node.fleet.history.connections import ConnectionRecorder, find_excess, forget_old_connections
 from pico.node.fleet.history.delivery import Courier, give_up_old_deliveries
-from pico.node.fleet.history.events import forget_old_events, record_failed_renewal, record_membership
+from pico.node.fleet.history.events import forget_old_events, record_failed_renewal
 from pico.node.fleet.history.messages import CheckedReceiver, make_destinations
-from pico.node.fleet.history.presence import HEARTBEAT, Presence, track_membership
+from pico.node.fleet.history.presence import HEARTBEAT, Presence
 from pico.node.fleet.history.sightings import Sightings, TunnelDetails, Who
 from pico.node.fleet.membership.ledger import DatabaseHealth
 from pico.node.server.agents import Agents
@@ -71,11 +71,11 @@ class Monitoring(Part):
         self._sightings = Sightings(partial(_details, node=node.id))
         self._presence = Presence(ledger, self._sightings, node.id, self._peers, node.clock, config.fleet.offline_after)
         self._usage = usage.UsageRecorder(ledger, config.state_dir, node.time_of_day)
-        self._connections = ConnectionRecorder(ledger, self._presence.id, config.state_dir, node.time_of_day)
-        self._connections.on_news = self._write_soon
+        self._connections = ConnectionRecorder(
+            clients.private_uses, ledger, self._presence.id, config.state_dir, node.time_of_day, self._write_soon
+        )
         self._retention = config.fleet.connection_retention
         self._outboxes = (self._usage.outbox, self._connections.outbox)
-        clients.private.observer = self._connections
         self._couriers: dict[str, Courier] = {}
         #: A live view of the receivers of events.
         self.couriers = self._couriers.values()
@@ -89,8 +89,7 @@ class Monitoring(Part):
         self._is_running = False
         #: The names and expiry times of the certificates whose failed renewal has been recorded.
         self._failed_renewals: set[tuple[str, str]] = set()
-        agents.port.open_tunnels.observers.append(self._tunnel_changed)
-        ledger.observers += [track_membership, record_membership]
+        agents.port.open_tunnels.changed.subscribe(self._tunnel_changed)
         self.problems = partial(find_problems, ledger)
         node.metrics.gauges(
             "pico_notify_failing_receivers",
@@ -155,22 +154,22 @@ class Monitoring(Part):
 
     async def _write(self, is_last: bool) -> None:
         # The ledger reports each failure, and the next call makes up for it. One failure does not stop the other steps.
-        with suppress(RemoteProtocolError):
+        with suppress(RequestError):
             while await self._presence.report(is_last=is_last):
                 pass
-        with suppress(RemoteProtocolError):
+        with suppress(RequestError):
             await self._usage.outbox.write()
         try:
             await self._connections.outbox.write()
             self._connections.count_held()
-        except RemoteProtocolError:
+        except RequestError:
             if len(self._connections.outbox.unwritten) < _FEW_ROWS:
                 self._connections.outbox.spool()
         if self._is_running and self._ledger.health is not DatabaseHealth.UNREACHABLE:
             for courier in self._couriers.values():
                 courier.wake()
             for step in (self._record_failed_renewals, self._tidy):
-                with suppress(RemoteProtocolError):
+                with suppress(RequestError):
                     await step()
 
     async def _record_failed_renewals(self) -> None:
@@ -221,7 +220,7 @@ class Monitoring(Part):
         if not self._ledger.is_used:
             if self._node.config.cluster.join:
                 detail = "the nodes of a cluster need a common database; set database.url on every node"
-                raise RemoteProtocolError(409, "no shared database", detail)
+                raise RequestError(409, "no shared database", detail)
             await self._ledger.change(ALL_TENANTS, lambda transaction: None, create=True)
 
     # Part
@@ -238,7 +237,7 @@ class Monitoring(Part):
         async def create() -> None:
             try:
                 await self._create_database()
-            except RemoteProtocolError as error:
+            except RequestError as error:
                 _log.warn("notify: there will be no events: {problem}", problem=error.detail)
 
         if self._is_running and self._couriers and not self._ledger.is_used:

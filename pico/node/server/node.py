@@ -27,8 +27,8 @@ import socket
 import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from hashlib import sha256
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 from twisted.internet.interfaces import IReactorTCP, IReactorTime
@@ -41,7 +41,6 @@ from pico.errors import ConfigError
 from pico.net.tls_server import watch_tls
 from pico.node.acme.messages import IAuthorities
 from pico.node.admin.port import drain_actions
-from pico.node.fleet.membership.removals import Removals
 from pico.node.fleet.membership.tokens import MemberTokens, WithMembers
 from pico.node.interfaces import IVerifier
 from pico.node.parent.messages import Briefing
@@ -63,10 +62,6 @@ from pico.node.server.raw_clients import RawClients
 from pico.node.server.reload import Reloader
 from pico.node.server.service import DrainManager, NodeService
 from pico.node.server.tokens import SSH_HOST_KEY, check_tokens, make_port_verifiers, with_own_keys, write_agent_command
-
-if TYPE_CHECKING:
-    from pico.node.server.ssh import SSH
-
 
 #: The ports that can use inherited sockets, by the names of their sections in the configuration.
 PORTS = ("proxy", "upstream", "admin", "redirect")
@@ -129,6 +124,9 @@ def make_server(
     :raises pico.errors.ConfigError: a setting cannot be used.
     """
     config, new_key = _complete(config)
+    process_tag = ""
+    if briefing is not None and static_cluster is None:
+        process_tag = sha256(briefing.secret.encode()).hexdigest()[:16]
     node = Node(
         config,
         reactor,
@@ -138,6 +136,7 @@ def make_server(
         inherited=inherited or {},
         metrics=metrics or Metrics(),
         members=static_cluster.members if static_cluster is not None else None,
+        process_tag=process_tag,
     )
     return _assemble(node, verifier, static_cluster, authorities, briefing, new_key=new_key)
 
@@ -153,15 +152,14 @@ def _assemble(
 ) -> NodeService:
     """Create the parts of a node, and the service that runs them. See :func:`make_server` for the parameters."""
     config = node.config
-    ssh: SSH | None = None
+    ssh_keys = None
     if config.ssh.active:
-        from pico.node.server.ssh import SSH  # it takes long to import
+        from pico.node.server.ssh import SSHKeys  # it takes long to import
 
-        ssh = SSH(node)
-    removals = Removals(node.facts, node.time_of_day)
+        ssh_keys = SSHKeys(node)
     members = MemberTokens(
         config.state_dir,
-        removals,
+        node.removals,
         node.revocations,
         node.seen_tokens,
         now=node.clock.seconds,
@@ -174,7 +172,7 @@ def _assemble(
         time_of_day=node.time_of_day,
         issuers={},
         override=verifier,
-        with_keys=ssh.with_keys if ssh is not None else None,
+        with_keys=ssh_keys.accept_beside if ssh_keys is not None else None,
         with_members=partial(WithMembers, members),
         make_staff=StaffSettings(node).make_tokens,
         revocations=node.revocations,
@@ -184,24 +182,41 @@ def _assemble(
     cluster = Cluster(node, static_cluster, briefing)
     facts = SharedFacts(node, cluster)
     certificates = Certificates(node, cluster, authorities)
-    agents = Agents(node, verifiers, cluster, certificates.issued, removals)
-    fleet = Fleet(node, verifiers, cluster, agents, removals, members)
-    clients = Clients(node, verifiers, cluster, agents)
-    monitoring = Monitoring(node, fleet, certificates, agents, clients)
-    fleet_api = FleetAPI(node, verifiers, facts, fleet, monitoring)
-    logins = Logins(node, verifiers, clients, fleet_api)
-    raw_clients = RawClients(node, cluster, agents, clients)
-    client_listeners = ClientListeners(
+    # The ports for agents and for clients need each other. The lambdas refer to parts that are created further down,
+    # and none of them is called before a port is open.
+    agents: Agents = Agents(
         node,
         verifiers,
         cluster,
-        certificates,
-        agents,
-        clients,
-        raw_clients,
-        ssh=ssh.make_port(verifiers, agents, clients.port.streams) if ssh is not None else None,
+        certificates.issued,
+        fleet=lambda server, head: fleet.agent_routes.request_received(server, head),
+        access_lines=lambda key: clients.access_lines(key),
+        port_for=lambda tunnel: raw_clients.port_for(tunnel),
     )
-    drain_manager = DrainManager(node, [cluster, agents, clients, ssh or Part()], cluster.announce_drain)
+    fleet: Fleet = Fleet(node, verifiers, cluster, agents, members)
+    clients: Clients = Clients(
+        node,
+        verifiers,
+        cluster,
+        agents,
+        port_refusal=lambda key, kind, client: raw_clients.port_refusal(key, kind, client),
+        has_certificate=lambda host: client_listeners.has_certificate(host),
+    )
+    monitoring = Monitoring(node, fleet, certificates, agents, clients)
+    fleet_api = FleetAPI(node, verifiers, facts, fleet, monitoring)
+    logins = Logins(node, verifiers, clients, fleet_api)
+    raw_clients: RawClients = RawClients(node, cluster, agents, clients)
+    ssh = Part()
+    shared_ssh = None
+    if ssh_keys is not None:
+        from pico.node.server.ssh import SSH
+
+        ssh = SSH(node, ssh_keys, verifiers, agents, clients.port.streams)
+        shared_ssh = ssh.on_proxy_port
+    client_listeners: ClientListeners = ClientListeners(
+        node, verifiers, cluster, certificates, agents, clients, raw_clients, ssh=shared_ssh
+    )
+    drain_manager = DrainManager(node, [cluster, agents, clients, ssh], cluster.announce_drain)
     actions = drain_actions(node.view, drain_manager.drain, drain_manager.undrain)
     operators = Operators(
         node, verifiers, cluster, certificates, agents, clients, raw_clients, facts, fleet_api, monitoring, actions
@@ -220,10 +235,9 @@ def _assemble(
         clients,
         client_listeners,
         raw_clients,
-        ssh or Part(),
+        ssh,
     )
     watch_tls(node.metrics, {name: listener.tls for name, listener in parts.listeners.items()})
     reloader = Reloader(node, parts, make_verifiers, verifiers)
-    node.revocations.on_change = removals.on_change = reloader.check_connections
     agent_command = write_agent_command(config, node.time_of_day()) if new_key else ""
     return NodeService(node, parts, drain_manager, reloader, agent_command)

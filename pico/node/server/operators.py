@@ -10,7 +10,7 @@ from itertools import chain
 from pico.base.names import EndpointKey, TenantId
 from pico.config.addresses import is_local
 from pico.config.server import Admin, ServerConfig
-from pico.errors import RemoteProtocolError
+from pico.errors import RequestError
 from pico.net.http.client import FailureKind
 from pico.net.http.exchange import Exchange
 from pico.net.pages.routes import Handler
@@ -145,13 +145,12 @@ class Operators(Part):
             mounted={PREFIX: fleet.api, **sessions.mounted},
         )
         if cluster.has_secret:
-            # Twisted's method has no types.
-            cluster.accept[Purpose.ADMIN] = lambda _: self._site.buildProtocol(None)
+            cluster.accept(Purpose.ADMIN, self._site)
         self.listener = make_listener(node, "admin", config.admin, self._site, certificates.issued)
 
     def open(self) -> None:
         self.listener.open()
-        self._callers.port = getattr(self.listener.host, "port", 0)
+        self._callers.port = self.listener.number
         self._view.admin_addr = self.listener.advertised
         self._cluster.publish(NodeProperty.ADMIN_ADDR, self._view.admin_addr)
         self._reports.start()
@@ -197,7 +196,7 @@ class NodeReporter:
         self._deadline = node.deadlines.watch(self._sample)
         self._since = node.time_of_day()
         self._traffic = Traffic()
-        clients.port.on_error = self._failed
+        clients.port.failed.subscribe(self._failed)
 
     def start(self) -> None:
         self._deadline.set(INTERVAL)
@@ -257,16 +256,15 @@ class NodeReporter:
             return ""  # it does not speak HTTP
         try:
             found = self._clients.access_lines(key)
-        except RemoteProtocolError:
+        except RequestError:
             return ""  # no host has such a name
         lines = dict(line.split(b": ", 1) for line in found)
         host, needs = (lines.get(b"x-pico-proxy-" + each, b"").decode("ascii") for each in (b"host", b"needs"))
-        port = self._agents.public_port or self._agents.proxy_port
-        secure = self._agents.proxy_secure
+        advertised = self._node.advertised
         link = link_to(
             endpoint,
             f"http://{'localhost' if is_local(node) else node}",
-            ProxyAddress(port, secure, host, needs),
+            ProxyAddress(advertised.http, advertised.is_secure, host, needs),
             tenant,
         )
         return "" if "x-pico-endpoint" in link.headers else link.url

@@ -96,11 +96,9 @@ class RawClients(Part):
             self.listener = PortListener(node, factory, setting, address, max_unsent=http.max_unsent_bytes)
 
         self._streams = port.streams
-        clients.authorizer.port_refusal = self._port_refusal
-        agents.port.port_for = self._port_for
-        agents.bandwidths.on_drop = self.udp.count_over_limit
-        node.endpoint_changed.observers.append(self._endpoint_changed)
-        node.others_changed.observers.append(self._others_changed)
+        node.bandwidths.dropped.subscribe(self.udp.count_over_limit)
+        node.registry.endpoint_changed.subscribe(self._endpoint_changed)
+        cluster.others_changed.subscribe(self._others_changed)
 
     def _known_endpoints(self, agents: UpstreamPort) -> KnownEndpoints:
         config = self._node.config
@@ -176,21 +174,20 @@ class RawClients(Part):
             ]
         )
 
-    def _port_for(self, tunnel: TunnelUpstream) -> int:
+    def port_for(self, tunnel: TunnelUpstream) -> int:
         """Return the TCP or UDP port of a new tunnel's endpoint; 0 if there is none."""
         ports = self._assigned.get(tunnel.protocol)
         return ports.port_for(tunnel) if ports is not None else 0
 
-    def _port_refusal(self, key: EndpointKey, kind: Kind, client: str) -> str:
+    def port_refusal(self, key: EndpointKey, kind: Kind, client: str) -> str:
         """Return the setting that refuses a client at all of an endpoint's public ports; empty if there is none."""
         if self._node.config.proxy.tls.client_cas:
             return ""  # A client with a certificate is no stranger.
         if kind is Kind.UDP:
             return UDP_SETTING if self.udp.refuses(key, client) else ""
         if self.tcp.refuses(key, client):
-            if kind is Kind.TCP or self._cluster.selector.protocol(key) in (TCP, None):
-                return TCP_SETTING
-            return ""
+            may_reach_tcp_agent = kind is Kind.TCP or self._cluster.selector.protocol(key) in (TCP, None)
+            return TCP_SETTING if may_reach_tcp_agent else ""
         if kind is Kind.TCP and self.passthrough.refuses(key, client):
             return f"{PASSTHROUGH}.allow"
         return ""

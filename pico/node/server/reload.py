@@ -115,6 +115,8 @@ class Reloader:
         self.successful = True
         #: The pending reload, which fires once the issuers' keys are loaded and the configuration is applied.
         self._loading: Deferred[None] = succeed(None)
+        node.revocations.changed.subscribe(self._check_connections)
+        node.removals.changed.subscribe(self._check_connections)
         node.metrics.gauge(
             "pico_config_last_reload_successful",
             "0 if the node could not apply its changed configuration, else 1.",
@@ -167,7 +169,7 @@ class Reloader:
         """Return the settings that the node would need a restart for."""
         return fixed_changes(self._node.config, config)
 
-    def check_connections(self) -> None:
+    def _check_connections(self) -> None:
         """Verify the tokens of all open connections again, and close the connections whose token is refused."""
         self._use_verifiers(self._verifiers)
 

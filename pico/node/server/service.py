@@ -64,7 +64,7 @@ class DrainManager:
     _node: Node
     _parts: Sequence[Part]
     #: Is called when an operator drains the node.
-    _announce: Callable[[], None] = lambda: None
+    _announce: Callable[[], None]
     stopping: bool = attrs.field(init=False, default=False)
     drained_at: float = attrs.field(init=False, default=0.0)
 
@@ -266,7 +266,7 @@ class NodeService(Service):
 
     :ivar agents: the upstream port, which holds the agents' tunnels.
     :ivar membership: the gossip membership; ``None`` in a static cluster.
-    :ivar private: reports the use of private endpoints.
+    :ivar private_uses: reports the use of private endpoints.
     :ivar agent_command: the path of the file with the command that connects an agent. It is set only at the first start
         of a node with a domain.
     """
@@ -277,7 +277,7 @@ class NodeService(Service):
         self._node = node
         self._parts = parts
         self.agents = parts.agents.port
-        self.private = parts.clients.private
+        self.private_uses = parts.clients.private_uses
         self.membership = parts.cluster.membership
         self.view = node.view
         self.drain_manager = drain_manager
@@ -358,12 +358,15 @@ class NodeService(Service):
             if self._starting is not None:
                 self._starting.cancel()
             config = self.reloader.in_use
-            # Clients do not wait for a process that another one has replaced.
+            grace_period = config.grace_period
+            drain_delay = config.drain_delay
             if self._is_retired:
-                times = (RETIREMENT, 0.0)
-            else:
-                times = (config.grace_period, config.drain_delay)
-            self._shutdown = Shutdown(self._node, self._parts, self.drain_manager, *times, self._is_retired)
+                # Clients do not wait for a process that another one has replaced.
+                grace_period = RETIREMENT
+                drain_delay = 0.0
+            self._shutdown = Shutdown(
+                self._node, self._parts, self.drain_manager, grace_period, drain_delay, self._is_retired
+            )
             Deferred.fromCoroutine(self._shutdown.run()).addBoth(self._stopped)
         else:
             self._shutdown.skip_waiting()

@@ -133,32 +133,37 @@ class _InternalPort(Factory):
         return cast(Protocol | None, self._port.build_internal(addr, self._stall_check_of(addr)))
 
 
-class SSH(Part):
-    """Runs the SSH server, through which a plain SSH client can act as an agent, or connect to endpoints."""
-
-    _port: SSHServerFactory
+class SSHKeys:
+    """The node's host key and its clients' authorized keys. The verifiers need them before any part exists."""
 
     def __init__(self, node: Node) -> None:
         """:raises ConfigError: a file cannot be used."""
-        self._node = node
-        self._host_key, self._is_new = load_host_key(node.config)
-        self._keys = KeyRing(node.clock, node.time_of_day)
-        self._keys.use(*load_keys(node.config))
-        self._listener: PortListener | None = None
+        self.host_key, self.is_host_key_new = load_host_key(node.config)
+        self.authorized = KeyRing(node.clock, node.time_of_day)
+        self.authorized.use(*load_keys(node.config))
 
-    def with_keys(self, agents: IVerifier) -> IVerifier:
+    def accept_beside(self, agents: IVerifier) -> IVerifier:
         """Wrap the verifier of agents' tokens so that it also accepts clients that have logged in with an SSH key."""
-        return AgentVerifier(self._keys, agents)
+        return AgentVerifier(self.authorized, agents)
 
-    def make_port(self, verifiers: PortVerifiers, agents: Agents, streams: RawStreams) -> IProtocolFactory | None:
-        """Create the SSH server.
 
-        :return: the factory for SSH connections that arrive on the proxy port; ``None`` if SSH has a dedicated port.
-        """
-        node = self._node
-        address = self._node.config.ssh.bind_addr
-        self._login = CredentialChecker(make_rules(node.config), self._keys, verifiers.agents, node.clock)
-        self._login.clients = _client_verifier(verifiers)
+class SSH(Part):
+    """Runs the SSH server, through which a plain SSH client can act as an agent, or connect to endpoints.
+
+    :ivar on_proxy_port: the factory for SSH connections that arrive on the proxy port; ``None`` if SSH has a dedicated
+        port.
+    """
+
+    def __init__(
+        self, node: Node, ssh_keys: SSHKeys, verifiers: PortVerifiers, agents: Agents, streams: RawStreams
+    ) -> None:
+        self._node = node
+        self._host_key = ssh_keys.host_key
+        self._is_new = ssh_keys.is_host_key_new
+        self._keys = ssh_keys.authorized
+        self._login = CredentialChecker(
+            make_rules(node.config), self._keys, verifiers.agents, _client_verifier(verifiers), node.clock
+        )
         limit = node.config.proxy.http.max_connections
         self._connector = Connector(streams, self._login, RequestIds(random.Random()), limit)
         key = Key(self._host_key)
@@ -177,10 +182,13 @@ class SSH(Part):
             limits=SSHLimits(node.config.ssh.max_connections),
             connector=self._connector,
         )
-        if not address:
-            return self._port
-        self._listener = PortListener(node, behind_balancers(node, "ssh", self._port), "ssh.bind_addr", address)
-        return None
+        self._listener: PortListener | None = None
+        self.on_proxy_port: IProtocolFactory | None = None
+        address = node.config.ssh.bind_addr
+        if address:
+            self._listener = PortListener(node, behind_balancers(node, "ssh", self._port), "ssh.bind_addr", address)
+        else:
+            self.on_proxy_port = self._port
 
     def _stall_check_of(self, peer: IAddress | None) -> StallCheck | None:
         client = self._port.client_at(peer)
@@ -214,7 +222,7 @@ class SSH(Part):
             _log.info("SSH clients without Ed25519 get the ECDSA key {fingerprint}", fingerprint=other)
 
     def prepare(self, config: ServerConfig) -> Callable[[], None]:
-        (keys, has_invalid_lines) = load_keys(config)
+        keys, has_invalid_lines = load_keys(config)
         rules = make_rules(config)
 
         def commit() -> None:

@@ -31,7 +31,7 @@ from pico.agent.connect.settings import MAX_CONFIG, read_text
 from pico.base.names import DEFAULT_TENANT, TenantId, authorization_of, tenant_header, tenant_header_value
 from pico.config.addresses import is_local
 from pico.config.exposure import SSHAccess
-from pico.errors import ConfigError, RemoteProtocolError, TenantNotCovered, TokenExpired
+from pico.errors import ConfigError, RemoteProtocolError, RequestError, TenantNotCovered, TokenExpired
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.ssh.authorized_keys import AuthorizedKey, parse_keys
 from pico.node.ssh.interfaces import LoginRefused, SSHLogin, SSHUser
@@ -235,11 +235,13 @@ class CredentialChecker(SSHLogin):
     :ivar clients: the verifier of clients' tokens; ``None`` if a token cannot connect through SSH.
     """
 
-    def __init__(self, rules: LoginRules, keys: KeyRing, verifier: IVerifier, clock: IReactorTime) -> None:
+    def __init__(
+        self, rules: LoginRules, keys: KeyRing, verifier: IVerifier, clients: IVerifier | None, clock: IReactorTime
+    ) -> None:
         """:param verifier: the verifier that the upstream port uses for agents' tokens."""
         self.rules = rules
         self.verifier = verifier
-        self.clients: IVerifier | None = None
+        self.clients = clients
         self._attempts = Attempts()
         self._clock = clock
         self._keys = keys
@@ -266,7 +268,7 @@ class CredentialChecker(SSHLogin):
             if user.token and not user.token.startswith(_PREFIX):
                 verifier = self.verifier if user.serves else cast(IVerifier, self)
                 _identify(verifier, user.token, user.tenant if user.tenant in self.rules.tenants else "")
-        except RemoteProtocolError as error:
+        except RequestError as error:
             if not is_withdrawal(error):
                 return ""
             return f"its token is no longer accepted: {error.detail or error.reason}"
@@ -321,11 +323,11 @@ class CredentialChecker(SSHLogin):
         :raises LoginRefused: it has neither.
         """
         found: list[Identity | None] = []
-        errors: list[RemoteProtocolError] = []
+        errors: list[RequestError] = []
         for verifier in (self.verifier if may_serve else None, self.clients):
             try:
                 found.append(_identify(verifier, token, tenant) if verifier is not None else None)
-            except RemoteProtocolError as error:
+            except RequestError as error:
                 found.append(None)
                 errors.append(error)
         if not any(found):

@@ -19,7 +19,7 @@ from pico.access.page import PAGE_LINES, Link, link_page
 from pico.access.sealed import NONCE_SIZE, Scope, Sealer
 from pico.base.names import DEFAULT_TENANT
 from pico.config.text import format_duration
-from pico.errors import RemoteProtocolError, TokenExpired
+from pico.errors import RemoteProtocolError, RequestError, TokenExpired
 from pico.net.http.exchange import Exchange
 from pico.net.http.responses import Response
 from pico.node.interfaces import Identity
@@ -57,7 +57,7 @@ class _Code(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SignIn:
-    """The steps with which staff sign in and out. Its methods raise :class:`RemoteProtocolError` to refuse a request.
+    """The steps with which staff sign in and out. Its methods raise :class:`RequestError` to refuse a request.
 
     :ivar url: the address of the login host.
     :ivar scope: what the sessions of staff are valid for. No endpoint has an empty name.
@@ -93,7 +93,7 @@ class SignIn:
             raise TokenExpired(401, "login required", _SESSION_ENDED)
         try:
             return self.tokens.identify(self.tokens.claims_of(session.person, session.id, session.began))
-        except RemoteProtocolError as error:
+        except RequestError as error:
             error.detail = _SESSION_ENDED if error.code == 401 else error.detail
             raise
 
@@ -103,7 +103,7 @@ class SignIn:
             self.viewer(exchange)
         except TokenExpired:
             return self._log_in(exchange, exchange.head.path.decode("ascii", "replace"))
-        except RemoteProtocolError as error:
+        except RequestError as error:
             log_refusal("proxy", client, error.reason, error.detail, sender=error.sender)
             text = f"{error.detail[0].upper()}{error.detail[1:]}."
             link = Link("Sign in again", f"{ROOT}{SIGN_IN}")
@@ -143,7 +143,7 @@ class SignIn:
         claims = self.tokens.claims_of(session.person, encode(self._random_bytes(12)), session.began)
         try:
             identity = self.tokens.identify(claims)
-        except RemoteProtocolError as error:
+        except RequestError as error:
             log_refusal("proxy", client, error.reason, error.detail, sender=error.sender)
             return Response(303, b"", (b"Location: " + reply(error=error.detail).encode(), *_LINES, _FORGET))
         challenge = arguments["challenge"]

@@ -19,7 +19,7 @@ from twisted.python.failure import Failure
 
 from pico.access.gate_responses import cookies_in, is_from_browser
 from pico.base.names import authorization_of
-from pico.errors import RemoteProtocolError
+from pico.errors import RemoteProtocolError, RequestError, Unavailable
 from pico.net.http.exchange import Exchange, Stage
 from pico.net.http.origins import SAME_ORIGIN, parse_origin
 from pico.net.http.responses import Response
@@ -165,8 +165,8 @@ class StaffSite(Middleware):
             # Nothing of a stranger's request to the API is read. Other requests cost no more than their connection.
             owner = self._identify(exchange).subject if handle == self._call_api else ""
             if owner and self._counts[owner] >= MAX_PENDING:
-                raise RemoteProtocolError(503, "too many requests", "send fewer requests at the same time")
-        except RemoteProtocolError as error:
+                raise Unavailable("too many requests", "send fewer requests at the same time")
+        except RequestError as error:
             return self._finish(exchange, self._refuse(exchange, Failure(error)))
         exchange.response_timeout = _TIMEOUT
         self._pending[exchange] = _Pending(owner, handle)
@@ -221,7 +221,7 @@ class StaffSite(Middleware):
 
     def _refuse(self, exchange: Exchange, failure: Failure) -> Response:
         error = failure.value
-        if isinstance(error, RemoteProtocolError):
+        if isinstance(error, RequestError):
             log_refusal("proxy", self._client_of(exchange), error.reason, error.detail, sender=error.sender)
             return error_page(error.code, error.reason, error.detail)
         if not isinstance(error, CancelledError):

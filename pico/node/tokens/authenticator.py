@@ -8,29 +8,36 @@ from functools import partial
 from pico.access.auth_methods import TokenAuth
 from pico.access.authenticators.base import Admission, Authenticator, Challenge, Visit
 from pico.base.names import TOKEN_HEADERS, TenantId, authorization_of
-from pico.errors import RemoteProtocolError
+from pico.errors import RemoteProtocolError, RequestError
 from pico.net.http.exchange import Exchange
 from pico.node.interfaces import Identity
 from pico.node.tokens.authorized_connections import is_withdrawal
 
 #: A function that authenticates a request to a tenant's endpoint and returns the client's identity. It raises
-#: :class:`pico.errors.RemoteProtocolError` if the request is refused.
+#: :class:`pico.errors.RequestError` if the request is refused.
 Identify = Callable[[TenantId, Callable[[bytes], bytes]], Identity]
 
 
 class TokenHolders(Authenticator[TokenAuth]):
     """Allows clients whose token permits the requested endpoint.
 
-    :ivar identify: authenticates a request. All three attributes must be assigned before the first request.
-    :ivar check: returns the name of the requested endpoint, which may be a name that a wildcard endpoint covers. It
-        raises :class:`pico.errors.RemoteProtocolError` if the token does not permit that endpoint, or the other
-        endpoint that the ``Host`` header names.
-    :ivar on_admitted: is called for each request that a token has admitted.
+    :ivar identify: authenticates a request. A reload replaces it.
     """
 
-    identify: Identify
-    check: Callable[[Exchange, Identity], str]
-    on_admitted: Callable[[Exchange, Identity], None]
+    def __init__(
+        self,
+        identify: Identify,
+        check: Callable[[Exchange, Identity], str],
+        on_admitted: Callable[[Exchange, Identity], None],
+    ) -> None:
+        """:param check: returns the name of the requested endpoint, which may be a name that a wildcard endpoint
+            covers. It raises :class:`pico.errors.RequestError` if the token does not permit that endpoint, or
+            the other endpoint that the ``Host`` header names.
+        :param on_admitted: is called for each request that a token has admitted.
+        """
+        self.identify = identify
+        self._check = check
+        self._on_admitted = on_admitted
 
     def recognize(self, visit: Visit, auth_method: TokenAuth) -> Admission | None:
         name = self._permitted(visit)
@@ -38,7 +45,7 @@ class TokenHolders(Authenticator[TokenAuth]):
             return None
         identity = self._identify(visit)
         visit.exchange.caller = identity.caller
-        self.on_admitted(visit.exchange, identity)
+        self._on_admitted(visit.exchange, identity)
         value = visit.exchange.head.fields.value
         # Only one of the headers has the token of Pico. The other one may be for the service.
         removed = () if any(map(value, TOKEN_HEADERS)) else (b"authorization",)
@@ -48,8 +55,8 @@ class TokenHolders(Authenticator[TokenAuth]):
 
     def challenge(self, visit: Visit, auth_method: TokenAuth) -> Challenge:
         try:
-            self.check(visit.exchange, self._identify(visit))
-        except RemoteProtocolError as problem:
+            self._check(visit.exchange, self._identify(visit))
+        except RequestError as problem:
             return Challenge(problem.reason, problem.detail, b"Bearer", status=problem.code)
         # The token has become valid since recognize() refused it.
         return Challenge("request not verified", "try again", status=503)
@@ -71,8 +78,8 @@ class TokenHolders(Authenticator[TokenAuth]):
     def _permitted(self, visit: Visit) -> str:
         """Return the name of the requested endpoint if the request's token permits it, or else an empty string."""
         try:
-            return self.check(visit.exchange, self._identify(visit))
-        except RemoteProtocolError:
+            return self._check(visit.exchange, self._identify(visit))
+        except RequestError:
             return ""
 
     def _is_valid(self, visit: Visit, name: str) -> bool:
@@ -82,5 +89,5 @@ class TokenHolders(Authenticator[TokenAuth]):
         """
         try:
             return self._identify(visit).may_use(name)
-        except RemoteProtocolError as error:
+        except RequestError as error:
             return visit.exchange.head.upgrade is None and not is_withdrawal(error)

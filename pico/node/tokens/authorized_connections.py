@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 import attrs
 
 from pico.base.names import EndpointKey
-from pico.errors import RemoteProtocolError, TokenExpired, TokenOutdated
+from pico.errors import RequestError, TokenExpired, TokenOutdated
 from pico.net.deadlines import Deadline, Deadlines
 from pico.node.interfaces import Identity
 
@@ -34,7 +34,7 @@ RENEWAL_TIMEOUT = 5.0
 _Connection = TypeVar("_Connection")
 
 
-def is_withdrawal(error: RemoteProtocolError) -> bool:
+def is_withdrawal(error: RequestError) -> bool:
     """Return whether the refusal of a token that was valid before ends the uploads that use the token.
 
     An upload may outlast a short-lived token, or continue while the keys of an issuer are not available.
@@ -146,7 +146,7 @@ class AuthorizedConnections(Generic[_Connection]):
             return None
         try:
             found = self._verify(connection, attrs.evolve(former, authorization=authorization))
-        except RemoteProtocolError:
+        except RequestError:
             return None
         if found.member is None or found.subject != former.subject:
             return None
@@ -229,7 +229,7 @@ class AuthorizedConnections(Generic[_Connection]):
             found = self._verify(connection, identity)
         except TokenExpired:
             return True  # Already reported, or allowed to outlive its token.
-        except RemoteProtocolError as error:
+        except RequestError as error:
             if error.code == 503 or (isinstance(error, TokenOutdated) and self._awaits_renewal(connection)):
                 self._postponed[connection] = None
                 self._retry.set(RETRY_INTERVAL)

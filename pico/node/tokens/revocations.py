@@ -6,11 +6,12 @@ there are too many revocations, new ones are refused.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from statistics import median_low
 from typing import Final, NamedTuple
 
 from pico.base.names import MAX_NAME, TENANT_RULE, is_tenant
+from pico.base.notifier import Notifier
 from pico.node.facts import FactKey, FactKind, Facts
 
 #: The maximum number of revoked subjects of one tenant, and of all tenants together.
@@ -80,16 +81,16 @@ class Revocations:
     """Answers questions about the revocations in a table of facts.
 
     :ivar version: increases with each change, so that verifiers know when to clear their caches.
-    :ivar on_change: is called after new revocations apply, to close the connections that they cover.
+    :ivar changed: reports that new revocations apply, so that the connections that they cover have to be closed.
     """
 
     def __init__(self, facts: Facts | None = None) -> None:
         """:param facts: the table; without it, nothing is revoked."""
         self.version = 0
-        self.on_change: Callable[[], object] = lambda: None
+        self.changed: Notifier[[]] = Notifier()
         self._facts = facts or Facts(float)
         if facts is not None:
-            facts.observers.append(self._facts_changed)
+            facts.changed.subscribe(self._facts_changed)
 
     @property
     def cutoffs(self) -> dict[Subject, int]:
@@ -119,4 +120,4 @@ class Revocations:
     def _facts_changed(self, keys: Sequence[FactKey]) -> None:
         if any(key.kind is FactKind.REVOKED_SUBJECT for key in keys):
             self.version += 1
-            self.on_change()
+            self.changed.notify()

@@ -16,7 +16,7 @@ from pico.base.bounded import BoundedDict
 from pico.base.names import TenantId, authorization_of, tenant_header
 from pico.config.auth import Auth, KeySet
 from pico.config.text import bare, encode_secret, readings
-from pico.errors import ConfigError, RemoteProtocolError, TenantNotCovered
+from pico.errors import ConfigError, RemoteProtocolError, RequestError, TenantNotCovered, Unavailable
 from pico.net.web_client import MAX_REDIRECTS, WebClient
 from pico.node.grants import EndpointsOf
 from pico.node.interfaces import Identity, IVerifier, SeenToken
@@ -145,7 +145,7 @@ class TokenVerifier:
             if self.source.keys is self._keys:
                 if reading or not self._keys:
                     detail = "the issuer's keys are not loaded yet; try again"
-                    raise RemoteProtocolError(503, "keys not available", detail) from None
+                    raise Unavailable("keys not available", detail) from None
                 raise
         self._use_new_keys()
         return verify_token(token, self._keys, self._policy, time_of_day)
@@ -228,11 +228,11 @@ class TenantVerifier:
             raise RemoteProtocolError(401, "unknown tenant", _NEXT_STEP)
         try:
             return own.verify(header)
-        except RemoteProtocolError as error:
+        except RequestError as error:
             return self._verify_by_others(header, authorization, error)
 
     def _verify_by_others(
-        self, header: Callable[[bytes], bytes], authorization: bytes, refusal: RemoteProtocolError
+        self, header: Callable[[bytes], bytes], authorization: bytes, refusal: RequestError
     ) -> Identity:
         """Verify a token with the port's keys after the tenant's own keys have refused it.
 
@@ -242,7 +242,7 @@ class TenantVerifier:
             raise refusal
         try:
             identity = self._others.verify(header)
-        except RemoteProtocolError as error:
+        except RequestError as error:
             # Keys that are not loaded yet may verify it later.
             temporary = error.code == 503 and refusal.sender is None
             raise (error if error.sender is not None or temporary else refusal) from None

@@ -79,16 +79,17 @@ class TunnelTraffic:
         upstreams: Collection[TunnelUpstream],
         clock: IReactorTime,
         settings: AdminMetrics,
-        limit_of: Callable[[str], int] = lambda owner: 0,
+        limit_of: Callable[[str], int],
+        of_other_processes: Callable[[], Mapping[EndpointKey, int]],
     ) -> None:
         """:param upstreams: a view of all connected tunnels.
         :param limit_of: see :class:`~pico.node.fair_table.FairTable`.
+        :param of_other_processes: counts the tunnels that other processes of this node still hold.
         """
         self._upstreams = upstreams
         self._clock = clock
         self.settings = settings
-        #: Counts the tunnels that other processes of this node still hold.
-        self.of_other_processes: Callable[[], Mapping[EndpointKey, int]] = dict
+        self._of_other_processes = of_other_processes
         self._accounts: FairTable[EndpointKey, EndpointAccount] = FairTable(limit_of)
         #: The accounts without tunnels, so that a new tunnel need not search for them.
         self._unused: FairTable[EndpointKey, None] = FairTable()
@@ -237,7 +238,7 @@ class TunnelTraffic:
         beyond the limit on metric series are counted under a catch-all label.
         """
         counts = {account.labels: len(account.tunnels) for account in accounts}
-        for key, tunnels in self.of_other_processes().items():
+        for key, tunnels in self._of_other_processes().items():
             labels: tuple[str, str] = (key.tenant, key.endpoint)
             if labels not in counts and len(counts) >= self.settings.max_endpoints:
                 labels = self._other.labels

@@ -10,7 +10,7 @@ permissions. Such a tunnel belongs to no endpoint, and is not registered.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 import attrs
 from twisted.internet.defer import Deferred
@@ -24,6 +24,7 @@ from pico.base.names import (
     EndpointKey,
     TenantId,
 )
+from pico.base.notifier import Notifier
 from pico.config.server import AdminMetrics
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.http.server import HTTPServerProtocol
@@ -57,18 +58,25 @@ _log = Logger(namespace="upstream")
 
 @attrs.frozen
 class TunnelChecks:
-    """What other parts of the node decide about a tunnel. None of these has a default, which would permit everything.
+    """What other parts of the node know or decide about a tunnel. None has a default, which would permit everything.
 
     :ivar closing_of: see :class:`ManagedTunnels`.
-    :ivar check_without_rules: raises RemoteProtocolError if an agent without access rules cannot be accepted for now.
+    :ivar check_without_rules: raises RequestError if an agent without access rules cannot be accepted for now.
     :ivar on_grant: called with a tunnel before it is registered, when its token was renewed, and when it has closed.
     :ivar bandwidth_of: returns the limit on a tenant's bandwidth.
+    :ivar access_lines: returns the header lines that tell an agent how clients reach its endpoint. It raises
+        RequestError if clients cannot reach the endpoint.
+    :ivar port_for: returns the public TCP or UDP port of a tunnel's endpoint; 0 if there is none.
+    :ivar of_other_processes: counts the tunnels that other processes of this node still hold.
     """
 
     closing_of: Callable[[str, str, str], int]
     check_without_rules: Callable[[EndpointKey, ConnectingAgent], None]
     on_grant: Callable[[TunnelUpstream], None]
     bandwidth_of: Callable[[TenantId], Bandwidth | None]
+    access_lines: Callable[[EndpointKey], Sequence[bytes]]
+    port_for: Callable[[TunnelUpstream], int]
+    of_other_processes: Callable[[], Mapping[EndpointKey, int]]
 
 
 @implementer(ITunnels)
@@ -79,7 +87,7 @@ class OpenTunnels:
     :ivar authorized: closes a tunnel when its token expires or is revoked.
     :ivar managed: the tunnels of managed services.
     :ivar tenants: counts the tunnels and endpoints of each tenant.
-    :ivar observers: are called with a tunnel that has opened or closed, or whose agent has reported on its service.
+    :ivar changed: reports a tunnel that has opened or closed, or whose agent has reported on its service.
     """
 
     def __init__(
@@ -88,7 +96,6 @@ class OpenTunnels:
         *,
         verifier: IVerifier,
         checks: TunnelChecks,
-        port_for: Callable[[TunnelUpstream], int],
         max_endpoints: Callable[[str], int],
         traffic: AdminMetrics,
         deadlines: Deadlines,
@@ -96,11 +103,9 @@ class OpenTunnels:
         rebalancer: Rebalancer | None,
         time_of_day: Callable[[], float],
     ) -> None:
-        """:param port_for: returns the public TCP or UDP port of a tunnel's endpoint; 0 if there is none."""
         self._registry = registry
         self.verifier = verifier
         self._checks = checks
-        self._port_for = port_for
         self._clock = deadlines.clock
         self._rebalancer = rebalancer
         self._stall_check: Deadline = deadlines.watch(self._check_stalled)
@@ -119,8 +124,8 @@ class OpenTunnels:
         self._controls: set[TunnelUpstream] = set()
         self._control_counts: Counter[str] = Counter()
         self.managed = ManagedTunnels(checks.closing_of, self._service_ended, deadlines, time_of_day)
-        self.notices = AgentNotices(registry, self._renew, self._tell_observers)
-        self.observers: list[Callable[[TunnelUpstream], None]] = []
+        self.changed: Notifier[[TunnelUpstream]] = Notifier()
+        self.notices = AgentNotices(registry, self._renew, self.changed.notify)
         self._next_number = 1
         self._stalls = metrics.counter(
             "pico_upstreams_stalled",
@@ -141,7 +146,9 @@ class OpenTunnels:
             "Agents that keep a tunnel open only to report that their service is down.",
             lambda: sum(registry.down.values()),
         )
-        self.traffic = TunnelTraffic(metrics, self._upstreams.keys(), self._clock, traffic, max_endpoints)
+        self.traffic = TunnelTraffic(
+            metrics, self._upstreams.keys(), self._clock, traffic, max_endpoints, checks.of_other_processes
+        )
 
     def take_number(self) -> int:
         """Allocate a tunnel number that is unique in this process."""
@@ -155,7 +162,7 @@ class OpenTunnels:
         else:
             self._controls.add(upstream)
             self._control_counts[upstream.agent.member_id] += 1
-        self._tell_observers(upstream)
+        self.changed.notify(upstream)
 
     def agent_leaves(self, upstream: TunnelUpstream) -> None:
         """Give no more requests to a tunnel whose agent has sent GOAWAY."""
@@ -183,7 +190,7 @@ class OpenTunnels:
         self.notices.closed(upstream)
         upstream.stop()
         self._checks.on_grant(upstream)
-        self._tell_observers(upstream)
+        self.changed.notify(upstream)
         server.switched_lost()
         detail = upstream.end or describe_disconnect(reason, "the agent closed it")
         key = EndpointKey(upstream.key.tenant, upstream.key.endpoint or CONTROL)
@@ -279,11 +286,9 @@ class OpenTunnels:
         """Describe some tunnels of a tenant, or of all: those whose service is down first, and unused tunnels last."""
         own = [each for each in self._upstreams if not tenant or each.key.tenant == tenant]
         if len(own) > limit:
-            chosen = sorted(own, key=lambda each: (not each.problem, not each.requests))[:limit]
-        else:
-            chosen = own
+            own.sort(key=lambda each: (not each.problem, not each.requests))
         now = self._clock.seconds()
-        return [status_of(each, self.authorized.identity_of(each), now) for each in chosen]
+        return [status_of(each, self.authorized.identity_of(each), now) for each in own[:limit]]
 
     def _register(self, upstream: TunnelUpstream, *, is_internal: bool) -> None:
         self._upstreams[upstream] = is_internal
@@ -294,10 +299,6 @@ class OpenTunnels:
         self.traffic.opened(upstream)
         if self._rebalancer is not None:
             self._rebalancer.added(upstream)
-
-    def _tell_observers(self, upstream: TunnelUpstream) -> None:
-        for observer in self.observers:
-            observer(upstream)
 
     def _token_expired(self, upstream: TunnelUpstream) -> None:
         if not upstream.available:
@@ -340,7 +341,7 @@ class OpenTunnels:
             self._checks.on_grant(upstream)
             if agent.is_private != former.is_private:
                 upstream.notify(f"this endpoint is now {'private' if upstream.private else 'public'}")
-            if agent.may_get_port and upstream.available and (port := self._port_for(upstream)):
+            if agent.may_get_port and upstream.available and (port := self._checks.port_for(upstream)):
                 upstream.notify(f"clients now reach this endpoint at port {port}")
             self._registry.changed(upstream.key)
         upstream.set_outdated(False)

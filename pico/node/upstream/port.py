@@ -36,7 +36,7 @@ from pico.base.names import (
     TenantId,
 )
 from pico.config.server import AdminMetrics
-from pico.errors import RemoteProtocolError
+from pico.errors import RemoteProtocolError, RequestError, Unavailable
 from pico.net.addresses import format_address, format_host_port
 from pico.net.congestion import prefer_bbr, rely_on_pings
 from pico.net.deadlines import Deadlines
@@ -57,6 +57,7 @@ from pico.node.upstream.admission import (
     offered_by,
     read_agent,
 )
+from pico.node.upstream.advertised import AdvertisedPorts
 from pico.node.upstream.open_tunnels import CONTROL, OpenTunnels, TunnelChecks
 from pico.node.upstream.rebalancer import Rebalancer
 from pico.node.upstream.registry import Registry
@@ -85,6 +86,9 @@ _WARNING_INTERVAL = 60.0
 
 _ELSEWHERE = "connect to another node"
 
+#: Begins to handle a request, like :meth:`pico.net.http.server.Application.request_received`.
+RequestReceiver = Callable[[HTTPServerProtocol, RequestHead], RequestHandler | None]
+
 _log = Logger(namespace="upstream")
 
 
@@ -106,6 +110,7 @@ class UpstreamPortSettings:
     :ivar end_with_token: whether to close a tunnel when its token expires, unless ``tenants`` overrides this.
     :ivar tenants: the limits of each configured tenant.
     :ivar tenant_defaults: the limits of all other tenants.
+    :ivar client_of: returns the address of an agent from the peer's address and the headers of a trusted proxy.
     """
 
     server: ServerSettings
@@ -119,6 +124,7 @@ class UpstreamPortSettings:
     tenants: Mapping[TenantId, TunnelLimits] = attrs.field(factory=dict)
     tenant_defaults: TunnelLimits = attrs.field(factory=TunnelLimits)
     max_keepalive_interval: float = 300.0
+    client_of: Callable[[str, Sequence[Header]], str] = lambda peer, headers: peer
 
     def tunnel_for(self, head: RequestHead) -> TunnelSettings:
         """Return the settings of the tunnel that an agent requests."""
@@ -143,15 +149,6 @@ class UpstreamPort(Application):
     """The protocol factory of the upstream port, and the HTTP application that upgrades requests to tunnels.
 
     :ivar open_tunnels: the tunnels that the port has accepted.
-    :ivar proxy_port: this node's proxy port, which agents show in their output; 0 while it is not bound.
-    :ivar public_port: the port of ``proxy.public_url``; 0 if clients connect to the proxy port directly.
-    :ivar fleet: responds to the requests with which agents join the fleet and renew their tokens.
-    :ivar proxy_secure: whether clients use TLS.
-    :ivar port_for: returns the public TCP or UDP port of a new tunnel's endpoint; 0 if there is none.
-    :ivar tls_port: the port at which clients reach TLS passthrough endpoints; 0 if there is none.
-    :ivar access_lines: returns the header lines that tell an agent how clients reach its endpoint. It raises
-        RemoteProtocolError if clients cannot reach the endpoint.
-    :ivar client_of: returns the address of an agent from the peer's address and the headers of a trusted proxy.
     """
 
     def __init__(
@@ -161,14 +158,20 @@ class UpstreamPort(Application):
         verifier: IVerifier,
         checks: TunnelChecks,
         settings: UpstreamPortSettings,
+        advertised: AdvertisedPorts,
+        fleet: RequestReceiver | None,
         cache: HeaderCache,
         deadlines: Deadlines,
         metrics: Metrics,
         rebalancer: Rebalancer | None = None,
         time_of_day: Callable[[], float] = time.time,
     ) -> None:
-        """:param cache: the header cache for agents' requests, and for the responses that come through tunnels."""
+        """:param fleet: responds to the requests with which agents join the fleet and renew their tokens.
+        :param cache: the header cache for agents' requests, and for the responses that come through tunnels.
+        """
         self._checks = checks
+        self._advertised = advertised
+        self._fleet = fleet
         self._settings = settings
         self._cache = cache
         self._clock = deadlines.clock
@@ -184,7 +187,6 @@ class UpstreamPort(Application):
             registry,
             verifier=verifier,
             checks=checks,
-            port_for=lambda tunnel: self.port_for(tunnel),
             max_endpoints=self.max_endpoints,
             traffic=settings.traffic,
             deadlines=deadlines,
@@ -192,14 +194,6 @@ class UpstreamPort(Application):
             rebalancer=rebalancer,
             time_of_day=time_of_day,
         )
-        self.fleet: Application | None = None
-        self.proxy_port = 0
-        self.proxy_secure = False
-        self.public_port = 0
-        self.tls_port = 0
-        self.access_lines: Callable[[EndpointKey], Sequence[bytes]] = lambda key: ()
-        self.port_for: Callable[[TunnelUpstream], int] = lambda tunnel: 0
-        self.client_of: Callable[[str, Sequence[Header]], str] = lambda peer, headers: peer
         self._next_warning = -inf
         self._refusals = metrics.counters(
             "pico_upstreams_refused",
@@ -279,9 +273,9 @@ class UpstreamPort(Application):
     def request_received(self, server: HTTPServerProtocol, head: RequestHead) -> RequestHandler | None:
         peer = server.transport.getPeer()
         # A proxy may use one connection for several agents.
-        host = server.peer_host = self.client_of(host_of(peer), head.headers)
-        if self.fleet is not None and head.path.startswith(AGENT_PATHS):
-            return self.fleet.request_received(server, head)
+        host = server.peer_host = self._settings.client_of(host_of(peer), head.headers)
+        if self._fleet is not None and head.path.startswith(AGENT_PATHS):
+            return self._fleet(server, head)
         step = "path"
         endpoint = ""
         try:
@@ -291,7 +285,7 @@ class UpstreamPort(Application):
             step = "endpoint"
             key = EndpointKey(identity.tenant, self._permitted(endpoint, head, host, identity))
             step = "path"
-            access = self.access_lines(key) if key.endpoint else ()
+            access = self._checks.access_lines(key) if key.endpoint else ()
             times = self.open_tunnels.managed.admit(head, key, identity.subject)
             step = "upgrade"
             lines = [b"Upgrade: websocket", b"Connection: Upgrade", *response_lines(check_request(head))]
@@ -307,7 +301,7 @@ class UpstreamPort(Application):
             self._check_capacity(key, agent, is_internal=server in self._internal)
             if key.endpoint and not agent.has_rules:
                 self._checks.check_without_rules(key, agent)
-        except RemoteProtocolError as error:
+        except RequestError as error:
             if step in ("authorization", "endpoint"):
                 log_refusal("upstream", host, error.reason, error.detail, endpoint=endpoint, sender=error.sender)
             more = (b"Retry-After: 1",) if step == self._stage.value else refusal_lines(error.code)
@@ -351,7 +345,7 @@ class UpstreamPort(Application):
         settings = self._settings
         if self._stage is _Stage.STARTING or (self._stage is _Stage.DRAINING and not is_internal):
             error = "node is starting" if self._stage is _Stage.STARTING else "node is draining"
-            raise RemoteProtocolError(503, error, _ELSEWHERE)
+            raise Unavailable(error, _ELSEWHERE)
         if key.tenant and key.endpoint:
             self.open_tunnels.tenants.check(key, agent, settings.tenants.get(key.tenant, settings.tenant_defaults))
         if self.open_tunnels.count_with_controls >= settings.max_tunnels:
@@ -362,7 +356,7 @@ class UpstreamPort(Application):
                     "a node, or raise upstream.max_tunnels and the limit on open files",
                     count=settings.max_tunnels,
                 )
-            raise RemoteProtocolError(503, "too many tunnels", _ELSEWHERE)
+            raise Unavailable("too many tunnels", _ELSEWHERE)
 
     # Starting and draining
 
@@ -453,16 +447,16 @@ class UpstreamPort(Application):
         if upstream.private:
             kept = [line for line in access if line.startswith(b"x-pico-proxy-host:")]
             access = [b"x-pico-proxy-needs: token", *kept]
-        port = self.public_port or self.proxy_port
-        scheme = "https" if self.proxy_secure else "http"
+        port = self._advertised.http
+        scheme = "https" if self._advertised.is_secure else "http"
         own_port = 0
         if upstream.protocol and not upstream.private:
-            own_port = self.port_for(upstream)
+            own_port = self._checks.port_for(upstream)
         if own_port:
             port = own_port
             scheme = upstream.protocol
         elif upstream.protocol == TLS and not upstream.private:
-            port = self.tls_port
+            port = self._advertised.passthrough
             scheme = "https"
         if port:
             lines += [b"x-pico-proxy-port: %d" % port, b"x-pico-proxy-scheme: " + scheme.encode(), *access]

@@ -8,10 +8,11 @@ standbys. It ends at once if the private agent itself has become public.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from pico.base.names import EndpointKey
+from pico.base.notifier import Notifier
 from pico.net.deadlines import Deadlines
 from pico.node.cluster.member_table import EndpointChanges, MemberTable
 from pico.node.cluster.published import BY_OTHERS
@@ -29,13 +30,13 @@ class Privacy:
     """Marks this node's tunnels as private, and knows the private endpoints of all nodes.
 
     :ivar keys: the endpoints that do not exist for clients without a token.
-    :ivar observers: are called when an endpoint is added to ``keys``.
+    :ivar added: reports that an endpoint was added to ``keys``.
     """
 
     def __init__(self, registry: Registry, table: MemberTable, known: KnownEndpoints, deadlines: Deadlines) -> None:
         """:param known: the endpoints that have not been public since they were private, each with its agent's ID."""
         self.keys = set(known)
-        self.observers: list[Callable[[], None]] = []
+        self.added: Notifier[[]] = Notifier()
         self._registry = registry
         self._table = table
         self._known = known
@@ -92,8 +93,7 @@ class Privacy:
             self.keys.discard(key)
         elif key not in self.keys:
             self.keys.add(key)
-            for observer in self.observers:
-                observer()
+            self.added.notify()
         changed = any(each.private != private for each in registered)
         for tunnel in tunnels:
             tunnel.set_private(private)

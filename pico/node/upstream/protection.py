@@ -18,7 +18,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from pico.base.names import EndpointKey, TenantId
-from pico.errors import RemoteProtocolError
+from pico.errors import RemoteProtocolError, Unavailable
 from pico.net.deadlines import Deadline, Deadlines
 from pico.node.cluster.member_table import EndpointChanges, Members
 from pico.node.cluster.replicas import STANDBY_MARK
@@ -75,7 +75,8 @@ class Protection:
         self._holds: FairTable[EndpointKey, _Hold] = FairTable()
         self._renewal = deadlines.watch(self._renew_all)
         self._is_stopped = False
-        facts.observers.append(self._facts_changed)
+        facts.changed.subscribe(self._facts_changed)
+        registry.unguarded.subscribe(self._unguarded)
 
     def start(self) -> None:
         """Protect the endpoints that were read from the state directory. Call this before agents can connect."""
@@ -97,10 +98,13 @@ class Protection:
         """
         if any(self._facts.get(FactKey(_KIND, tenant, CATCH_ALL)) for tenant in (key.tenant, None)):
             detail = "for up to six minutes, this node accepts only agents with access rules; its log says why"
-            raise RemoteProtocolError(503, "protected endpoints are unknown", detail)
+            raise Unavailable("protected endpoints are unknown", detail)
         if agent.replica.startswith(STANDBY_MARK) and key in self._known and key not in self._registry.protected:
             detail = "the endpoint's last agent had access rules; give this standby the same rules, or --allow everyone"
             raise RemoteProtocolError(409, "standby without access rules", detail)
+
+    def _unguarded(self, key: EndpointKey) -> None:
+        self.update(EndpointChanges(lost=[key]))
 
     def update(self, changes: EndpointChanges) -> None:
         """Process changes in the tunnels of this node or other nodes."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Final
 
 from twisted.internet.interfaces import IReactorTime
@@ -11,6 +11,7 @@ from twisted.logger import Logger
 from zope.interface import classImplements
 
 from pico.base.names import ACCESS, GO_AWAY, EndpointKey
+from pico.base.notifier import Notifier
 from pico.node.cluster.member_table import EndpointLocation
 from pico.node.cluster.published import BY_OTHERS, Served
 from pico.node.cluster.remote import RemoteUpstream, RemoteUpstreams
@@ -126,23 +127,23 @@ class Registry:
     :ivar with_replicas: for each endpoint with sticky or standby agents, the number of their tunnels.
     :ivar guards: for each endpoint, the number of tunnels from agents with access rules, including tunnels that get no
         requests because they are leaving or their service is down.
-    :ivar on_unguarded: called when an endpoint's last tunnel from an agent with access rules has closed.
     :ivar down: for each endpoint, the number of agents that stay connected only to report that their service is down.
-    :ivar on_down: called when an endpoint's count in ``down`` rises from zero or falls to zero.
+    :ivar endpoint_changed: reports an endpoint whose tunnels have changed.
+    :ivar unguarded: reports an endpoint whose last tunnel from an agent with access rules has closed.
+    :ivar down_changed: reports an endpoint whose count in ``down`` has risen from zero (true) or fallen to zero.
     """
 
-    def __init__(self, clock: IReactorTime, on_change: Callable[[EndpointKey], object] = lambda key: None) -> None:
-        """:param on_change: called with an endpoint whose tunnels have changed."""
+    def __init__(self, clock: IReactorTime) -> None:
         self._clock = clock
         self._groups: dict[EndpointKey, _Group] = {}
-        self._on_change = on_change
         self._all: dict[TunnelUpstream, None] = {}
         self.protected: set[EndpointKey] = set()
         self.with_replicas: dict[EndpointKey, int] = {}
         self.guards: Counter[EndpointKey] = Counter()
-        self.on_unguarded: Callable[[EndpointKey], object] = lambda key: None
         self.down: Counter[EndpointKey] = Counter()
-        self.on_down: Callable[[EndpointKey, bool], object] = lambda key, down: None
+        self.endpoint_changed: Notifier[[EndpointKey]] = Notifier()
+        self.unguarded: Notifier[[EndpointKey]] = Notifier()
+        self.down_changed: Notifier[[EndpointKey, bool]] = Notifier()
 
     def __len__(self) -> int:
         return len(self._all)
@@ -164,7 +165,7 @@ class Registry:
         if upstream.replica:
             self.with_replicas[upstream.key] = self.with_replicas.get(upstream.key, 0) + 1
         self._all[upstream] = None
-        self._on_change(upstream.key)
+        self.endpoint_changed.notify(upstream.key)
 
     def remove(self, upstream: TunnelUpstream) -> None:
         """Send no new requests to a tunnel."""
@@ -178,7 +179,7 @@ class Registry:
             if not self.with_replicas[upstream.key]:
                 del self.with_replicas[upstream.key]
         del self._all[upstream]
-        self._on_change(upstream.key)
+        self.endpoint_changed.notify(upstream.key)
 
     def closed(self, upstream: TunnelUpstream) -> None:
         """Forget a tunnel that was removed and has now closed."""
@@ -186,11 +187,11 @@ class Registry:
             self.guards[upstream.key] -= 1
             if self.guards[upstream.key] <= 0:
                 del self.guards[upstream.key]
-                self.on_unguarded(upstream.key)
+                self.unguarded.notify(upstream.key)
 
     def changed(self, key: EndpointKey) -> None:
         """Report that a property of an endpoint's tunnels has changed."""
-        self._on_change(key)
+        self.endpoint_changed.notify(key)
 
     def count_down(self, key: EndpointKey, change: int) -> None:
         """Add ``change`` (1 or -1) to the number of an endpoint's agents that report their service as down."""
@@ -200,14 +201,14 @@ class Registry:
         if not now:
             del self.down[key]
         if not before or not now:
-            self.on_down(key, bool(now))
+            self.down_changed.notify(key, bool(now))
 
     def protect(self, key: EndpointKey) -> None:
         """Mark an endpoint as protected, so that its agents without access rules get no requests."""
         self.protected.add(key)
         group = self._groups.get(key)
         if group is not None and group.protect():
-            self._on_change(key)
+            self.endpoint_changed.notify(key)
 
     def release(self, key: EndpointKey) -> None:
         """End an endpoint's protection, so that its agents without access rules get requests again."""
@@ -220,7 +221,7 @@ class Registry:
             "{endpoint}: agents without access rules serve it now, because those with rules have not come back",
             endpoint=key.name,
         )
-        self._on_change(key)
+        self.endpoint_changed.notify(key)
 
     def move(self, upstream: TunnelUpstream) -> bool:
         """Ask a tunnel's agent to connect to another node.

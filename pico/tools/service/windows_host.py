@@ -56,17 +56,21 @@ class HostPlan(msgspec.Struct):
 
 
 class Host:
-    """Runs the agent until :meth:`stop` is called. This part does not depend on Windows.
-
-    :ivar watch: is called with each new process of the agent, and returns a function that kills it.
-    """
+    """Runs the agent until :meth:`stop` is called. This part does not depend on Windows."""
 
     def __init__(
-        self, directory: Path, pico: Sequence[str], restart_delay: float = RESTART_DELAY, plan: HostPlan | None = None
+        self,
+        directory: Path,
+        pico: Sequence[str],
+        watch: Callable[[subprocess.Popen[bytes]], Callable[[], object]],
+        restart_delay: float = RESTART_DELAY,
+        plan: HostPlan | None = None,
     ) -> None:
-        """:param plan: replaces :data:`PLAN_FILE`."""
+        """:param watch: is called with each new process of the agent, and returns a function that kills it.
+        :param plan: replaces :data:`PLAN_FILE`.
+        """
         self.stop_timeout = STOP_TIMEOUT
-        self.watch: Callable[[subprocess.Popen[bytes]], Callable[[], object]] = lambda agent: agent.kill
+        self._watch = watch
         self._kill: Callable[[], object] = lambda: None
         self._plan = plan
         self._directory = directory
@@ -113,7 +117,7 @@ class Host:
             self._log(f"pico: cannot start the agent: {error}\n".encode())
             return 1, True
         with agent:
-            self._kill = self.watch(agent)
+            self._kill = self._watch(agent)
             if self._stopping.is_set():
                 self.stop()
             for line in agent.stdout or ():
@@ -169,8 +173,7 @@ if sys.platform == "win32":
             super().__init__(arguments)
             self._is_first = FIRST_START in arguments
             pico = [sys.executable, "-X", "utf8", "-P", "-m", "pico"]
-            self._host = Host(service_directory(self._svc_name_), pico, plan=self.plan)
-            self._host.watch = _watch_with_children
+            self._host = Host(service_directory(self._svc_name_), pico, _watch_with_children, plan=self.plan)
             if self.plan is not None:
                 self._host.stop_timeout = QUICK_TIMEOUT
 

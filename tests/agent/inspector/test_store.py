@@ -93,7 +93,7 @@ class StoreTests(SynchronousTestCase):
 
     def test_watcher_learns_of_each_change_and_of_the_end_of_all(self) -> None:
         store, calls = Store(100_000, 1000), []
-        store.watcher = lambda: calls.append(store.version)
+        store.changed.subscribe(lambda: calls.append(store.version))
         add_entry(store)
         self.assertEqual(len(calls), 2)
         store.clear()

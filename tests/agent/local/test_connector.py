@@ -54,7 +54,7 @@ class ServiceConnectorTests(SynchronousTestCase):
         tls = ServiceTLS(root_cas=str(path) if trusted else "", server_name=server_name)
         config = ListenerConfig(endpoint_id="e", addr="https://service", host_header=host_header, tls=tls)
         agent = network.host("agent")
-        connector = ServiceConnector(config, parse_service(config.addr), agent, agent)
+        connector = ServiceConnector(config, parse_service(config.addr), agent, agent, on_result=lambda error: None)
         connecting = connector.connect(factory).addErrback(lambda _: self.assertTrue(connector.problem))
         network.advance(1)
         self.successResultOf(connecting)
@@ -105,7 +105,9 @@ class ServiceConnectorTests(SynchronousTestCase):
     def test_unknown_name_of_the_service_is_the_cause(self) -> None:
         network = MemoryNetwork()
         agent = network.host("agent")
-        connector = ServiceConnector(ListenerConfig(), parse_service("nowhere:80"), agent, agent)
+        connector = ServiceConnector(
+            ListenerConfig(), parse_service("nowhere:80"), agent, agent, on_result=lambda error: None
+        )
         connecting = connector.connect(Factory.forProtocol(Protocol))
         network.pump()
         self.failureResultOf(connecting)

@@ -61,7 +61,8 @@ class OwnerLinkTests(ManagedTestCase):
         self.instruct(DB, SSH)
         self.agent = self.start("10.0.0.3:5432")
         parts = (self.agent.managed, self.agent.check_in, self.host, self.time_of_day)
-        self.link = OwnerLink(self.folder, self.state, *parts)
+        self.removals = []
+        self.link = OwnerLink(self.folder, self.state, *parts, on_removed=lambda: self.removals.append(True))
         self.net.advance(2)
 
     def time_of_day(self):
@@ -129,8 +130,7 @@ class OwnerLinkTests(ManagedTestCase):
         self.assertEqual((self.endpoints, APPROVALS_FILE in self.status.problem), (["db"], True))
 
     def test_failing_disk_is_not_taken_for_a_removal(self):
-        removals = []
-        self.link.on_removed = lambda: removals.append(True)
+        removals = self.removals
         with FaultyDisk(self, self.folder).failing(errno.EIO, 0):
             self.net.advance(3)
         self.net.advance(5)

@@ -32,7 +32,7 @@ class FactsTests(SynchronousTestCase):
 
     def test_later_report_cannot_shorten_a_fact_and_is_not_observed(self) -> None:
         observed = []
-        self.facts.observers.append(observed.extend)
+        self.facts.changed.subscribe(observed.extend)
         key = FactKey(ENDED, "t", "a")
         for expires in (NOW + 20, NOW + 10, NOW + 20):
             self.facts.learn({key: Period(NOW, expires)})

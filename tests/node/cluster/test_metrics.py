@@ -104,7 +104,7 @@ class SingleNodeTests(SynchronousTestCase):
 
     def test_metrics_are_zero_before_the_port_is_bound(self) -> None:
         host = MemoryNetwork().host("m")
-        gossip = Gossip(host, host.nameResolver, self.fail)
+        gossip = Gossip(host, host.nameResolver, self.fail, on_events=self.fail)
         metrics = Metrics()
         watch_gossip(metrics, gossip, MemberTable(), LocalState(), host)
         text = metrics.render(False)[0].decode()

@@ -92,6 +92,7 @@ class RemotesTestCase(LinkFixtureTestCase):
             cache=HeaderCache(header_rule),
             links=LinkSettings(),
             stream_pool=StreamPoolSettings(),
+            bandwidth_of=lambda tenant: None,
         )
         self.tunnel, self.agent = self.fixture.tunnel()
 

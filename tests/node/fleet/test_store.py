@@ -12,7 +12,7 @@ from twisted.internet.protocol import Protocol, ServerFactory
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico import __version__
-from pico.errors import RemoteProtocolError
+from pico.errors import RequestError
 from pico.node.fleet.releases.store import CHUNK_BYTES, ReleaseStore
 from pico.testing import MemoryNetwork
 from tests.net.tls import Authority
@@ -76,7 +76,7 @@ class WebServerTests(SynchronousTestCase):
             host = self.network.host(name)
             host.listenTCP(443, authority.secured(origin, name, host))
         host = self.network.host("node")
-        self.store = ReleaseStore("https://origin/releases", host, host, authority.trust)
+        self.store = ReleaseStore("https://origin/releases", "", host, host, authority.trust)
 
     def verify(self, seconds=120):
         verifying = Deferred.fromCoroutine(self.store.verify("1.0.0"))
@@ -84,7 +84,7 @@ class WebServerTests(SynchronousTestCase):
         return verifying
 
     def assert_fails(self, status, text, seconds=120):
-        error = self.failureResultOf(self.verify(seconds), RemoteProtocolError).value
+        error = self.failureResultOf(self.verify(seconds), RequestError).value
         self.assertEqual(error.code, status, error.detail)
         self.assertIn(text, error.detail)
 

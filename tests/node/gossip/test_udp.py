@@ -37,13 +37,15 @@ class Running:
 
         self.events: list[Event] = []
         self.batches: list[int] = []
-        self.gossip = Gossip(host, host.nameResolver, make, seeds=seeds)
-        self.gossip.observe(self._take)
+        self.is_broken = False
+        self.gossip = Gossip(host, host.nameResolver, make, on_events=self._take, seeds=seeds)
         self.port: MemoryDatagramPort = host.listenUDP(port, self.gossip, maxPacketSize=65535)
 
     def _take(self, events: Sequence[Event]) -> None:
         self.events += events
         self.batches.append(len(events))
+        if self.is_broken:
+            raise RuntimeError("no")
 
     def view(self, of: str) -> dict[bytes, bytes]:
         peer = self.gossip.member.peers.find(of)
@@ -109,22 +111,16 @@ class GossipTests(SynchronousTestCase):
 
     def test_failing_observer_is_logged_and_affects_nothing_else(self) -> None:
         one = self.start("one")
-
-        def fail(events: Sequence[Event]) -> None:
-            raise RuntimeError("no")
-
-        seen: list[Event] = []
-        one.gossip.observe(fail)
-        one.gossip.observe(seen.extend)
+        one.is_broken = True
         self.start("two", "one")
         self.network.advance(1)
         self.assertEqual(len(self.flushLoggedErrors(RuntimeError)), 1)
-        self.assertEqual(len(seen), 1)
+        self.assertEqual(len(one.events), 1)
         self.running.pop().port.stopListening()
         self.network.advance(5)
         self.assertTrue(self.flushLoggedErrors(RuntimeError))
         self.assertEqual(
-            [type(event) for event in seen if not isinstance(event, Unresponsive)], [Joined, BecameUnreachable]
+            [type(event) for event in one.events if not isinstance(event, Unresponsive)], [Joined, BecameUnreachable]
         )
 
     def test_leave_reports_the_number_of_acknowledgements(self) -> None:
@@ -180,7 +176,9 @@ class GossipTests(SynchronousTestCase):
 
     def test_invalid_seed_is_refused(self) -> None:
         host = self.network.host("one")
-        self.assertRaises(ValueError, Gossip, host, host.nameResolver, lambda bound: None, seeds=["a:b:c"])
+        self.assertRaises(
+            ValueError, Gossip, host, host.nameResolver, lambda bound: None, on_events=self.fail, seeds=["a:b:c"]
+        )
 
     def test_seed_that_resolves_later_is_found(self) -> None:
         one = self.start("one", "seed")
@@ -294,6 +292,7 @@ class AddressTests(SynchronousTestCase):
                 random=Random(1),
                 now=0.0,
             ),
+            on_events=lambda events: None,
             seeds=seeds,
         )
         gossip.makeConnection(transport)

@@ -18,12 +18,14 @@ from pico.net.http.headers import REQUEST_ID_LINE, RequestIds
 from pico.net.http.server import ServerSettings
 from pico.node.interfaces import ISelector, IVerifier
 from pico.node.proxy.authorizer import Authorizer, Policy
+from pico.node.proxy.domains import Domains
 from pico.node.proxy.headers import TrustedProxies, header_rule
 from pico.node.proxy.metrics import ProxyMetrics
 from pico.node.proxy.middleware import ErrorResponses, Middleware
 from pico.node.proxy.oauth import ProtectedResource
 from pico.node.proxy.pending import PendingRequests
 from pico.node.proxy.port import ProxyPort, ProxySettings
+from pico.node.proxy.sticky import StickyVisitors
 from pico.node.proxy.streams import RawStreams
 from pico.node.proxy.tokens import TokenResponses
 from pico.wire.http1.headers import HeaderCache
@@ -49,9 +51,14 @@ def make_policy(
 
 def make_authorizer(pending: PendingRequests, deadlines: Deadlines) -> Authorizer:
     """Make an authorizer that lets everyone reach everything."""
-    authorizer = Authorizer(private=set(), with_rules=set(), is_known=pending.is_known, deadlines=deadlines)
+    authorizer = Authorizer(
+        private=set(),
+        with_rules=set(),
+        is_known=pending.is_known,
+        port_refusal=lambda key, kind, client: "",
+        deadlines=deadlines,
+    )
     authorizer.policy = make_policy()
-    authorizer.port_refusal = lambda key, kind, client: ""
     return authorizer
 
 
@@ -74,6 +81,7 @@ def make_proxy_port(
             selector=selector,
             is_served=lambda key: selector.choose(key, ()) is not None,
             has_tunnel=lambda _: False,
+            take_over=lambda exchange: False,
             proxy=Proxy(wait_for_upstream=0),
             deadlines=gateway.deadlines,
             proxy_metrics=proxy_metrics,
@@ -92,7 +100,11 @@ def make_proxy_port(
     )
     port = ProxyPort(
         streams,
+        sticky=StickyVisitors(lambda key, tried, agent: None, gateway.deadlines),
+        domains=Domains(()),
         errors=ErrorResponses(proxy_metrics),
+        is_down=lambda key: False,
+        logout_answered=lambda exchange, head: None,
         settings=ProxySettings(proxy, ServerSettings(idle_timeout=0), TrustedProxies(trusted), logger),
         cache=gateway.cache,
         proxy_metrics=proxy_metrics,

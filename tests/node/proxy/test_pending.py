@@ -58,6 +58,7 @@ class PendingTestCase(SynchronousTestCase):
             selector=self.upstreams,
             is_served=lambda key: bool(self.upstreams.services.get(key.endpoint)),
             has_tunnel=lambda _: self.here,
+            take_over=lambda exchange: False,
             proxy=Proxy(wait_for_upstream=1.0, max_pending=3),
             deadlines=Deadlines(self.clock),
             proxy_metrics=proxy_metrics,

@@ -102,6 +102,7 @@ class StreamTestCase(SynchronousTestCase):
             selector=self.upstreams,
             is_served=lambda _: bool(self.upstreams.tunnels),
             has_tunnel=lambda _: bool(self.upstreams.tunnels),
+            take_over=lambda exchange: False,
             proxy=Proxy(wait_for_upstream=1.0, max_pending=3),
             deadlines=self.deadlines,
             proxy_metrics=ProxyMetrics(self.metrics),

@@ -21,7 +21,7 @@ from pico.config.auth import ClientAuth
 from pico.config.proxy import ClientPort, Proxy, TLSPassthrough
 from pico.config.tenants import Tenant
 from pico.node.cluster.published import Served, read_served, write_served
-from pico.node.interfaces import Identity, IVerifier, JoinedAgentClaims, PrivateObserver, PrivateUse
+from pico.node.interfaces import Identity, IVerifier, JoinedAgentClaims, PrivateUse, PrivateUseReports
 from pico.node.upstream.protection import HOLD
 from tests.log_events import keep_log_events
 from tests.node.fleet.support import FleetTestCase
@@ -93,18 +93,12 @@ class PrivateAgents:
         )
 
 
-class Uses(PrivateObserver):
-    def __init__(self) -> None:
+class Uses:
+    def __init__(self, reports: PrivateUseReports) -> None:
         self.seen: list[tuple[str, PrivateUse]] = []
-
-    def opened(self, use: PrivateUse) -> None:
-        self.seen.append(("opened", use))
-
-    def closed(self, use: PrivateUse) -> None:
-        self.seen.append(("closed", use))
-
-    def requested(self, use: PrivateUse) -> None:
-        self.seen.append(("requested", use))
+        reports.opened.subscribe(lambda use: self.seen.append(("opened", use)))
+        reports.closed.subscribe(lambda use: self.seen.append(("closed", use)))
+        reports.requested.subscribe(lambda use: self.seen.append(("requested", use)))
 
 
 class PrivateTestCase(FleetTestCase):
@@ -150,8 +144,7 @@ class PrivateTestCase(FleetTestCase):
         return [self.ask("host of the tenant", node, *lines).status for node in "ab"]
 
     def observe(self, node: str) -> Uses:
-        uses = self.net.machines[node].processes[-1].service.private.observer = Uses()
-        return uses
+        return Uses(self.net.machines[node].processes[-1].service.private_uses)
 
 
 class EntryPointTests(PrivateTestCase):

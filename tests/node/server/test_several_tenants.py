@@ -220,7 +220,7 @@ class SSHTests(SeveralTenantsTestCase):
     def test_use_of_a_private_endpoint_is_recorded_for_the_tenant_that_was_reached(self):
         listeners = (ListenerConfig(endpoint_id="erp", addr="4000", protocol="tcp"),)
         self.start_agent("hq", Service(), listeners, private=True)
-        uses = self.net.machines["b"].processes[-1].service.private.observer = Uses()
+        uses = Uses(self.net.machines["b"].processes[-1].service.private_uses)
         for client in (self.log_in(token()), self.log_in(options='connect="acme/erp"')):
             ssh.open_direct(self.net, client, "erp.acme")
         self.assertEqual(

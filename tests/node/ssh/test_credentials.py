@@ -35,7 +35,9 @@ class LoginCase(SynchronousTestCase):
         self.keys = KeyRing(self.clock, self.time_of_day)
         others = TenantVerifier({ACME: self.verifier(ACME_SECRET, ACME)}, self.verifier(SECRET), Right.SERVE)
         self.verify = AgentVerifier(self.keys, others)
-        self.login = CredentialChecker(LoginRules(SSHAccess.TOKEN, tenants=[ACME]), self.keys, self.verify, self.clock)
+        self.login = CredentialChecker(
+            LoginRules(SSHAccess.TOKEN, tenants=[ACME]), self.keys, self.verify, None, self.clock
+        )
 
     def verifier(self, secret: str, tenant: TenantId | None = None) -> TokenVerifier:
         source = FixedKeys([secret_key(secret)])

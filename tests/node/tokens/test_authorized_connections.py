@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import implementer
 
 from pico.base.names import EndpointKey, TenantId
-from pico.errors import RemoteProtocolError, TokenExpired, TokenOutdated
+from pico.errors import RemoteProtocolError, TokenExpired, TokenOutdated, Unavailable
 from pico.net.deadlines import Deadlines
 from pico.node.interfaces import Identity, IVerifier, SeenToken
 from pico.node.tokens.authorized_connections import (
@@ -46,7 +46,7 @@ class Verifier:
         if self.expired:
             raise TokenExpired(401, "expired token")
         if header(b"authorization") in self.missing:
-            raise RemoteProtocolError(503, "keys not available")
+            raise Unavailable("keys not available")
         found = self.known.get(header(b"authorization"))
         if found is None:
             raise RemoteProtocolError(401, "invalid token", "it is revoked")

@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
 
 from pico.base.names import TenantId
-from pico.errors import RemoteProtocolError
+from pico.errors import RequestError
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.tokens.key_set import FixedKeys, KeySource
 from pico.node.tokens.keys import secret_key
@@ -44,7 +44,7 @@ class TenantVerifierTests(SynchronousTestCase):
         return self.verifier.verify(lambda name: headers.get(name, b""))
 
     def refusal(self, tenant: str, token: bytes = b"") -> str:
-        refused: RemoteProtocolError = self.assertRaises(RemoteProtocolError, self.verify, tenant, token)
+        refused: RequestError = self.assertRaises(RequestError, self.verify, tenant, token)
         self.assertEqual(refused.code, 401)
         return refused.reason
 
@@ -90,11 +90,11 @@ class TenantVerifierTests(SynchronousTestCase):
             ("ours", sign({"pico": {"tenant": "ours"}}, key=NODE), 503),
             ("ours", sign({"exp": NOW - 1}, key=OURS), 401),
         ]:
-            refused: RemoteProtocolError = self.assertRaises(RemoteProtocolError, self.verify, tenant, token)
+            refused: RequestError = self.assertRaises(RequestError, self.verify, tenant, token)
             self.assertEqual(refused.code, code)
 
     def test_refusal_says_whether_the_tenant_was_missing_or_wrong(self) -> None:
         self.verifier = TenantVerifier(self.tenants, verifier(NODE, None), Right.SERVE)
         for tenant, advice in (("", "name the tenant: --connect.tenant-id"), ("theirs", "use a token of this tenant")):
-            refused = self.assertRaises(RemoteProtocolError, self.verify, tenant, sign(key=OURS))
+            refused = self.assertRaises(RequestError, self.verify, tenant, sign(key=OURS))
             self.assertIn(advice, refused.detail)

@@ -12,7 +12,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
 
-from pico.errors import RemoteProtocolError
+from pico.errors import RequestError
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.tokens import verifier as module
 from pico.node.tokens.key_set import FixedKeys, KeySource
@@ -69,8 +69,8 @@ class TokenVerifierTests(SynchronousTestCase):
             found[b"authorization"] = b"Bearer " + token
         return self.verifier.verify(lambda name: found.get(name, b""))
 
-    def refusal(self, token: bytes = b"", **headers: bytes) -> RemoteProtocolError:
-        refused: RemoteProtocolError = self.assertRaises(RemoteProtocolError, self.verify, token, **headers)
+    def refusal(self, token: bytes = b"", **headers: bytes) -> RequestError:
+        refused: RequestError = self.assertRaises(RequestError, self.verify, token, **headers)
         return refused
 
     def test_verifier_provides_the_interface(self) -> None:

@@ -22,6 +22,7 @@ from pico.net.ports import listen_tcp, make_client_endpoint
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.proxy.headers import header_rule
 from pico.node.server.tokens import AllowAll
+from pico.node.upstream.advertised import AdvertisedPorts
 from pico.node.upstream.open_tunnels import TunnelChecks
 from pico.node.upstream.port import UpstreamPort, UpstreamPortSettings
 from pico.node.upstream.rebalancer import Rebalancer
@@ -63,6 +64,9 @@ NO_CHECKS = TunnelChecks(
     check_without_rules=lambda key, agent: None,
     on_grant=lambda tunnel: None,
     bandwidth_of=lambda tenant: None,
+    access_lines=lambda key: (),
+    port_for=lambda tunnel: 0,
+    of_other_processes=dict,
 )
 
 
@@ -120,11 +124,14 @@ class PortTestCase(SynchronousTestCase):
         """Make a port with a registry and metrics of its own."""
         self.registry = Registry(self.clock)
         self.metrics = Metrics()
+        self.advertised = AdvertisedPorts()
         port = UpstreamPort(
             self.registry,
             checks=NO_CHECKS,
             verifier=verifier or AllowAll(),
             settings=settings,
+            advertised=self.advertised,
+            fleet=None,
             cache=HeaderCache(header_rule),
             deadlines=Deadlines(self.clock),
             metrics=self.metrics,

@@ -19,6 +19,7 @@ from pico.net.deadlines import Deadlines
 from pico.net.http.server import ServerSettings
 from pico.node.cluster.remote import RemoteUpstream
 from pico.node.server.tokens import AllowAll
+from pico.node.upstream.advertised import AdvertisedPorts
 from pico.node.upstream.metrics import TunnelTraffic, end_of
 from pico.node.upstream.port import UpstreamPort, UpstreamPortSettings
 from pico.node.upstream.registry import Registry
@@ -58,6 +59,8 @@ class ConnectionTests(SynchronousTestCase):
             checks=NO_CHECKS,
             verifier=AllowAll(),
             settings=UpstreamPortSettings(ServerSettings(), TunnelSettings(), StreamPoolSettings(), max_connections=0),
+            advertised=AdvertisedPorts(),
+            fleet=None,
             cache=HeaderCache(),
             deadlines=Deadlines(clock),
             metrics=metrics,
@@ -73,7 +76,12 @@ class TrafficTests(SynchronousTestCase):
         self.metrics = Metrics()
         self.tunnels: dict[TunnelUpstream, None] = {}
         self.traffic = TunnelTraffic(
-            self.metrics, self.tunnels.keys(), self.clock, AdminMetrics(max_endpoints=3, retention=60.0)
+            self.metrics,
+            self.tunnels.keys(),
+            self.clock,
+            AdminMetrics(max_endpoints=3, retention=60.0),
+            lambda owner: 0,
+            dict,
         )
 
     def open(self, endpoint: str, tenant: str = DEFAULT_TENANT) -> FakeTunnel:

@@ -86,12 +86,13 @@ class AcceptTests(PortTestCase):
             self.close(peer)
 
     def test_response_names_the_proxy_port_once_it_is_bound(self) -> None:
-        self.port.proxy_port = 8000
+        self.advertised.bound(8000, 0)
         self.assertIn(b"\r\nx-pico-proxy-port: 8000\r\nx-pico-proxy-scheme: http\r\n", self.tunnel(PICO).received)
         self.assertNotIn(b"x-pico", self.tunnel().received)
 
     def test_tunnel_carries_streams(self) -> None:
-        self.port.proxy_port, self.port.proxy_secure = 8000, True
+        self.advertised.bound(8000, 0)
+        self.advertised.is_secure = True
         tunnel = self.dial()
         self.assertEqual((tunnel.node, tunnel.proxy), ("node-1", ProxyAddress(8000, secure=True)))
         self.assertEqual(tunnel.capabilities, frozenset({"callers", "go-away"}))

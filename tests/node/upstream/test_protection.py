@@ -6,7 +6,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.base.names import EndpointKey, TenantId
-from pico.errors import RemoteProtocolError
+from pico.errors import RequestError
 from pico.net.deadlines import Deadlines
 from pico.node.cluster.member_table import EndpointChanges
 from pico.node.facts import MAX_FACTS, Facts
@@ -48,9 +48,7 @@ class ProtectionTests(SynchronousTestCase):
         for key in theirs:
             self.lose(key)
         self.assertEqual(self.registry.protected, {*ours, *theirs[1:]})
-        self.assertRaises(
-            RemoteProtocolError, self.protection.check_agent_without_rules, theirs[0], ConnectingAgent("")
-        )
+        self.assertRaises(RequestError, self.protection.check_agent_without_rules, theirs[0], ConnectingAgent(""))
         self.protection.check_agent_without_rules(ours[0], ConnectingAgent(""))
 
     def test_endpoints_without_rules_are_not_remembered(self) -> None:

@@ -70,6 +70,7 @@ class SelectorFixture:
         host = self.network.host("own")
         self.remotes = RemoteUpstreams(
             self.members,
+            bandwidth_of=lambda tenant: None,
             dialer=NodeDialer(own, reactor=host, clock=host, timeout=3.0),
             deadlines=Deadlines(host),
             rng=random.Random(1),

@@ -28,7 +28,9 @@ class HostTests(SynchronousTestCase):
         self.directory = Path(self.mktemp()).absolute()
         self.directory.mkdir()
         (self.directory / PLAN_FILE).write_bytes(msgspec.json.encode(HostPlan(steps, "", {}, restarts)))
-        return Host(self.directory, [sys.executable, "-I", "-S", "-c", _AGENT], restart_delay=0)
+        return Host(
+            self.directory, [sys.executable, "-I", "-S", "-c", _AGENT], lambda agent: agent.kill, restart_delay=0
+        )
 
     def test_agent_is_restarted_unless_that_cannot_help(self):
         for steps, must_start, restarts, expected in [

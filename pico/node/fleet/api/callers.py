@@ -16,7 +16,7 @@ import attrs
 from pico.base.account import account_name
 from pico.base.names import DEFAULT_TENANT, TENANT_RULE, authorization_of, is_tenant
 from pico.config.addresses import is_local
-from pico.errors import RemoteProtocolError, TenantNotCovered
+from pico.errors import RemoteProtocolError, RequestError, TenantNotCovered
 from pico.net.pages.routes import REBOUND, is_rebound
 from pico.net.pages.site import PageRequest
 from pico.node.fleet.database.transaction import TenantScope
@@ -51,7 +51,7 @@ class KeyNeeded(RemoteProtocolError):
     :ivar key_file: the path of the operator's key, which the client may be able to read.
     """
 
-    def __init__(self, refusal: RemoteProtocolError, key_file: str) -> None:
+    def __init__(self, refusal: RequestError, key_file: str) -> None:
         super().__init__(refusal.code, refusal.reason, refusal.detail)
         self.key_file = key_file
 
@@ -178,7 +178,7 @@ class Callers:
 
     def identify(self, request: PageRequest, *, changes: bool, right: str = "fleet") -> APICaller:
         """:param right: what a change needs. Any of the fleet's rights allows reading.
-        :raises RemoteProtocolError: the request is refused.
+        :raises RequestError: the request is refused.
         """
         try:
             identity, rights = self._verify(request, right if changes else "")
@@ -186,7 +186,7 @@ class Callers:
                 raise RemoteProtocolError(403, "not permitted", "nodes do not accept this from web pages", identity)
             if not identity.authorization and is_rebound(request):
                 raise RemoteProtocolError(403, "host not permitted", REBOUND)
-        except RemoteProtocolError as error:
+        except RequestError as error:
             offered = self._offer_key(request) if error.code == 401 else ""
             if not offered or request.header("authorization"):
                 log_refusal("admin", request.peer, error.reason, error.detail, sender=error.sender)
@@ -198,7 +198,7 @@ class Callers:
     def has_token(self, request: PageRequest) -> bool:
         """Return whether a client has a valid token, and does not only read a port that requires none.
 
-        :raises RemoteProtocolError: the client may not read.
+        :raises RequestError: the client may not read.
         """
         self.identify(request, changes=False)
         return bool(self._verify(request, "")[0].authorization)
@@ -215,7 +215,7 @@ class Callers:
         for name, verifier in self.fleet.items():
             try:
                 granted[name] = _identity_of(verifier, header)
-            except RemoteProtocolError as error:
+            except RequestError as error:
                 if name == right:
                     needs = RemoteProtocolError(401, error.reason, _NEEDS.format(right=right))
                     raise (error if authorization else needs) from None
@@ -233,7 +233,7 @@ class Callers:
             token = authorization.removeprefix(b"Bearer ")
             policy = Policy(audience=f"admin:{self.port}")
             return verify_token(token, [secret_key(key)], policy, self._time_of_day()).subject
-        except (OSError, RemoteProtocolError):
+        except (OSError, RequestError):
             return None
 
     def _offer_key(self, request: PageRequest) -> str:

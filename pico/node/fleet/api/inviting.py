@@ -15,7 +15,7 @@ from msgspec import UNSET, UnsetType
 from pico import __version__
 from pico.base.names import OWN_NAME
 from pico.config.targets import split_targets
-from pico.errors import RemoteProtocolError
+from pico.errors import RemoteProtocolError, RequestError
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.listing import get_agent
 from pico.node.fleet.api.routes import AgentName, Arguments, Limit, PlainText, Route, TenantName, matching
@@ -218,7 +218,7 @@ class Inviting:
         store: ReleaseStore,
     ) -> None:
         """:param terms_of: takes an invitation's tenant, endpoints, URL and whether it is private. It raises
-        :class:`RemoteProtocolError` if the node's settings do not allow the invitation.
+        :class:`RequestError` if the node's settings do not allow the invitation.
         """
         self._ledger = ledger
         self._tokens = tokens
@@ -292,10 +292,10 @@ class Inviting:
         """Return the release to install, or a sentence about its absence. Only a request for the lines is refused."""
         try:
             return await self._store.release((wanted.install or InstallRequest()).release or __version__), []
-        except RemoteProtocolError as error:
+        except RequestError as error:
             if wanted.install:
                 advice = "if the machine has Pico already, give --target and --update-key to its agent instead"
-                raise RemoteProtocolError(error.code, error.reason, f"{error.detail}; {advice}") from None
+                raise RequestError(error.code, error.reason, f"{error.detail}; {advice}") from None
             if not self._store.location:
                 return None, []
             return None, [f"There is no line that installs the agent: {error.detail}."]

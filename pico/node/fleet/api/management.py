@@ -9,7 +9,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from pico.base.names import OWN_NAME
-from pico.errors import RemoteProtocolError
+from pico.errors import RemoteProtocolError, RequestError, Unavailable
 from pico.node.facts import FactKey, Period
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.inviting import MAX_LABELS, EndpointList, LabelName, LabelValue, check_invitation
@@ -146,17 +146,17 @@ class Management:
                 return None, withdrawn
             agent = get_agent(transaction, tenant, named.name)
             caller.check(tenant, agent.endpoints, agent.ports)
-            return remove_agent(transaction, agent, period.recorded, self._ledger.notify), withdrawn
+            return remove_agent(transaction, agent, period.recorded, self._ledger.run_triggers), withdrawn
 
         timeout = REMOVAL_TIMEOUT if is_unbounded else TIMEOUT
         try:
             agent, withdrawn = await self._ledger.change(tenant, remove, timeout=timeout)
-        except RemoteProtocolError as error:
+        except RequestError as error:
             if error.code != 503:
                 raise
             if not is_unbounded:
                 detail = "until it is back, removing needs a token for the endpoint * with the rights fleet and ports"
-                raise RemoteProtocolError(503, error.reason, detail) from None
+                raise Unavailable(error.reason, detail) from None
             agent = None
             withdrawn = []
         if agent is not None:
@@ -166,7 +166,7 @@ class Management:
         problems = await self._order(key, period.merge(fact_of(agent)[1]) if agent is not None else period)
         if agent is None and all(problems.values()):
             detail = "neither the database nor a node could store it, so it ends when the nodes restart; try again"
-            raise RemoteProtocolError(503, "removal not stored", detail)
+            raise Unavailable("removal not stored", detail)
         return Removal(
             tenant,
             named.name,

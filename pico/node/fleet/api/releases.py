@@ -10,7 +10,7 @@ from typing import Annotated
 import msgspec
 
 from pico import __version__
-from pico.errors import RemoteProtocolError
+from pico.errors import RemoteProtocolError, RequestError
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.routes import Arguments, Route
 from pico.node.fleet.releases.store import ReleaseStore
@@ -50,10 +50,10 @@ class Releases:
         status = ReleaseStatus(store.directory, store.is_remote, self._is_cluster(), __version__)
         try:
             release = await store.release(wanted.version)
-        except RemoteProtocolError as error:
+        except RequestError as error:
             status.problem = error.detail
         else:
             status.checksum = hashlib.sha256(release.data).hexdigest()
-            with suppress(RemoteProtocolError, BadRelease):
+            with suppress(RequestError, BadRelease):
                 status.signed_by = [key.fingerprint for key in signers(release.data, await store.signature(release))]
         return status

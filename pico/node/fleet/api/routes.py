@@ -16,7 +16,7 @@ from twisted.internet.defer import Deferred
 
 from pico import __version__
 from pico.base.names import MAX_NAME, TENANT_RULE
-from pico.errors import RemoteProtocolError
+from pico.errors import RemoteProtocolError, RequestError
 from pico.net.http.responses import Response
 from pico.net.pages.routes import MAX_FORM, json_page
 from pico.net.pages.site import PageRequest
@@ -155,7 +155,7 @@ class API:
                 detail = f"no rule in login.staff gives you the right {'status' if method == 'GET' else route.right}"
                 raise RemoteProtocolError(403, "not permitted", detail)
             return json_page(await route.handle(caller, *_parse(route, request)), route.status)
-        except RemoteProtocolError as error:
+        except RequestError as error:
             key_file = error.key_file if isinstance(error, KeyNeeded) else ""
             is_private = isinstance(error, DatabaseProblem) and not (caller and caller.has_all_tenants)
             detail = "try again later, or ask the node's operator" if is_private else error.detail

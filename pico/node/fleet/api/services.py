@@ -19,7 +19,7 @@ from twisted.internet.task import deferLater
 from pico.base.names import OWN_NAME
 from pico.config.addresses import Address, is_ip, parse_service
 from pico.config.targets import Targets
-from pico.errors import RemoteProtocolError
+from pico.errors import RemoteProtocolError, RequestError
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.listing import NamedAgent, get_agent
 from pico.node.fleet.api.routes import AgentName, Arguments, Route, TenantName
@@ -176,7 +176,7 @@ class Services:
     async def _change_one(self, caller: APICaller, named: NamedService, terms: ServiceTerms | None) -> ServiceOutcome:
         change = ServiceChange([AgentReference(named.name, named.tenant)], named.endpoint, terms, named.wait)
         (found,) = await self._change(caller, change)
-        if isinstance(found, RemoteProtocolError):
+        if isinstance(found, RequestError):
             raise found
         return found
 
@@ -185,20 +185,20 @@ class Services:
         return ServiceOutcomes(
             [
                 ServiceOutcome(named.tenant or caller.tenant, named.name, each.reason, each.detail)
-                if isinstance(each, RemoteProtocolError)
+                if isinstance(each, RequestError)
                 else each
                 for named, each in zip(change.agents, await self._change(caller, change), strict=True)
             ]
         )
 
-    async def _change(self, caller: APICaller, change: ServiceChange) -> list[ServiceOutcome | RemoteProtocolError]:
-        def apply(transaction: Transaction) -> list[_Changed | RemoteProtocolError]:
-            found: list[_Changed | RemoteProtocolError] = []
+    async def _change(self, caller: APICaller, change: ServiceChange) -> list[ServiceOutcome | RequestError]:
+        def apply(transaction: Transaction) -> list[_Changed | RequestError]:
+            found: list[_Changed | RequestError] = []
             for named in change.agents:
                 try:
                     agent = get_agent(transaction, caller.tenant_for(named.tenant), named.name)
                     found.append(_apply(transaction, caller, agent, change))
-                except RemoteProtocolError as error:
+                except RequestError as error:
                     found.append(error)
             return found
 

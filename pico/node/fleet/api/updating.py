@@ -10,7 +10,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from pico.errors import RemoteProtocolError
+from pico.errors import RemoteProtocolError, RequestError
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.listing import get_agent
 from pico.node.fleet.api.routes import Arguments, Limit, PlainText, Route, TenantName
@@ -275,7 +275,7 @@ def _tenant_of(caller: APICaller, named: str) -> str:
     return caller.tenant_for(named) if named else caller.tenant
 
 
-def _no_such_rollout() -> RemoteProtocolError:
+def _no_such_rollout() -> RequestError:
     return RemoteProtocolError(404, "no such rollout", "a later one may have replaced it; name its version")
 
 

@@ -20,7 +20,7 @@ from pico.base.names import MAX_NAME
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.outbox import Outbox, OutboxTable
 from pico.node.fleet.membership.ledger import Ledger
-from pico.node.interfaces import PrivateObserver, PrivateUse
+from pico.node.interfaces import PrivateUse, PrivateUseReports
 
 #: Seconds for which requests are summed in one row. An idle connection's row is also refreshed at this interval.
 WINDOW: Final = 300.0
@@ -65,15 +65,21 @@ class ConnectionRow(msgspec.Struct, array_like=True):
 TABLE: Final = OutboxTable("client_connections", ConnectionRow, ("id",), "fleet/connections")
 
 
-class ConnectionRecorder(PrivateObserver):
-    """The use of private endpoints by the clients of this process, on its way to the database.
+class ConnectionRecorder:
+    """The use of private endpoints by the clients of this process, on its way to the database."""
 
-    :ivar on_news: is called when there is a new row, or a connection has ended.
-    """
-
-    def __init__(self, ledger: Ledger, reporter: str, state_dir: str, time_of_day: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        uses: PrivateUseReports,
+        ledger: Ledger,
+        reporter: str,
+        state_dir: str,
+        time_of_day: Callable[[], float],
+        on_news: Callable[[], object],
+    ) -> None:
+        """:param on_news: is called when there is a new row, or a connection has ended."""
         self.outbox = Outbox(TABLE, ledger, state_dir, time_of_day)
-        self.on_news: Callable[[], object] = lambda: None
+        self._on_news = on_news
         self._ledger = ledger
         self._reporter = reporter
         self._open: dict[PrivateUse, ConnectionRow] = {}
@@ -83,25 +89,28 @@ class ConnectionRecorder(PrivateObserver):
         #: The number of sums and unwritten rows by tenant. Open connections have their own limits.
         self._held: Counter[str] = Counter()
         self._total = 0
+        uses.opened.subscribe(self._opened)
+        uses.closed.subscribe(self._closed)
+        uses.requested.subscribe(self._requested)
 
-    def opened(self, use: PrivateUse) -> None:
+    def _opened(self, use: PrivateUse) -> None:
         if self._has_room(use.key.tenant):
             self._open[use] = row = self._new_row(use)
             row.requests = int(use.protocol == "http")
             row.reporter = self._reporter
             self._put(row)
-            self.on_news()
+            self._on_news()
 
-    def closed(self, use: PrivateUse) -> None:
+    def _closed(self, use: PrivateUse) -> None:
         row = self._open.pop(use, None)
         if row is not None:
             row.seen = self.outbox.now()
             row.reporter = ""
             row.bytes_in, row.bytes_out = use.transferred()
             self._put(row)
-            self.on_news()
+            self._on_news()
 
-    def requested(self, use: PrivateUse) -> None:
+    def _requested(self, use: PrivateUse) -> None:
         key = (use.key, use.agent_id, use.subject, use.token_id, use.client)
         row = self._sums.get(key)
         if row is None and not self._has_room(use.key.tenant):
@@ -116,7 +125,7 @@ class ConnectionRecorder(PrivateObserver):
         row.seen = self.outbox.now()
         if is_new:
             self._put(row)
-            self.on_news()
+            self._on_news()
         else:
             self._changed.add(key)
 
@@ -144,7 +153,7 @@ class ConnectionRecorder(PrivateObserver):
     def close_all(self) -> None:
         """End all rows, because the process is stopping."""
         for use in list(self._open):
-            self.closed(use)
+            self._closed(use)
         self.collect()
 
     def _has_room(self, tenant: str) -> bool:

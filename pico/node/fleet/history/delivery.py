@@ -22,7 +22,7 @@ from twisted.logger import Logger
 from twisted.web.http_headers import Headers
 
 from pico import __version__
-from pico.errors import PicoError, RemoteProtocolError
+from pico.errors import PicoError, RequestError
 from pico.net.waiters import background
 from pico.net.web_client import Document, WebClient
 from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
@@ -115,7 +115,7 @@ class Courier:
         """Send an event that is not recorded, and return what went wrong. A success ends the receiver's pause."""
         problem = (await self._send(event)).problem
         if not problem and self._ledger.keeps_records:
-            with suppress(RemoteProtocolError):
+            with suppress(RequestError):
                 await self._ledger.record(partial(_resume, self.destination.id))
         return problem
 
@@ -139,7 +139,7 @@ class Courier:
         try:
             while await self._deliver_batch():
                 pass
-        except RemoteProtocolError:
+        except RequestError:
             pass  # The ledger reports the database's problems, and the claims expire.
 
     async def _deliver_batch(self) -> bool:

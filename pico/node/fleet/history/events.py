@@ -128,7 +128,7 @@ def record_events(transaction: Transaction, events: Sequence[NewEvent]) -> None:
 
 
 def record_membership(transaction: Transaction, agent: AgentRecord) -> None:
-    """Record that an agent has joined or was removed; see :data:`pico.node.fleet.membership.records.Observer`."""
+    """Record that an agent has joined or was removed; see :data:`pico.node.fleet.membership.records.Trigger`."""
     if not agent.ephemeral:
         change = Change("agent.joined" if agent.removed is None else "agent.removed", transaction.now)
         record_events(transaction, [agent_event(agent, change)])

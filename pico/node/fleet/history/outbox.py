@@ -70,7 +70,7 @@ class Outbox(Generic[_Row]):
     async def write(self) -> None:
         """Write this process's rows to the database, and then the files that any process has left in ``state_dir``.
 
-        :raises pico.errors.RemoteProtocolError: the database cannot be used. Nothing is lost.
+        :raises pico.errors.RequestError: the database cannot be used. Nothing is lost.
         """
         rows = dict(self.unwritten)
         await self._write(list(rows.values()))

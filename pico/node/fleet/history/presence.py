@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from twisted.internet.interfaces import IReactorTime
 
-from pico.errors import RemoteProtocolError
+from pico.errors import RequestError
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.absences import AgentState, Change, ConnectedPeriod, Times
 from pico.node.fleet.history.events import agent_event, read_history, record_events
@@ -104,12 +104,12 @@ class Presence:
 
         :param is_last: whether the process is stopping.
         :return: whether another report should follow at once.
-        :raises RemoteProtocolError: the database cannot be used. Nothing is lost.
+        :raises RequestError: the database cannot be used. Nothing is lost.
         """
         report = self._make_report(is_last)
         try:
             has_more = await self._ledger.record(partial(_write, report, self._clock.seconds), timeout=_TIMEOUT)
-        except RemoteProtocolError:
+        except RequestError:
             self._connected = None
             raise
         if has_more is None:

@@ -1,6 +1,6 @@
 """The invitations in the database, and the transaction in which an agent joins with one.
 
-Every function that takes a transaction runs in the database's thread. Refusals are :class:`RemoteProtocolError` with
+Every function that takes a transaction runs in the database's thread. Refusals are :class:`RequestError` with
 an HTTP status.
 """
 
@@ -21,7 +21,7 @@ from pico.errors import RemoteProtocolError
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.records import (
     AgentRecord,
-    Observer,
+    Trigger,
     find_agent,
     find_by_key,
     from_columns,
@@ -174,7 +174,7 @@ def join(
     proof: Proof,
     generation_of: Callable[[str, str], int],
     headcount: Headcount,
-    observer: Observer,
+    trigger: Trigger,
 ) -> tuple[AgentRecord, bool]:
     """Add the agent that has sent a proof, unless it has joined with this invitation before.
 
@@ -198,7 +198,7 @@ def join(
     headcount.check(transaction, invitation.tenant)
     name, replaced = _choose_name(transaction, invitation, proof.host)
     if replaced is not None:
-        remove_agent(transaction, replaced, 0, observer)
+        remove_agent(transaction, replaced, 0, trigger)
     transaction.count_change()
     if known is not None:
         update_agent(transaction, known, key=None)
@@ -227,7 +227,7 @@ def join(
     )
     insert(transaction, "agents", agent)
     transaction.execute("UPDATE invitations SET used = used + 1 WHERE id = ?", invitation.id)
-    observer(transaction, agent)
+    trigger(transaction, agent)
     return agent, True
 
 

@@ -24,7 +24,7 @@ from twisted.logger import Logger
 
 from pico.access.limits import RequestRate
 from pico.base.metrics import Metrics
-from pico.errors import RemoteProtocolError
+from pico.errors import RemoteProtocolError, RequestError, Unavailable
 from pico.net.addresses import network_of
 from pico.net.http.responses import Response
 from pico.net.pages.routes import error_page, json_page
@@ -110,16 +110,26 @@ class Joining:
     """Responds to the requests of agents.
 
     :ivar destination: is sent to each agent with its token.
-    :ivar check_in: runs within the transaction of each request.
-    :ivar is_ready: returns whether this node has learned what the other nodes know.
     """
 
     def __init__(
-        self, ledger: Ledger, tokens: MemberTokens, removals: Removals, clock: IReactorTime, metrics: Metrics
+        self,
+        ledger: Ledger,
+        tokens: MemberTokens,
+        removals: Removals,
+        *,
+        destination: Destination,
+        check_in: CheckIn,
+        is_ready: Callable[[], bool],
+        clock: IReactorTime,
+        metrics: Metrics,
     ) -> None:
-        self.destination = Destination("", [])
-        self.is_ready: Callable[[], bool] = lambda: False
-        self.check_in: CheckIn = lambda transaction, agent, report, is_new: None
+        """:param check_in: runs within the transaction of each request.
+        :param is_ready: returns whether this node has learned what the other nodes know.
+        """
+        self.destination = destination
+        self._check_in = check_in
+        self._is_ready = is_ready
         self._ledger = ledger
         self._tokens = tokens
         self._removals = removals
@@ -147,7 +157,7 @@ class Joining:
             return attrs.evolve(error_page(404, "not found"), close=True)
         try:
             response = json_page(await self._answer(request))
-        except RemoteProtocolError as error:
+        except RequestError as error:
             response = _refusal(error)
             if error.code < 429:
                 log_refusal("upstream", request.peer, error.reason, error.detail, sender=error.sender)
@@ -158,8 +168,8 @@ class Joining:
     async def _answer(self, request: PageRequest) -> Challenge | Grant:
         if request.method != "POST":
             raise RemoteProtocolError(405, "method not allowed", "use POST")
-        if not (self._ledger.keeps_records and self.is_ready()):
-            raise RemoteProtocolError(503, "no fleet", "this node is starting, or does not have the fleet's database")
+        if not (self._ledger.keeps_records and self._is_ready()):
+            raise Unavailable("no fleet", "this node is starting, or does not have the fleet's database")
         if request.path == CHALLENGE_PATH:
             return Challenge(self._tokens.make_challenge())
         agent, _, instructions = await self._enqueue(self._check(request), request.peer)
@@ -181,9 +191,7 @@ class Joining:
         proof = _parse(request)
         now = self._clock.seconds()
         if not hmac.compare_digest(proof.database.encode(), self._ledger.mark.id.encode()):
-            raise RemoteProtocolError(
-                503, "other fleet", "this node has another fleet's database, or is not sure which"
-            )
+            raise Unavailable("other fleet", "this node has another fleet's database, or is not sure which")
         self._tokens.check_challenge(proof.challenge)
         _check_signature(proof)
         if self._key_rate.begin(proof.key, now):
@@ -217,10 +225,10 @@ class Joining:
                 outcomes = await self._ledger.change(
                     ALL_TENANTS, partial(self._look_up, [each.proof for each in batch])
                 )
-            except RemoteProtocolError as error:
+            except RequestError as error:
                 # Only operators get the details. The other waiting requests would fail in the same way.
                 batch += [self._take(request) for request in list(self._waiting)]
-                outcomes = [RemoteProtocolError(503, error.reason, _SEE_LOG)] * len(batch)
+                outcomes = [Unavailable(error.reason, _SEE_LOG)] * len(batch)
             for request, outcome in zip(batch, outcomes, strict=True):
                 self._deliver(request, outcome)
             await deferLater(self._clock, PAUSE)
@@ -231,12 +239,14 @@ class Joining:
     def _find(self, transaction: Transaction, proof: Proof) -> _Found:
         problems = len(transaction.problems)
         if proof.secret:
-            agent, is_new = join(transaction, proof, self._removals.generation_of, self._headcount, self._ledger.notify)
+            agent, is_new = join(
+                transaction, proof, self._removals.generation_of, self._headcount, self._ledger.run_triggers
+            )
         else:
             agent = _renew(transaction, proof)
             is_new = False
         if len(transaction.problems) > problems:
-            raise RemoteProtocolError(503, "database unavailable", _SEE_LOG)
+            raise Unavailable("database unavailable", _SEE_LOG)
         return _Found(agent, is_new, self._instructions(transaction, agent, proof, is_new))
 
     def _instructions(
@@ -246,21 +256,21 @@ class Joining:
         if agent.removed is not None or proof.report is None:
             return None
         problems = len(transaction.problems)
-        outcome = transaction.attempt(partial(self.check_in, transaction, agent, proof.report, is_new))
+        outcome = transaction.attempt(partial(self._check_in, transaction, agent, proof.report, is_new))
         if isinstance(outcome, Exception):
             transaction.failures["the check-in of an agent"] = outcome
             return None
         return outcome if len(transaction.problems) == problems else None
 
     def _deliver(self, request: _Request, outcome: _Outcome) -> None:
-        if not isinstance(outcome, RemoteProtocolError):
+        if not isinstance(outcome, RequestError):
             error = outcome if isinstance(outcome, Exception) else None
             self._ledger.note_outcome("joining" if request.proof.secret else "renewing", error)
             if isinstance(outcome, DatabaseUnavailable):
-                outcome = RemoteProtocolError(503, "database unavailable", _SEE_LOG)
+                outcome = Unavailable("database unavailable", _SEE_LOG)
             elif isinstance(outcome, Exception):
-                outcome = RemoteProtocolError(503, "internal error", _SEE_LOG)
-        if isinstance(outcome, RemoteProtocolError):
+                outcome = Unavailable("internal error", _SEE_LOG)
+        if isinstance(outcome, RequestError):
             if outcome.reason == "unknown invitation" and self._guess_rate.begin(request.client, self._clock.seconds()):
                 outcome = RemoteProtocolError(429, "too many attempts", outcome.detail)
             if not request.answer.called:
@@ -326,7 +336,7 @@ def _renew(transaction: Transaction, proof: Proof) -> AgentRecord:
     return agent
 
 
-def _refusal(error: RemoteProtocolError) -> Response:
+def _refusal(error: RequestError) -> Response:
     response = error_page(error.code, error.reason, error.detail)
     line = {405: b"Allow: POST", 429: b"Retry-After: 5", 503: b"Retry-After: 5"}.get(error.code)
     return attrs.evolve(response, lines=(*response.lines, line)) if line else response

@@ -24,7 +24,7 @@ from twisted.logger import Logger
 
 from pico.config.fleet import DatabaseAddress
 from pico.config.text import format_duration
-from pico.errors import RemoteProtocolError
+from pico.errors import RemoteProtocolError, RequestError, Unavailable
 from pico.net.deadlines import Deadlines
 from pico.net.waiters import background
 from pico.node.fleet.database.connection import make_connection
@@ -41,7 +41,7 @@ from pico.node.fleet.database.transaction import (
 from pico.node.fleet.membership.failures import Failures
 from pico.node.fleet.membership.invitations import withdraw_invitations
 from pico.node.fleet.membership.mark import ACCEPT, NOTHING, Mark, MarkFile
-from pico.node.fleet.membership.records import AgentRecord, Observer, forget_old
+from pico.node.fleet.membership.records import AgentRecord, Trigger, forget_old
 from pico.node.fleet.membership.removals import (
     Removals,
     changes_since,
@@ -81,7 +81,7 @@ class DatabaseHealth(enum.Enum):
     FAILING = "failing"
 
 
-class DatabaseProblem(RemoteProtocolError):
+class DatabaseProblem(Unavailable):
     """The database cannot be used. The detail may name its address, so it is only for operators, not for tenants."""
 
 
@@ -89,7 +89,7 @@ class Distrusted(DatabaseProblem):
     """The database responds, but has lost changes."""
 
     def __init__(self, detail: str) -> None:
-        super().__init__(503, "database restored", detail)
+        super().__init__("database restored", detail)
 
 
 class AcceptedRestore(NamedTuple):
@@ -102,14 +102,11 @@ class AcceptedRestore(NamedTuple):
 
 
 class Ledger:
-    """Runs the transactions of a node. Its methods raise :class:`RemoteProtocolError` with status 503 if the database
+    """Runs the transactions of a node. Its methods raise :class:`Unavailable` if the database
     cannot be used.
 
     :ivar address: where the database is; ``None`` if the node has none.
     :ivar problem: what is wrong with the database and what to do about it; empty if nothing is.
-    :ivar observers: are called within the transaction of each join and each removal, in the database's thread.
-    :ivar chores: are called within the transaction of each periodic check, and write only if something is due.
-    :ivar on_published: is called with the text that this node has to publish by gossip.
     """
 
     def __init__(
@@ -119,18 +116,24 @@ class Ledger:
         *,
         is_default: bool,
         state_dir: str,
+        triggers: Sequence[Trigger],
+        chores: Sequence[Callable[[Transaction], object]],
+        publish: Callable[[str], object],
         deadlines: Deadlines,
         time_of_day: Callable[[], float],
     ) -> None:
         """:param is_default: whether ``database.url`` is not set, so that the first invitation creates the database.
+        :param triggers: are called within the transaction of each join and each removal, in the database's thread.
+        :param chores: are called within the transaction of each periodic check, and write only if something is due.
+        :param publish: is called with the text that this node has to publish by gossip.
         :raises pico.errors.PicoError: the address cannot be used, or the state directory cannot be read.
         """
         self.address = address
         self.health = DatabaseHealth.UNUSED
         self.problem = ""
-        self.observers: list[Observer] = []
-        self.chores: list[Callable[[Transaction], object]] = []
-        self.on_published: Callable[[str], object] = lambda text: None
+        self._triggers = triggers
+        self._chores = chores
+        self._publish_text = publish
         self._clock = deadlines.clock
         self._database = Database(make_connection(address, time_of_day), self._clock) if address else None
         self._removals = removals
@@ -184,10 +187,10 @@ class Ledger:
             self._database.close()
         self._file.save(wait=True)
 
-    def notify(self, transaction: Transaction, agent: AgentRecord) -> None:
-        """Tell the observers that an agent has joined or was removed."""
-        for observer in self.observers:
-            observer(transaction, agent)
+    def run_triggers(self, transaction: Transaction, agent: AgentRecord) -> None:
+        """Update the tables that depend on an agent that has just joined or was just removed."""
+        for trigger in self._triggers:
+            trigger(transaction, agent)
 
     def note_outcome(self, work: str, error: Exception | None) -> None:
         """Report the result of a part of a transaction, which can fail while the transaction goes on."""
@@ -224,7 +227,7 @@ class Ledger:
             if problem := known.why_distrusted(transaction):
                 raise Distrusted(problem)
             self._check_clock(transaction)
-            record_facts(transaction, facts, self._time_of_day(), self.notify)
+            record_facts(transaction, facts, self._time_of_day(), self.run_triggers)
             return _confined(tenant, work, transaction)
 
         facts = self._removals.unrecorded()
@@ -249,7 +252,7 @@ class Ledger:
                 transaction.execute("UPDATE fleet SET replaces = ?", known.id)
             withdrawn = withdraw_invitations(transaction, "1 = 1")
             return AcceptedRestore(
-                lost, len(withdrawn), *record_facts(transaction, facts, self._time_of_day(), self.notify)
+                lost, len(withdrawn), *record_facts(transaction, facts, self._time_of_day(), self.run_triggers)
             )
 
         facts = self._removals.all()
@@ -281,14 +284,14 @@ class Ledger:
         difference = abs(transaction.now - self._time_of_day())
         if difference > MAX_CLOCK_DIFFERENCE:
             detail = f"the clocks of this node and of the database differ by {format_duration(int(difference))}"
-            raise RemoteProtocolError(503, "wrong clock", f"{detail}; correct them")
+            raise Unavailable("wrong clock", f"{detail}; correct them")
 
     async def _run(
         self, name: str, work: Callable[[Transaction], _T], mode: Mode, timeout: float, create: bool = False
     ) -> _T:
         """:param name: tells this kind of work from others, whose success says nothing about it."""
         if self._database is None:
-            raise RemoteProtocolError(409, "no database", f"this node has no database; set state_dir, or {_SET_URL}")
+            raise RequestError(409, "no database", f"this node has no database; set state_dir, or {_SET_URL}")
 
         def run(transaction: Transaction) -> _T:
             self._reached = transaction.id
@@ -302,7 +305,7 @@ class Ledger:
         failures: dict[str, Exception] = {}
         try:
             result = await self._database.run(run, mode, timeout=timeout, create=create)
-        except (RemoteProtocolError, CancelledError):
+        except (RequestError, CancelledError):
             raise
         except Exception as error:
             raise self._failed(name, error) from None
@@ -337,14 +340,14 @@ class Ledger:
         """Blame a record, the database or Pico for an error, and log the traceback if it is a bug in Pico."""
         if isinstance(error, DamagedRecord):
             detail = f"in the database {self.address!r}, {error}; correct or remove that record"
-            return DatabaseProblem(503, "database unavailable", detail)
+            return DatabaseProblem("database unavailable", detail)
         if isinstance(error, DatabaseUnavailable):
             advice = "check state_dir" if self._is_default else "check the database and database.url"
             detail = f"cannot use the database {self.address!r}: {error}; {advice}"
-            return DatabaseProblem(503, "database unavailable", detail)
+            return DatabaseProblem("database unavailable", detail)
         self._failures.log_bug(name, error)
         detail = f"a bug in Pico has raised {type(error).__name__}; please report it, with the node's log"
-        return DatabaseProblem(503, "internal error", detail)
+        return DatabaseProblem("internal error", detail)
 
     def _lost(self, reason: str) -> str:
         advice = f"copy the fleet's records into it with 'pico database copy', or start again with {ACCEPT}"
@@ -368,8 +371,8 @@ class Ledger:
         must_write = self._has_failed
         self._has_failed = False
         try:
-            await self.change(ALL_TENANTS, partial(_probe, must_write, self.chores))
-        except RemoteProtocolError as error:
+            await self.change(ALL_TENANTS, partial(_probe, must_write, self._chores))
+        except RequestError as error:
             self._next_tidy = inf
             self._failures.clear()
             if self._is_running:
@@ -391,7 +394,7 @@ class Ledger:
     async def _tidy(self) -> None:
         try:
             await self.change(ALL_TENANTS, forget_old)
-        except RemoteProtocolError:
+        except RequestError:
             self._next_tidy = self._clock.seconds()
 
     def _report(self, health: DatabaseHealth, problem: str = "") -> None:
@@ -418,7 +421,7 @@ class Ledger:
     def check_shared(self) -> None:
         """Refuse an operator's command unless all active nodes use one database.
 
-        :raises RemoteProtocolError: with status 409.
+        :raises RequestError: with status 409.
         """
         for node, text in sorted(self._others.items()):
             reached = [*text.split(" "), NOTHING, NOTHING, NOTHING][2] if text else NOTHING
@@ -427,7 +430,7 @@ class Ledger:
                 detail = f"this node and node {node} do not share a database; {_SET_URL}"
                 if self.health is DatabaseHealth.RESTORED:
                     raise Distrusted(self.problem)
-                raise RemoteProtocolError(409, "no shared database", detail)
+                raise RequestError(409, "no shared database", detail)
 
     def _remember(self, mark: Mark) -> None:
         if mark.id != self.mark.id or mark.changes > self.mark.changes:
@@ -439,7 +442,7 @@ class Ledger:
         text = f"{self.mark.id} {self.mark.changes} {self._reached}" if self.is_used else ""
         if text != self._published and self._is_running:
             self._published = text
-            self.on_published(text)
+            self._publish_text(text)
 
 
 def _name_of(work: Callable[..., object]) -> str:

@@ -110,7 +110,7 @@ def full_name(tenant: str, name: str) -> str:
 
 
 #: Is called within the transaction in which an agent joins or is removed. ``removed`` tells the two apart.
-Observer = Callable[[Transaction, AgentRecord], object]
+Trigger = Callable[[Transaction, AgentRecord], object]
 
 
 def to_column(value: object) -> object:
@@ -170,7 +170,7 @@ def update_agent(transaction: Transaction, agent: AgentRecord, **fields: object)
     return msgspec.structs.replace(agent, **fields)
 
 
-def remove_agent(transaction: Transaction, agent: AgentRecord, generation: int, observer: Observer) -> AgentRecord:
+def remove_agent(transaction: Transaction, agent: AgentRecord, generation: int, trigger: Trigger) -> AgentRecord:
     """Mark an agent as removed.
 
     :param generation: the lowest generation that a later agent with this name may have.
@@ -179,7 +179,7 @@ def remove_agent(transaction: Transaction, agent: AgentRecord, generation: int, 
     revision = transaction.count_change()
     generation = max(generation, agent.generation + 1)
     removed = update_agent(transaction, agent, removed=now, restricted=now, revision=revision, generation=generation)
-    observer(transaction, removed)
+    trigger(transaction, removed)
     return removed
 
 

@@ -25,6 +25,7 @@ from itertools import islice
 from typing import Final
 
 from pico.base.names import MAX_NAME
+from pico.base.notifier import Notifier
 from pico.errors import RemoteProtocolError
 from pico.node.facts import MAX_AGENT_FACTS, FactKey, FactKind, Facts, Period
 from pico.node.fleet.database.transaction import Transaction
@@ -32,7 +33,7 @@ from pico.node.fleet.membership.invitations import withdraw_name
 from pico.node.fleet.membership.records import (
     TOKEN_LIFETIME,
     AgentRecord,
-    Observer,
+    Trigger,
     find_agent,
     remove_agent,
     select_agents,
@@ -60,16 +61,16 @@ _BATCH: Final = 200
 class Removals:
     """The facts about joined agents.
 
-    :ivar on_change: is called after new facts apply, to close the tunnels that they cover.
+    :ivar changed: reports that new facts apply, so that the tunnels that they cover have to be closed.
     """
 
     def __init__(self, facts: Facts, time_of_day: Callable[[], float]) -> None:
-        self.on_change: Callable[[], object] = lambda: None
+        self.changed: Notifier[[]] = Notifier()
         self._facts = facts
         self._time_of_day = time_of_day
         #: The facts that this process has not found in the database yet.
         self._unrecorded = dict.fromkeys(key for key, _ in facts.items(_KINDS))
-        facts.observers.append(self._facts_changed)
+        facts.changed.subscribe(self._facts_changed)
 
     def generation_of(self, tenant: str, name: str) -> int:
         """Return the lowest generation that is accepted for a name. Any thread may call this."""
@@ -101,7 +102,7 @@ class Removals:
         """Add facts that matter only after a restore, as far as that leaves the room for long-lived removals."""
         room = max(0, _FEW // 2 - sum(1 for _ in self._facts.items(_KINDS))) if facts else 0
         expires = int(self._time_of_day()) + LONG_LIFETIME
-        self._facts.on_added(self._facts.learn({key: Period(count, expires) for key, count in facts[:room]}))
+        self._facts.add_all({key: Period(count, expires) for key, count in facts[:room]})
 
     def _recorded(self, key: FactKey) -> int:
         period = self._facts.get(key)
@@ -110,7 +111,7 @@ class Removals:
     def plan(self, tenant: str, name: str) -> tuple[FactKey, Period]:
         """Return the fact that removes whichever agent has this name, without consulting the database.
 
-        :raises RemoteProtocolError: there are too many facts.
+        :raises RequestError: there are too many facts.
         """
         now = int(self._time_of_day())
         lifetime = LONG_LIFETIME if self.check_room(tenant) < _FEW else LIFETIME
@@ -173,7 +174,7 @@ class Removals:
         own = dict.fromkeys(key for key in keys if key.kind in _KINDS)
         self._unrecorded.update(own)
         if own:
-            self.on_change()
+            self.changed.notify()
 
 
 def fact_of(agent: AgentRecord) -> tuple[FactKey, Period]:
@@ -248,7 +249,7 @@ def record_restore(transaction: Transaction, changes: int, facts: Mapping[FactKe
 
 
 def record_facts(
-    transaction: Transaction, facts: Mapping[FactKey, Period], now: float, observer: Observer
+    transaction: Transaction, facts: Mapping[FactKey, Period], now: float, trigger: Trigger
 ) -> tuple[list[str], list[str]]:
     """Write facts to the database that it lacks.
 
@@ -260,7 +261,7 @@ def record_facts(
     permissions: dict[tuple[str, int], list[str]] = {}
     for key, period in facts.items():
         if key.kind is FactKind.REMOVED_AGENT:
-            removed += _remove(transaction, key, period.recorded, now, observer)
+            removed += _remove(transaction, key, period.recorded, now, trigger)
         else:
             agent_id, *words = key.name.split(" ")
             revisions[agent_id] = max(period.recorded, revisions.get(agent_id, 0))
@@ -275,13 +276,13 @@ def record_facts(
     return removed, restricted
 
 
-def _remove(transaction: Transaction, key: FactKey, generation: int, now: float, observer: Observer) -> list[str]:
+def _remove(transaction: Transaction, key: FactKey, generation: int, now: float, trigger: Trigger) -> list[str]:
     tenant = key.tenant or ""
     name = key.name
     agent = find_agent(transaction, tenant, name)
     if agent is not None and agent.generation < generation:
         withdraw_name(transaction, tenant, name)
-        return [remove_agent(transaction, agent, generation, observer).full_name]
+        return [remove_agent(transaction, agent, generation, trigger).full_name]
     later = "tenant = ? AND name = ? AND removed IS NOT NULL AND generation >= ?"
     if agent is None and not select_agents(transaction, later, tenant, name, generation):
         # The name was removed without the database before anyone had joined. The generation is the time of the removal.

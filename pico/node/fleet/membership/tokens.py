@@ -20,7 +20,7 @@ from zope.interface import implementer
 
 from pico.base.names import TenantId, authorization_of, tenant_header
 from pico.base.state_files import StateFile
-from pico.errors import RemoteProtocolError, TokenExpired, TokenOutdated
+from pico.errors import RemoteProtocolError, TokenExpired, TokenOutdated, Unavailable
 from pico.node.fleet.membership.records import TOKEN_LIFETIME, AgentRecord
 from pico.node.fleet.membership.removals import Removals
 from pico.node.interfaces import Identity, IVerifier, JoinedAgentClaims, SeenToken
@@ -102,14 +102,14 @@ class MemberTokens:
         if self._derived:
             return self._derived
         if self._file is None:
-            raise RemoteProtocolError(503, "no key", "this node has no key for the fleet's tokens; set its state_dir")
+            raise Unavailable("no key", "this node has no key for the fleet's tokens; set its state_dir")
         try:
             key = read_or_create(self._file) if create else self._file.read()
         except OSError as error:
             key = self._file.content
             if key is None:
                 detail = f"the node cannot use the key of the fleet's tokens: {error.strerror}; check its state_dir"
-                raise RemoteProtocolError(503, "no key", detail) from None
+                raise Unavailable("no key", detail) from None
         return [bytes.fromhex(key)] if key else []
 
     def _sign(self, text: str) -> str:
@@ -130,7 +130,7 @@ class MemberTokens:
         return self._sign(f"challenge.{int(self._time_of_day())}")
 
     def check_challenge(self, challenge: str) -> None:
-        """:raises RemoteProtocolError: no node has made this challenge recently."""
+        """:raises RequestError: no node has made this challenge recently."""
         is_ours = challenge.startswith("challenge.") and self._signer_of(challenge) is not None
         if not is_ours or abs(int(challenge.split(".")[1]) - self._time_of_day()) > CHALLENGE_LIFETIME:
             raise RemoteProtocolError(401, "invalid challenge", "the challenge is unknown or too old; get a new one")
@@ -138,7 +138,7 @@ class MemberTokens:
     def issue(self, agent: AgentRecord) -> str:
         """Sign a token for an agent in the database.
 
-        :raises RemoteProtocolError: the agent has been removed or revoked.
+        :raises RequestError: the agent has been removed or revoked.
         """
         claims = _Claims(
             sub=agent.id,
@@ -171,7 +171,7 @@ class MemberTokens:
     def verify(self, authorization: bytes) -> Identity:
         """Identify the agent that has sent one of these tokens.
 
-        :raises RemoteProtocolError: with status 401, or 503 if the key cannot be read.
+        :raises RequestError: with status 401, or 503 if the key cannot be read.
         """
         token = authorization.removeprefix(b"Bearer ")
         is_ours = authorization.startswith(_PREFIX) and len(token) <= MAX_TOKEN

@@ -21,7 +21,7 @@ from twisted.logger import Logger
 
 from pico.access.limits import RequestRate
 from pico.base.names import authorization_of
-from pico.errors import RemoteProtocolError
+from pico.errors import RemoteProtocolError, RequestError, Unavailable
 from pico.net.http.responses import error_response
 from pico.net.http.server import HTTPServerProtocol, RequestHandler
 from pico.net.waiters import Waiters, background
@@ -71,8 +71,10 @@ class Downloads:
     :ivar bandwidth: the bytes per second that all archives share; 0 for no limit.
     """
 
-    def __init__(self, store: ReleaseStore, ledger: Ledger, tokens: MemberTokens, clock: IReactorTime) -> None:
-        self.bandwidth = 0
+    def __init__(
+        self, store: ReleaseStore, ledger: Ledger, tokens: MemberTokens, clock: IReactorTime, bandwidth: int
+    ) -> None:
+        self.bandwidth = bandwidth
         self._store = store
         self._ledger = ledger
         self._tokens = tokens
@@ -106,7 +108,7 @@ class Downloads:
                 await self._send(transfer, head)
             finally:
                 self._held -= Counter([holder])
-        except RemoteProtocolError as error:
+        except RequestError as error:
             if error.code in (401, 403):
                 log_refusal("upstream", server.peer_host, error.reason, error.detail, sender=error.sender)
             if server.response_started:
@@ -144,8 +146,8 @@ class Downloads:
     async def _check_invitation(self, invitation: str) -> None:
         try:
             is_valid = await self._ledger.change(ALL_TENANTS, partial(_may_download, invitation))
-        except RemoteProtocolError as error:
-            raise RemoteProtocolError(503, error.reason, "the node's log says more; try again") from None
+        except RequestError as error:
+            raise Unavailable(error.reason, "the node's log says more; try again") from None
         if not is_valid:
             raise RemoteProtocolError(403, "invitation not valid", "ask the fleet's operator for a new line")
 

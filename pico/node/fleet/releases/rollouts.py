@@ -233,7 +233,7 @@ def set_state(transaction: Transaction, rollout_id: int, state: RolloutState) ->
 
 
 def forget_removed(transaction: Transaction, agent: AgentRecord) -> None:
-    """Take a removed agent out of its rollout; see :data:`pico.node.fleet.membership.records.Observer`."""
+    """Take a removed agent out of its rollout; see :data:`pico.node.fleet.membership.records.Trigger`."""
     if agent.removed is not None:
         transaction.execute("DELETE FROM agent_updates WHERE agent = ?", agent.id)
 

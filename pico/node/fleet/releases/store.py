@@ -22,7 +22,7 @@ from twisted.internet.threads import deferToThreadPool
 from twisted.web.http_headers import Headers
 
 from pico import __version__
-from pico.errors import ConfigError, PicoError, RemoteProtocolError
+from pico.errors import ConfigError, PicoError, RemoteProtocolError, RequestError, Unavailable
 from pico.net.tls_endpoint import Trust
 from pico.net.web_client import MAX_REDIRECTS, Document, WebClient
 from pico.wire.releases import MANIFEST, MAX_MANIFEST_BYTES, SIGNATURE, BadRelease, Manifest, signers, version_key
@@ -72,17 +72,19 @@ def check_location(location: str) -> str:
 
 
 class ReleaseStore:
-    """The releases that a node can forward. Methods raise :class:`RemoteProtocolError` with status 404 for a missing
+    """The releases that a node can forward. Methods raise :class:`RequestError` with status 404 for a missing
     file, 409 for a damaged release, and 503 if the files cannot be read. No message names the location, because tenants
     and agents see them.
 
     :ivar setting: the result of :func:`check_location`.
-    :ivar state_dir: holds the releases if ``setting`` is empty.
     """
 
-    def __init__(self, setting: str, reactor: IReactorTCP, clock: IReactorTime, trust: Trust | None = None) -> None:
+    def __init__(
+        self, setting: str, state_dir: str, reactor: IReactorTCP, clock: IReactorTime, trust: Trust | None = None
+    ) -> None:
+        """:param state_dir: holds the releases if ``setting`` is empty."""
         self.setting = setting
-        self.state_dir = ""
+        self._state_dir = state_dir
         self._clock = clock
         self._client = WebClient(
             reactor,
@@ -101,7 +103,7 @@ class ReleaseStore:
     @property
     def directory(self) -> str:
         """The directory into which releases are published, which may not exist yet; empty if there is none."""
-        default = self.state_dir and os.path.abspath(os.path.join(self.state_dir, DEFAULT_DIRECTORY))
+        default = self._state_dir and os.path.abspath(os.path.join(self._state_dir, DEFAULT_DIRECTORY))
         return "" if self.is_remote else self.setting or default
 
     @property
@@ -140,7 +142,7 @@ class ReleaseStore:
         with _refusing(version):
             try:
                 signers(release.data, await self.signature(release, _PATIENT))
-            except RemoteProtocolError as error:
+            except RequestError as error:
                 if error.code != 404:
                     raise
                 advice = f"sign it with 'ssh-keygen -Y sign -n pico-release -f KEY {MANIFEST}', and publish it again"
@@ -178,7 +180,7 @@ class ReleaseStore:
             elif isinstance(error, PicoError):
                 reason = error
             detail = f"cannot read {version}/{name} in fleet.releases: {reason or 'it takes too long'}"
-            raise RemoteProtocolError(503, "releases unavailable", detail) from None
+            raise Unavailable("releases unavailable", detail) from None
 
     async def _load(self, path: str, start: int, size: int) -> bytes:
         def load() -> bytes:

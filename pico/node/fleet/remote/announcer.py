@@ -17,7 +17,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from pico.errors import RemoteProtocolError
+from pico.errors import RequestError
 from pico.net.waiters import background
 from pico.node.fleet.database.transaction import ALL_TENANTS, Row, Transaction
 from pico.node.fleet.membership.ledger import CHECK_INTERVAL, Ledger
@@ -89,7 +89,7 @@ class Announcer:
                 rows, self._announced, has_more = await self._ledger.read(
                     ALL_TENANTS, partial(_find_revisions, agents, self._announced)
                 )
-            except RemoteProtocolError:
+            except RequestError:
                 rows = []
                 has_more = True
                 self._new |= dict.fromkeys(agent for agent in agents if agent in self._tunnels)

@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from msgspec.structs import replace
 
 from pico.base.names import OWN_NAME
-from pico.errors import RemoteProtocolError
+from pico.errors import RequestError
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.absences import DAMPING_INTERVAL
 from pico.node.fleet.history.events import record_events
@@ -174,7 +174,7 @@ def _undo_restore(
     kept = tuple(services.values())
     try:
         check_size(kept)
-    except RemoteProtocolError:
+    except RequestError:
         kept = ()  # No node has given the agent such a list.
     if revision > known or kept != listed:
         instruct(transaction, agent, services=kept, by="", revision=revision)
