@@ -20,9 +20,9 @@ LEVELS: dict[str, list[set[str]]] = {
         {"wire", "config"},
         {"net"},
         {"tunnel"},
-        {"access"},
+        {"access", "dialing"},
         {"agent"},
-        {"client", "node"},
+        {"client", "forwarder", "installer", "node"},
         {"aio", "testing"},
         {"jupyter", "pytest_plugin", "demo", "tools"},
         {"runtime"},
@@ -39,9 +39,17 @@ LEVELS: dict[str, list[set[str]]] = {
         {"ssh", "staff"},
         {"server"},
     ],
-    "pico.node.fleet": [{"database"}, {"membership"}, {"history"}, {"remote"}, {"releases"}, {"api"}],
+    "pico.node.fleet": [
+        {"model", "operator_key"},
+        {"database", "sentences"},
+        {"membership"},
+        {"history"},
+        {"remote"},
+        {"releases"},
+        {"api"},
+    ],
     "pico.agent": [
-        {"apps", "connect", "events", "inspector", "mcp"},
+        {"apps", "check_in", "events", "inspector", "mcp"},
         {"http", "raw", "update"},
         {"access", "local"},
         {"files", "options"},
@@ -82,7 +90,7 @@ CONDITIONAL_IMPORTS = {
     "pico/aio/listener.py",
     "pico/tunnel/endpoint.py",
     "pico/client/functions.py",
-    "pico/agent/connect/settings.py",
+    "pico/dialing/settings.py",
     "pico/client/strings.py",
     "pico/config/load.py",
     "pico/client/embedded.py",
@@ -92,11 +100,12 @@ CONDITIONAL_IMPORTS = {
     "pico/node/server/client_listeners.py",
     "pico/node/server/logins.py",
     "pico/node/server/node.py",
-    "pico/node/server/clients.py",
-    "pico/node/server/tokens.py",
+    "pico/node/server/proxy.py",
+    "pico/node/server/own_keys.py",
+    "pico/node/server/verifiers.py",
     "pico/node/ssh/transport.py",
     "pico/__main__.py",
-    "pico/tools/service/install.py",
+    "pico/installer/install.py",
     "pico/wire/websocket/connection.py",
 }
 
@@ -162,7 +171,7 @@ class ImportTests(SynchronousTestCase):
         self.assertEqual(wrong, [])
 
     def test_agent_and_sdks_never_import_the_node(self) -> None:
-        agents = ("pico.agent", "pico.client", "pico.aio", "pico.jupyter")
+        agents = ("pico.agent", "pico.client", "pico.aio", "pico.forwarder", "pico.installer", "pico.jupyter")
         found = [pair for pair in _own_imports() if _is_in(pair[0], *agents) and _is_in(pair[1], "pico.node")]
         self.assertEqual(found, [])
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import attrs
 
 from dev.benchmark.programs import Bench
-from pico.tools.bench.programs import Route, start_node, wait_for
+from pico.tools.bench.programs import MeasuredRoute, start_node, wait_for
 from tests.system.http_client import fetch
 
 _AGENT = """
@@ -27,7 +27,9 @@ def start_access(bench: Bench) -> None:
         wait_for(node.proxy)
         wait_for(node.proxy, endpoint="private", status=401)
         cookie = f"Cookie: {log_in(node.proxy)}"
-        route = Route("without rules", node.proxy, [node.program, agent], headers=("x-pico-endpoint: bench", cookie))
+        route = MeasuredRoute(
+            "without rules", node.proxy, [node.program, agent], headers=("x-pico-endpoint: bench", cookie)
+        )
         session = attrs.evolve(route, name="with a session", headers=("x-pico-endpoint: private", cookie))
         bench.access[name] = route, session
 

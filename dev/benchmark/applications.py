@@ -8,7 +8,7 @@ import attrs
 
 from dev.benchmark.programs import HERE, Bench
 from pico.tools.bench.processes import free_port
-from pico.tools.bench.programs import Route, start_agent, start_node, wait_for
+from pico.tools.bench.programs import MeasuredRoute, start_agent, start_node, wait_for
 
 _APP = "application:app"
 
@@ -18,7 +18,7 @@ def start_applications(bench: Bench) -> None:
     for name, program in bench.builds.items():
         node = start_node(bench, [program])
         command = [program, "run", _APP, "--name=bench", f"--connect.url=http://127.0.0.1:{node.upstream}"]
-        embedded = Route("embedded", node.proxy, [node.program, bench.testbed.start("run", command, cwd=HERE)])
+        embedded = MeasuredRoute("embedded", node.proxy, [node.program, bench.testbed.start("run", command, cwd=HERE)])
         wait_for(node.proxy)
 
         port = free_port()
@@ -27,4 +27,4 @@ def start_applications(bench: Bench) -> None:
         uvicorn = bench.testbed.start("uvicorn", command, cwd=HERE)
         node = start_node(bench, [program])
         agent = start_agent(attrs.evolve(bench, origin=port), program, node)
-        bench.embedded[name] = (embedded, Route("behind an agent", node.proxy, [node.program, agent, uvicorn]))
+        bench.embedded[name] = (embedded, MeasuredRoute("behind an agent", node.proxy, [node.program, agent, uvicorn]))

@@ -25,7 +25,7 @@ from pico.tools.bench.comparison import QUICK
 from pico.tools.bench.figures import Samples, format_table, show
 from pico.tools.bench.processes import cpu_seconds, resident_bytes
 from pico.tools.bench.programs import Node, start_nginx, start_node, wait_for
-from pico.wire.fleet import Invitation
+from pico.wire.fleet import InvitationText
 from tests.executables import tool
 from tests.net.tls import Authority
 from tests.system.processes import Program
@@ -101,7 +101,7 @@ def _measure_renewal(bench: Bench, program: str, agents: int, add: Add) -> None:
         )
         invite = [program, "fleet", "invite", "device", f"--uses={agents}", "--endpoint={name}", "-o", "json"]
         printed = subprocess.check_output([*invite, f"--server.url=127.0.0.1:{node.admin}"], cwd=state)
-        invitation = Invitation.parse(json.loads(printed)["invitation"])
+        invitation = InvitationText.parse(json.loads(printed)["invitation"])
         process = start_agents(bench, stack, "", agents, [node], DATABASE=invitation.database, SECRET=invitation.secret)
         next_report(process)
         assert process.stdin is not None

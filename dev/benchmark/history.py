@@ -31,7 +31,7 @@ from pico.node.fleet.database.transaction import Mode
 from pico.node.fleet.history.absences import AgentState
 from pico.node.fleet.membership.records import AgentRecord, to_column
 from pico.tools.bench.comparison import QUICK
-from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH, Invitation, Proof, encode, signed_text
+from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH, InvitationText, Proof, encode, signed_text
 from tests.executables import tool
 from tests.system.case import Node, flags, run
 from tests.system.http_client import AsyncClient, fetch, request_bytes
@@ -112,10 +112,10 @@ async def _time_joins(node: Node, program: str) -> list[float]:
     return times
 
 
-def _invite(node: Node, program: str, uses: int, *options: str) -> Invitation:
+def _invite(node: Node, program: str, uses: int, *options: str) -> InvitationText:
     invite = ["fleet", "invite", "device", f"--uses={uses}", "--endpoint={name}", "--output=json", *options]
     invited = run([program, *invite, f"--server.url=127.0.0.1:{node.admin}"])
-    return Invitation.parse(json.loads(invited.stdout)["invitation"])
+    return InvitationText.parse(json.loads(invited.stdout)["invitation"])
 
 
 def _start(bench: Bench, program: str, name: str, settings: Mapping[str, object]) -> Node:
@@ -189,7 +189,7 @@ async def _count_writes(bench: Bench, program: str, count: int, seconds: int) ->
     return writes
 
 
-async def _idle_agent(port: int, invitation: Invitation, slots: asyncio.Semaphore) -> None:
+async def _idle_agent(port: int, invitation: InvitationText, slots: asyncio.Semaphore) -> None:
     """Join, open a tunnel, and answer the node's pings."""
     async with slots:
         grant = await _join(port, invitation)
@@ -216,7 +216,7 @@ async def _idle_agent(port: int, invitation: Invitation, slots: asyncio.Semaphor
                     writer.write(b"\x82\x8c\0\0\0\0\0\2\0\2" + frame[start + 4 : start + 12])
 
 
-async def _join(port: int, invitation: Invitation) -> dict[str, str]:
+async def _join(port: int, invitation: InvitationText) -> dict[str, str]:
     key = Ed25519PrivateKey.generate()
     with closing(await AsyncClient.connect(port)) as client:
         challenge = json.loads((await client.exchange("POST", CHALLENGE_PATH, endpoint=None, body=b"")).body)[

@@ -84,12 +84,13 @@ def _run_agents(directory: str, count: str, invitation: str) -> None:
 
     from pico.agent.assembly import make_agent
     from pico.agent.options import Runtime
-    from pico.config.agent import AgentConfig, Connect
-    from pico.wire.fleet import Invitation
+    from pico.config.agent import AgentConfig
+    from pico.config.connect import Connect
+    from pico.wire.fleet import InvitationText
 
     reactor: Any = any_reactor
     runtime = Runtime(reactor, reactor)
-    url = Invitation.parse(invitation).url
+    url = InvitationText.parse(invitation).url
     for number in range(int(count)):
         connect = Connect(url=(url,), identity=f"{directory}/agent-{number}.json", invitation=invitation)
         agent = make_agent(AgentConfig(connect=connect, targets=("127.0.0.1",)), runtime)

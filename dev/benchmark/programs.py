@@ -10,7 +10,7 @@ import attrs
 from pico.tools.bench import programs
 from pico.tools.bench.figures import Samples
 from pico.tools.bench.processes import free_port
-from pico.tools.bench.programs import NGINX, RELAY, Route, start_agent, start_nginx, start_node
+from pico.tools.bench.programs import NGINX, RELAY, MeasuredRoute, start_agent, start_nginx, start_node
 from tests.net.tls import Authority
 from tests.system.case import Testbed
 
@@ -37,10 +37,10 @@ class Bench(programs.Bench):
     if TYPE_CHECKING:
         testbed: Testbed
 
-    streams: dict[str, list[Route]] = attrs.field(factory=dict)
-    embedded: dict[str, tuple[Route, Route]] = attrs.field(factory=dict)
-    inspected: dict[str, tuple[Route, Route]] = attrs.field(factory=dict)
-    access: dict[str, tuple[Route, Route]] = attrs.field(factory=dict)
+    streams: dict[str, list[MeasuredRoute]] = attrs.field(factory=dict)
+    embedded: dict[str, tuple[MeasuredRoute, MeasuredRoute]] = attrs.field(factory=dict)
+    inspected: dict[str, tuple[MeasuredRoute, MeasuredRoute]] = attrs.field(factory=dict)
+    access: dict[str, tuple[MeasuredRoute, MeasuredRoute]] = attrs.field(factory=dict)
     clients: Clients | None = None
     frp: Path | None = None
     agents: int | None = None
@@ -48,16 +48,16 @@ class Bench(programs.Bench):
     fleet_samples: Samples = attrs.field(factory=dict)
 
 
-def start_tls(bench: Bench, second: Route) -> None:
+def start_tls(bench: Bench, second: MeasuredRoute) -> None:
     """Start the routes whose clients use TLS, which older builds do not support."""
     cert, key = Authority().write_files(bench.testbed.directory, "bench")
     tls = f"ssl http2; ssl_certificate {cert}; ssl_certificate_key {key}; ssl_protocols TLSv1.2 TLSv1.3"
     secured = start_nginx(bench, "secured", RELAY, following=second.port, sink=second.port, tls=tls)
-    bench.tls = [Route(NGINX, secured.port, [*secured.hops, *second.hops], tls=True)]
+    bench.tls = [MeasuredRoute(NGINX, secured.port, [*secured.hops, *second.hops], tls=True)]
     for name, program in bench.builds.items():
         node = start_node(bench, [program], f"--proxy.tls.cert={cert}", f"--proxy.tls.key={key}")
         agent = start_agent(bench, program, node, tls=True)
-        bench.tls.append(Route(name, node.proxy, [node.program, agent], tls=True))
+        bench.tls.append(MeasuredRoute(name, node.proxy, [node.program, agent], tls=True))
 
 
 def start_inspected(bench: Bench) -> None:
@@ -67,5 +67,5 @@ def start_inspected(bench: Bench) -> None:
         for kind, address in (("without", "none"), ("with", str(free_port()))):
             node = start_node(bench, [program])
             agent = start_agent(bench, program, node, f"--inspect.bind-addr={address}")
-            routes.append(Route(f"{kind} inspector", node.proxy, [node.program, agent]))
+            routes.append(MeasuredRoute(f"{kind} inspector", node.proxy, [node.program, agent]))
         bench.inspected[name] = routes[0], routes[1]

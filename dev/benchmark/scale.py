@@ -32,8 +32,8 @@ from pico.node.fleet.database.schema import TABLES
 from pico.node.fleet.database.transaction import Mode
 from pico.node.fleet.membership.records import to_column
 from pico.node.fleet.membership.removals import Removals
-from pico.node.fleet.membership.tokens import MemberTokens
-from pico.node.server.tokens import cluster_keys
+from pico.node.fleet.membership.tokens import AgentTokens
+from pico.node.server.own_keys import cluster_keys
 from pico.node.tokens.revocations import Revocations
 from pico.node.tokens.seen import SeenTokens
 from pico.tools.bench.comparison import QUICK, say
@@ -166,7 +166,7 @@ class _Cluster:
             connection.execute("ANALYZE")
         connection.close()
         removals = Removals(facts, time.time)
-        tokens = MemberTokens("", removals, Revocations(facts), SeenTokens(), now=time.time, time_of_day=time.time)
+        tokens = AgentTokens("", removals, Revocations(facts), SeenTokens(), now=time.time, time_of_day=time.time)
         tokens.use_cluster_keys(cluster_keys([_SECRET], ""))
         return [f"{each.name} {tokens.issue(each)}" for each in records]
 

@@ -15,7 +15,7 @@ from dev.benchmark.programs import HERE, Bench
 from pico.tools.bench.bodies import MEBIBYTE, make_context, transfer
 from pico.tools.bench.figures import parse_redis_benchmark
 from pico.tools.bench.processes import Program, free_port
-from pico.tools.bench.programs import NGINX, Route, start_node
+from pico.tools.bench.programs import NGINX, MeasuredRoute, start_node
 from tests.executables import tool
 from tests.net.tls import Authority
 from tests.system.processes import eventually
@@ -83,7 +83,7 @@ def _measure(bench: Bench, label: str, suffix: str) -> None:
             bench.add(f"{label}: CPU per request, {at}, µs", route.name, cpu * 1e6 / (per_second * bench.seconds))
 
 
-def _redis_benchmark(route: Route, connections: int, requests: int) -> float:
+def _redis_benchmark(route: MeasuredRoute, connections: int, requests: int) -> float:
     flags = ["-p", str(route.port), "-c", str(connections), "-n", str(requests), "-t", "get", "--csv"]
     if route.host is not None:
         flags += ["--tls", "--insecure", "--sni", route.host]
@@ -134,12 +134,12 @@ def _make_ports() -> Mapping[str, int]:
 def _add_routes(bench: Bench, name: str, ports: Mapping[str, int], *hops: Program) -> None:
     for service in _SERVICES:
         tls = service.endswith("-tls")
-        route = Route(name, ports[service], hops, tls=tls, host=f"{service}.test" if tls else None)
+        route = MeasuredRoute(name, ports[service], hops, tls=tls, host=f"{service}.test" if tls else None)
         eventually(partial(_answers, route), f"an answer of {service} through {name}")
         bench.streams.setdefault(service, []).append(route)
 
 
-def _answers(route: Route) -> bool:
+def _answers(route: MeasuredRoute) -> bool:
     """Whether the service answers; Redis does with an error."""
     with socket.create_connection(("127.0.0.1", route.port), timeout=10) as plain:
         connection = make_context().wrap_socket(plain, server_hostname=route.host) if route.tls else plain

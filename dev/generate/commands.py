@@ -12,10 +12,12 @@ import click
 
 from pico.cli.command import HELP_FLAGS, Argument, Formatter
 from pico.cli.options import SettingsCommand, TreeOption
-from pico.config.agent import AgentConfig, ForwardConfig, ListenerConfig
+from pico.config.agent import AgentConfig
 from pico.config.fields import Tree
+from pico.config.forward import ForwardConfig
 from pico.config.keys import keys_of
 from pico.config.kinds import Kind
+from pico.config.listener import ListenerConfig
 from pico.config.server import ServerConfig
 from tests.cli.invoking import commands
 

@@ -13,7 +13,8 @@ from pico.base.exposition import Description, Kind
 from pico.base.former_names import REASONS
 from pico.base.log.start import LogSettings, make_log
 from pico.base.metrics import Metrics
-from pico.config.agent import AgentConfig, AgentServer, ListenerConfig
+from pico.config.agent import AgentConfig, AgentServer
+from pico.config.listener import ListenerConfig
 from pico.config.server import ServerConfig
 from pico.net.process import watch_log
 from pico.node.server.node import make_server

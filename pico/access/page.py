@@ -140,7 +140,7 @@ def notice_page(host: str, heading: str, text: str, code: str = "") -> bytes:
 
 
 @attrs.frozen
-class Link:
+class PageLink:
     """A hyperlink that is shown as a button.
 
     :ivar main: whether it is the highlighted, primary button.
@@ -155,7 +155,7 @@ class Link:
         return f'<a{kind} href="{escape(self.url)}">{escape(self.text)}</a>'
 
 
-def link_part(heading: str, text: str, links: Sequence[Link]) -> str:
+def link_part(heading: str, text: str, links: Sequence[PageLink]) -> str:
     """Return the HTML of a heading, a message and a row of links.
 
     Links can lead to other hosts. A form could not, because browsers apply ``form-action`` to redirects, too.
@@ -164,7 +164,7 @@ def link_part(heading: str, text: str, links: Sequence[Link]) -> str:
     return f"<h1>{_breaking(heading)}</h1>{f'<p>{escape(text)}</p>' if text else ''}{row}"
 
 
-def link_page(host: str, heading: str, text: str, links: Sequence[Link] = ()) -> bytes:
+def link_page(host: str, heading: str, text: str, links: Sequence[PageLink] = ()) -> bytes:
     """Return a page with only a heading, a message and a row of links."""
     return _page(host, heading, link_part(heading, text, links))
 
@@ -175,7 +175,7 @@ def account_page(host: str, email: str, url: str) -> bytes:
     :param url: the URL that begins a login with another account.
     """
     text = "Use another account, or ask the owner to add this one."
-    return link_page(host, f"{email} has no access", text, [Link("Use another account", url)])
+    return link_page(host, f"{email} has no access", text, [PageLink("Use another account", url)])
 
 
 def _breaking(text: str) -> str:

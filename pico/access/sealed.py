@@ -34,7 +34,7 @@ SESSION: Final = "session"
 LINK: Final = "link"
 
 
-class Grant(msgspec.Struct, frozen=True, array_like=True):
+class SealedAccess(msgspec.Struct, frozen=True, array_like=True):
     """The permission to use an endpoint for a while. Times are in seconds since the epoch.
 
     :ivar began: when the visitor authenticated, or when the link was created.
@@ -74,20 +74,20 @@ class Sealer:
         self._digest_key = _derive(secrets[0], "digest")
         self._secrets = secrets
 
-    def seal(self, kind: str, grant: Grant, scope: Scope, password: str, nonce: bytes) -> str:
-        """Encrypt a :class:`Grant`, the temporary permission to use an endpoint, into the text of a cookie or guest
-        link.
+    def seal(self, kind: str, grant: SealedAccess, scope: Scope, password: str, nonce: bytes) -> str:
+        """Encrypt a :class:`SealedAccess`, the temporary permission to use an endpoint, into the text of a cookie or
+        guest link.
 
         :param password: the secret that the visitor has proven to know; empty for a link that is bound to no secret.
         :param nonce: :data:`NONCE_SIZE` random bytes, never used before.
         """
         return self.seal_text(kind, grant, nonce, *_context(scope, password))
 
-    def open(self, kind: str, text: str, scope: Scope, password: str, now: float) -> Grant | None:
+    def open(self, kind: str, text: str, scope: Scope, password: str, now: float) -> SealedAccess | None:
         """Decrypt the text of a cookie or guest link into the permission that it carries. Return ``None`` if it is
         invalid, expired, or for another scope or password.
         """
-        grant = self.open_text(kind, text, Grant, *_context(scope, password), most=MAX_SEALED)
+        grant = self.open_text(kind, text, SealedAccess, *_context(scope, password), most=MAX_SEALED)
         return grant if grant is not None and now < grant.ends else None
 
     def seal_text(self, kind: str, content: msgspec.Struct, nonce: bytes, *context: str) -> str:

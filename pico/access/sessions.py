@@ -9,7 +9,7 @@ from typing import Final
 from pico.access.authenticators.base import Admission, Visit
 from pico.access.gate_responses import make_answer
 from pico.access.page import PAGE_LINES, notice_page
-from pico.access.sealed import LINK, SESSION, Grant, Scope, Sealer
+from pico.access.sealed import LINK, SESSION, Scope, SealedAccess, Sealer
 from pico.access.session_cookies import MAX_SESSIONS, make_nonce, session_id, session_texts
 from pico.net.http.exchange import Exchange
 from pico.net.http.responses import Response
@@ -82,7 +82,7 @@ class Sessions:
         :param revocable: whether revoking the endpoint's links also ends the session.
         """
         now = round(self._time_of_day(), 3)
-        return self._enter(Grant(now, now + lasts, revocable), visit.scope, secret, visit.exchange.head)
+        return self._enter(SealedAccess(now, now + lasts, revocable), visit.scope, secret, visit.exchange.head)
 
     def follow_link(self, exchange: Exchange, link: bytes, scope: Scope, secrets: Iterable[str]) -> Response:
         """Give a browser a session cookie in exchange for the guest link that it has followed.
@@ -96,16 +96,16 @@ class Sessions:
         page = notice_page(scope.host, "This link has expired", "Ask the person who sent it for a new one.")
         return make_answer(exchange, 403, "link expired", "ask the person who sent it for a new one", page)
 
-    def _open(self, texts: Sequence[str], scope: Scope, secret: str) -> Iterator[tuple[str, Grant]]:
+    def _open(self, texts: Sequence[str], scope: Scope, secret: str) -> Iterator[tuple[str, SealedAccess]]:
         for text in texts:
             grant = self.sealer.open(SESSION, text, scope, secret, self._time_of_day())
             if grant is not None and self._is_valid(grant, scope):
                 yield text, grant
 
-    def _is_valid(self, grant: Grant, scope: Scope) -> bool:
+    def _is_valid(self, grant: SealedAccess, scope: Scope) -> bool:
         return self._time_of_day() < grant.ends and not (grant.by_link and grant.began <= self._links_ended(scope))
 
-    def _enter(self, grant: Grant, scope: Scope, secret: str, head: RequestHead) -> Response:
+    def _enter(self, grant: SealedAccess, scope: Scope, secret: str, head: RequestHead) -> Response:
         sealed = self.sealer.seal(SESSION, grant, scope, secret, make_nonce(self._time_of_day(), self._random_bytes))
         return self.remember(sealed, head, grant.ends - self._time_of_day())
 

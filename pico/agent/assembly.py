@@ -7,23 +7,20 @@ from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from twisted.internet.error import DNSLookupError
-from twisted.internet.interfaces import (
-    IProtocolFactory,
-    IReactorTCP,
-    IReactorTime,
-)
+from twisted.internet.interfaces import IProtocolFactory, IReactorTCP, IReactorTime
 from twisted.internet.protocol import Factory, Protocol
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from pico.agent.connect.token import FleetToken
 from pico.agent.endpoints.endpoint_set import Endpoint, EndpointSet, LocalService, ManagedTerms
 from pico.agent.endpoints.factory import EndpointFactory, checked_service
 from pico.agent.local.connector import make_service_endpoint
 from pico.agent.options import DialOptions, Observers, Runtime
 from pico.agent.service import AgentService
 from pico.config.addresses import ServiceAddress, parse_address
-from pico.config.agent import AgentConfig, ListenerConfig
+from pico.config.agent import AgentConfig
+from pico.config.listener import ListenerConfig
+from pico.dialing.token import FleetToken
 from pico.errors import ConfigError
 from pico.net.process import watch_process
 
@@ -71,7 +68,7 @@ def make_agent(
     check_in = None
     make_managed = None
     if isinstance(factory.token, FleetToken):
-        from pico.agent.connect.check_in import CheckIn  # Only agents of a fleet need it.
+        from pico.agent.check_in import CheckIn  # Only agents of a fleet need it.
 
         check_in = CheckIn(factory.token, factory.make_control, runtime.clock, runtime.time_of_day)
         make_managed = partial(_make_managed, factory, runtime)

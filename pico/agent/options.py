@@ -8,17 +8,12 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 import attrs
-from twisted.internet.interfaces import (
-    IReactorTCP,
-    IReactorTime,
-)
+from twisted.internet.interfaces import IReactorTCP, IReactorTime
 
-from pico.agent.connect.dialer import (
-    LocalNode,
-)
-from pico.agent.connect.token import RenewingToken
 from pico.agent.events import AgentEvent
 from pico.base.metrics import Metrics
+from pico.dialing.dialer import LocalNode
+from pico.dialing.token import RenewingToken
 from pico.net.deadlines import Deadlines
 
 if TYPE_CHECKING:

@@ -20,9 +20,9 @@ from pico.base.metrics import Metrics
 from pico.config.addresses import Address
 from pico.config.text import format_time
 from pico.net.addresses import port_of
+from pico.net.listening import listen_tcp
 from pico.net.pages.routes import health_page, make_site, metrics_handler, ready_page
 from pico.net.pages.site import Site
-from pico.net.ports import listen_tcp
 
 _log = Logger(namespace="server")
 

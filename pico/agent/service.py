@@ -11,7 +11,7 @@ from twisted.internet.defer import Deferred, gatherResults, maybeDeferred
 from pico.agent.endpoints.endpoint_set import EndpointSet
 
 if TYPE_CHECKING:
-    from pico.agent.connect.check_in import CheckIn
+    from pico.agent.check_in import CheckIn
     from pico.agent.inspector.service import Inspector
     from pico.agent.managed.services import ManagedServices
     from pico.agent.port import AgentPort

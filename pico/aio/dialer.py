@@ -17,13 +17,13 @@ from urllib.parse import quote
 import attrs
 
 from pico import __version__
-from pico.agent.connect.core import SLOW_NODE_TIMEOUT, TOKEN_TIMEOUT, TokenPlan
-from pico.agent.connect.post import NodeRequest
 from pico.base.names import HALF_CLOSE, TENANT_RULE, is_tenant
 from pico.config.addresses import NodeURL
 from pico.config.sections import ClientTLS
+from pico.dialing.core import SLOW_NODE_TIMEOUT, TOKEN_TIMEOUT, TokenPlan
+from pico.dialing.post import NodeRequest
 from pico.errors import ConfigError, PicoError, describe_errno
-from pico.net.attempts import AddressOrder, Attempt, limit_segments
+from pico.net.attempts import AddressOrder, DialAttempt, limit_segments
 from pico.net.blocking_tls import advice_for, default_context, describe_tls_error
 from pico.net.find_proxy import Proxy, ProxyResponseReader
 from pico.tunnel.endpoint import machine_name
@@ -63,12 +63,12 @@ class DialSettings:
     :ivar token: the token, or a function or coroutine function that returns the newest token.
     :ivar token_interval: seconds after which to read the token again, however long it is valid.
     :ivar timeout: the timeout for one attempt to connect, in seconds.
-    :ivar keepalive: see :class:`pico.aio.tunnel.Tunnel`.
+    :ivar keepalive: see :class:`pico.aio.tunnel.AsyncioTunnel`.
     :ivar tls: makes the context for ``https`` URLs.
     :ivar find_proxy: returns the HTTP proxy for a node.
     :ivar tls_settings: the settings that ``tls`` uses, for error messages.
-    :ivar pacing: see :class:`pico.aio.tunnel.Tunnel`, like ``bbr``.
-    :ivar segment_size: see :class:`pico.net.attempts.Attempt`.
+    :ivar pacing: see :class:`pico.aio.tunnel.AsyncioTunnel`, like ``bbr``.
+    :ivar segment_size: see :class:`pico.net.attempts.DialAttempt`.
     """
 
     urls: Sequence[NodeURL]
@@ -206,7 +206,7 @@ class NodeClient:
         if not is_tenant(tenant):
             raise ConfigError(f"the tenant must be {TENANT_RULE}")
 
-        async def ask(url: NodeURL, attempt: Attempt) -> _Opened:
+        async def ask(url: NodeURL, attempt: DialAttempt) -> _Opened:
             head = head_lines(url, offered, token=token, tenant=tenant, version=__version__, machine=machine_name())
             key = make_key(os.urandom(KEY_SIZE))
             upgrade = Upgrade(url.target(path), [*head, *lines], key, self._cache, offered, with_detail=with_detail)
@@ -225,7 +225,7 @@ class NodeClient:
 
         return await self.try_each(ask)
 
-    async def try_each(self, ask: Callable[[NodeURL, Attempt], Awaitable[_Message]]) -> _Message:
+    async def try_each(self, ask: Callable[[NodeURL, DialAttempt], Awaitable[_Message]]) -> _Message:
         """Ask one node after the other, and return the first result. After a failed handshake, the node's other
         addresses come first.
 
@@ -240,7 +240,7 @@ class NodeClient:
             timeout = min(settings.timeout, SLOW_NODE_TIMEOUT) if left else settings.timeout
             tried: list[str] = []
             for _ in range(_MAX_HANDSHAKES):
-                attempt = Attempt(self._order, settings.segment_size, tried)
+                attempt = DialAttempt(self._order, settings.segment_size, tried)
                 earlier = error
                 try:
                     async with asyncio.timeout(timeout):
@@ -265,7 +265,7 @@ class NodeClient:
         raise error or DialError("there is no node to connect to")
 
     async def exchange(
-        self, url: NodeURL, request: NodeRequest[_Message], attempt: Attempt
+        self, url: NodeURL, request: NodeRequest[_Message], attempt: DialAttempt
     ) -> tuple[_Message | Refused, asyncio.Transport]:
         """Connect to one node, through an HTTP proxy and TLS if needed, and send a request.
 
@@ -280,7 +280,7 @@ class NodeClient:
             attempt.end(reached_node=not isinstance(outcome, Refused) or outcome.is_from_node)
         return outcome, transport
 
-    async def _connect_to(self, url: NodeURL, reply: asyncio.Protocol, attempt: Attempt) -> asyncio.Transport:
+    async def _connect_to(self, url: NodeURL, reply: asyncio.Protocol, attempt: DialAttempt) -> asyncio.Transport:
         if url.secure and self._tls is None:
             self._tls = self.settings.tls()
         tls = self._tls if url.secure else None
@@ -297,7 +297,7 @@ class NodeClient:
 
 
 async def _connect(
-    protocol: asyncio.Protocol, host: str, port: int, tls: ssl.SSLContext | None, attempt: Attempt
+    protocol: asyncio.Protocol, host: str, port: int, tls: ssl.SSLContext | None, attempt: DialAttempt
 ) -> asyncio.Transport:
     """Connect to the first address of a name that accepts. asyncio can do that too, but not in a given order."""
     loop = asyncio.get_running_loop()
@@ -341,7 +341,7 @@ async def _connect(
     return (await loop.create_connection(lambda: protocol, sock=winner[0], ssl=tls, server_hostname=name))[0]
 
 
-async def _through_proxy(proxy: Proxy, url: NodeURL, attempt: Attempt) -> asyncio.Transport:
+async def _through_proxy(proxy: Proxy, url: NodeURL, attempt: DialAttempt) -> asyncio.Transport:
     """Open a connection to a node through an HTTP proxy with CONNECT. The node sends nothing until it gets a request.
 
     :raises DialError: the proxy is unreachable or refuses the connection.

@@ -11,22 +11,22 @@ from types import TracebackType
 from typing import Self
 from urllib.parse import quote
 
-from pico.agent.connect.core import (
+from pico.aio.dialer import DialSettings, NodeClient, describe
+from pico.aio.transport import StreamTransport
+from pico.aio.tunnel import AsyncioTunnel
+from pico.base.names import CLIENTS, GO_AWAY
+from pico.config.addresses import NodeURL
+from pico.dialing.core import (
     OVERLAP,
     PROTECTED,
     PROTECTED_GRACE,
     NoticeFilter,
     Serving,
-    State,
     TunnelPlan,
+    TunnelState,
     refusal_delays,
 )
-from pico.agent.connect.machine import machine_lines
-from pico.aio.dialer import DialSettings, NodeClient, describe
-from pico.aio.transport import StreamTransport
-from pico.aio.tunnel import Tunnel
-from pico.base.names import CLIENTS, GO_AWAY
-from pico.config.addresses import NodeURL
+from pico.dialing.machine import machine_lines
 from pico.tunnel.drain import SessionDrain
 from pico.tunnel.endpoint import explain_whole_host, link_to
 from pico.tunnel.handshake import OFFERED, TUNNEL_PATH, Accepted, DialError, keepalive_lines
@@ -55,7 +55,7 @@ class Listener:
         self._client = NodeClient(settings)
         #: A future that completes when the first tunnel is connected, or fails if connecting is given up.
         self._connected: asyncio.Future[None] | None = None
-        self._draining: dict[Tunnel, SessionDrain] = {}
+        self._draining: dict[AsyncioTunnel, SessionDrain] = {}
         self._ended = asyncio.Event()
         self._grace = grace
         self._notices = NoticeFilter()
@@ -66,7 +66,7 @@ class Listener:
         self._settings = settings
         self._take: Callable[[StreamTransport], None] | None = None
         self._timer: asyncio.TimerHandle | None = None
-        self._tunnel: Tunnel | None = None
+        self._tunnel: AsyncioTunnel | None = None
         self._waiting: asyncio.Queue[StreamTransport | None] = asyncio.Queue()
         #: The tasks that watch the tunnels, one for each tunnel that has not closed.
         self._watching: set[asyncio.Task[None]] = set()
@@ -189,7 +189,7 @@ class Listener:
 
     def _now(self) -> tuple[float, float]:
         """Return the ``now`` and ``jitter`` arguments for the methods of
-        :class:`~pico.agent.connect.core.TunnelPlan`.
+        :class:`~pico.dialing.core.TunnelPlan`.
         """
         return asyncio.get_running_loop().time(), random.random()
 
@@ -202,7 +202,7 @@ class Listener:
             self._timer = None
         if self._plan.deadline is not None:
             self._timer = asyncio.get_running_loop().call_at(self._plan.deadline, self._timed)
-        if self._plan.state is not State.DIALLING:
+        if self._plan.state is not TunnelState.DIALLING:
             if self._attempt is not None:
                 self._attempt.cancel()
                 self._attempt = None
@@ -263,7 +263,7 @@ class Listener:
         else:
             _log.info("%s: no other node yet: %s", self.endpoint, refusal)
 
-    async def _watch(self, tunnel: Tunnel) -> None:
+    async def _watch(self, tunnel: AsyncioTunnel) -> None:
         """Report a tunnel's GOAWAY and loss to the reconnect state machine, until the tunnel is closed."""
         await tunnel.leaving.wait()
         if tunnel is self._tunnel and tunnel.lost is None:
@@ -310,13 +310,13 @@ class Listener:
         elif delay >= WORTH_LOGGING:
             _log.warning("%s: still no connection; retrying in %.1fs", self.endpoint, delay)
 
-    def _open(self, accepted: Accepted, url: NodeURL) -> Tunnel:
+    def _open(self, accepted: Accepted, url: NodeURL) -> AsyncioTunnel:
         settings = self._settings
-        return Tunnel(
+        return AsyncioTunnel(
             accepted, url, self._accept, settings.keepalive, self._notices, pacing=settings.pacing, bbr=settings.bbr
         )
 
-    def _drain(self, tunnel: Tunnel, grace: float, after: float = 0.0) -> None:
+    def _drain(self, tunnel: AsyncioTunnel, grace: float, after: float = 0.0) -> None:
         """Close a tunnel once its connections have ended."""
         if tunnel.lost is None:
             clock = _LoopClock(asyncio.get_running_loop())

@@ -10,15 +10,15 @@ from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
-from pico.agent.connect.member import Member, MemberLog, try_with_token
-from pico.agent.connect.post import Post
 from pico.aio.dialer import NodeClient
 from pico.aio.endpoint import Listener
 from pico.aio.settings import dial_settings
-from pico.aio.tunnel import Tunnel
+from pico.aio.tunnel import AsyncioTunnel
 from pico.config.addresses import NodeURL
-from pico.config.agent import Connect
-from pico.net.attempts import AddressOrder, Attempt
+from pico.config.connect import Connect
+from pico.dialing.joined_agent import JoinedAgent, JoinLog, try_with_token
+from pico.dialing.post import Post
+from pico.net.attempts import AddressOrder, DialAttempt
 from pico.tunnel.handshake import Accepted, Refused
 from pico.wire.fleet import RENEW, RENEW_NOW, token_notices
 
@@ -28,13 +28,13 @@ _Opened = TypeVar("_Opened", bound=asyncio.Protocol)
 
 
 async def send(connect: Connect, path: str, body: bytes, order: AddressOrder | None = None) -> bytes:
-    """Implement :data:`pico.agent.connect.member.Send`.
+    """Implement :data:`pico.dialing.joined_agent.Send`.
 
     :param order: what earlier requests have found out about the nodes' addresses.
     """
     client = NodeClient(dial_settings(connect), order)
 
-    async def post(url: NodeURL, attempt: Attempt) -> bytes:
+    async def post(url: NodeURL, attempt: DialAttempt) -> bytes:
         outcome, transport = await client.exchange(url, Post(url, path, body), attempt)
         transport.abort()
         if isinstance(outcome, Refused):
@@ -44,50 +44,50 @@ async def send(connect: Connect, path: str, body: bytes, order: AddressOrder | N
     return await client.try_each(post)
 
 
-def make_member(connect: Connect, reports: MemberLog | None = None) -> Member:
-    """Return the membership of an agent, for use on asyncio."""
-    return Member(connect, partial(send, order=AddressOrder()), time.monotonic, reports)
+def make_joined_agent(connect: Connect, reports: JoinLog | None = None) -> JoinedAgent:
+    """Create the object that joins a fleet and renews the agent's token, for use on asyncio."""
+    return JoinedAgent(connect, partial(send, order=AddressOrder()), time.monotonic, reports)
 
 
 class FleetClient(NodeClient):
-    """Opens connections with the token of a member, at the fleet's current address."""
+    """Opens connections with the token of a joined agent, at the fleet's current address."""
 
-    def __init__(self, member: Member) -> None:
-        super().__init__(dial_settings(member.connect))
-        self._connect = member.connect
-        self._member = member
+    def __init__(self, joined: JoinedAgent) -> None:
+        super().__init__(dial_settings(joined.connect))
+        self._connect = joined.connect
+        self._joined = joined
         self._planned = asyncio.Event()
         self._renewed = asyncio.Event()
         self._is_renewing = False
 
     def renew_now(self) -> None:
         """Renew the token, because a node has asked for that."""
-        self._member.plan.renew_now(time.monotonic())
+        self._joined.plan.renew_now(time.monotonic())
         self._planned.set()
 
     def tunnel_connected(self) -> None:
         """Repeat a refused renewal soon."""
-        self._member.plan.tunnel_connected(time.monotonic())
+        self._joined.plan.tunnel_connected(time.monotonic())
         self._planned.set()
 
     async def watch(self, renewed: Callable[[], None]) -> None:
         """Make all renewals. Tunnels only wait for this task, so a cancelled attempt does not cancel a renewal."""
-        member = self._member
-        told = self._member.identity.token
+        joined = self._joined
+        told = self._joined.identity.token
         while True:
             self._planned.clear()
             with suppress(TimeoutError):
-                async with asyncio.timeout(member.plan.deadline - time.monotonic()):
+                async with asyncio.timeout(joined.plan.deadline - time.monotonic()):
                     await self._planned.wait()
-            if time.monotonic() >= member.plan.deadline:
+            if time.monotonic() >= joined.plan.deadline:
                 self._is_renewing = True
-                await member.refresh()
+                await joined.refresh()
                 self._is_renewing = False
                 done = self._renewed
                 self._renewed = asyncio.Event()
                 done.set()
-                if member.identity.token != told:
-                    told = member.identity.token
+                if joined.identity.token != told:
+                    told = joined.identity.token
                     renewed()
 
     async def request(
@@ -104,16 +104,16 @@ class FleetClient(NodeClient):
         )
 
     async def _token(self, refused: str = "") -> str:
-        member = self._member
-        must_renew = member.must_renew(refused)
+        joined = self._joined
+        must_renew = joined.must_renew(refused)
         self._planned.set()
-        if must_renew or (self._is_renewing and member.identity.token in ("", refused)):
+        if must_renew or (self._is_renewing and joined.identity.token in ("", refused)):
             await self._renewed.wait()
-        if member.connect is not self._connect:
-            self.settings = dial_settings(member.connect)
-            self._connect = member.connect
+        if joined.connect is not self._connect:
+            self.settings = dial_settings(joined.connect)
+            self._connect = joined.connect
             self._tls = None
-        return member.token(refused)
+        return joined.token(refused)
 
 
 class FleetListener(Listener):
@@ -122,9 +122,9 @@ class FleetListener(Listener):
     def __init__(self, endpoint: str, connect: Connect, *, grace: float) -> None:
         """:raises pico.errors.ConfigError: the identity cannot be used."""
         super().__init__(endpoint, dial_settings(connect), grace=grace, joined=True)
-        self._member = make_member(connect, MemberLog(_log.info, _log.warning))
-        self._member.check_invitation()
-        self._client = self._fleet = FleetClient(self._member)
+        self._joined = make_joined_agent(connect, JoinLog(_log.info, _log.warning))
+        self._joined.check_invitation()
+        self._client = self._fleet = FleetClient(self._joined)
         self._moves = 0
         #: Whether the token has changed since the last attempt to connect began.
         self._is_outdated = False
@@ -133,8 +133,8 @@ class FleetListener(Listener):
         self._is_outdated = True
         for tunnel in (*self._draining, *filter(None, [self._tunnel])):
             self._extend(tunnel)
-        has_moved = self._moves != self._member.moves
-        self._moves = self._member.moves
+        has_moved = self._moves != self._joined.moves
+        self._moves = self._joined.moves
         if has_moved or (self._tunnel is None and self._attempt is None):
             super()._token_renewed()
 
@@ -144,12 +144,12 @@ class FleetListener(Listener):
         if self._is_outdated and self._tunnel is not None:
             self._extend(self._tunnel)
 
-    def _extend(self, tunnel: Tunnel) -> None:
+    def _extend(self, tunnel: AsyncioTunnel) -> None:
         if RENEW in tunnel.accepted.capabilities:
-            for notice in token_notices(self._member.identity.token):
+            for notice in token_notices(self._joined.identity.token):
                 tunnel.notify(notice)
 
-    def _open(self, accepted: Accepted, url: NodeURL) -> Tunnel:
+    def _open(self, accepted: Accepted, url: NodeURL) -> AsyncioTunnel:
         tunnel = super()._open(accepted, url)
         tunnel.handlers[RENEW_NOW] = self._fleet.renew_now
         self._fleet.tunnel_connected()

@@ -47,8 +47,8 @@ def listen(
             endpoint, rules, grace=grace, server=server, token=token, tenant=tenant, profile=profile
         )
     # These modules are imported late, because they would double the import time of the package.
-    from pico.agent.connect.settings import load_agent
     from pico.aio.settings import agent_settings
+    from pico.dialing.settings import load_agent
 
     given = token if isinstance(token, str) else ""
     loaded = load_agent(server=server, token=given, tenant=tenant, profile=profile, identity=token is given)
@@ -73,9 +73,9 @@ async def connect(
     :raises pico.errors.ConfigError: a setting cannot be used.
     """
     # These modules are imported late, because they would double the import time of the package.
-    from pico.agent.connect.settings import load_forward
     from pico.aio.settings import agent_settings
     from pico.config.addresses import PROXY_PORT
+    from pico.dialing.settings import load_forward
 
     key = split_name(endpoint)
     settings = agent_settings(load_forward(server=server, token=token, tenant=tenant, profile=profile), PROXY_PORT)

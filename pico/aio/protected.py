@@ -17,12 +17,12 @@ from typing import Any, cast
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.posixbase import PosixReactorBase
 
-from pico.agent.connect.token import RenewingToken
 from pico.agent.local.application import ProgramPart
 from pico.aio.dialer import DialSettings
 from pico.aio.endpoint import Listener
 from pico.aio.transport import StreamTransport
 from pico.client.embedded import ServedService, load_service, reactor_in_thread
+from pico.dialing.token import RenewingToken
 
 #: The maximum number of connections that wait for the program to accept them. Beyond that, the agent refuses requests.
 BACKLOG = 128

@@ -9,12 +9,14 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from math import inf
 
-from pico.agent.connect.core import FILE_INTERVAL
-from pico.agent.connect.settings import TOKEN_FILE, TokenCommand, read_token_file
 from pico.aio.dialer import DialSettings
 from pico.config.addresses import UPSTREAM_PORT, parse_node_url
-from pico.config.agent import AgentConfig, Connect, ForwardConfig, NodeConnection
+from pico.config.agent import AgentConfig
+from pico.config.connect import Connect, NodeConnection
+from pico.config.forward import ForwardConfig
 from pico.config.load import Loaded
+from pico.dialing.core import FILE_INTERVAL
+from pico.dialing.settings import TOKEN_FILE, TokenCommand, read_token_file
 from pico.net.attempts import check_segment_size
 from pico.net.blocking_tls import make_context
 from pico.net.find_proxy import find_proxy

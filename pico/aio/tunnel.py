@@ -9,10 +9,10 @@ from collections.abc import Callable
 from math import inf
 from typing import cast
 
-from pico.agent.connect.core import NoticeFilter
 from pico.aio.transport import StreamHost, StreamTransport
 from pico.base.names import CLIENTS, NO_REQUESTS
 from pico.config.addresses import NodeURL
+from pico.dialing.core import NoticeFilter
 from pico.net.congestion import prefer_bbr, rely_on_pings, round_trip_of
 from pico.tunnel.handshake import Accepted, shown
 from pico.wire.events import Failed
@@ -27,7 +27,7 @@ _log = logging.getLogger("pico")
 FLUSH_SIZE = 65_536
 
 
-class Tunnel(asyncio.Protocol, StreamHost):
+class AsyncioTunnel(asyncio.Protocol, StreamHost):
     """A connected tunnel. It is a :class:`pico.tunnel.drain.DrainableSession`.
 
     :ivar accepted: the node's handshake response, with its ID and capabilities.

@@ -17,7 +17,7 @@ VERSIONS: Final = "versions.json"
 #: The variable with the pipes to the launcher; see :mod:`pico.agent.update.contract`.
 PIPES: Final = "_PICO_LAUNCHER"
 
-#: The variable with the folder of the installation that an agent belongs to; see :mod:`pico.tools.service.fleets`.
+#: The variable with the folder of the installation that an agent belongs to; see :mod:`pico.installer.fleets`.
 INSTALLATION: Final = "_PICO_INSTALLATION"
 
 _packages = Path(__file__).parents[2]

@@ -76,8 +76,10 @@ _COMMANDS = {name: text for commands in _GROUPS.values() for name, text in comma
 _DEFINED = {
     **{f"agents.{name}": [name] for name in ("access", "agent", "forward", "join", "link", "login", "logout", "run")},
     "agents.requests": ["requests", "replay"],
-    **{f"nodes.{name}": [name] for name in ("database", "fleet", "server", "status", "token")},
-    "nodes.admin": ["health", "drain", "undrain"],
+    **{f"nodes.{name}": [name] for name in ("server", "status", "token")},
+    "fleet.group": ["fleet"],
+    "fleet.database": ["database"],
+    "nodes.control": ["health", "drain", "undrain"],
     **{f"tools.{name}": [name] for name in ("bench", "config", "demo", "doctor", "reload", "service")},
     "completion": ["completion"],
     "main": ["help", "version"],

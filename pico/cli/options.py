@@ -11,9 +11,10 @@ import click
 import msgspec
 
 from pico.cli.command import BaseCommand, Command, Group, Option, UsageError, shows_all
-from pico.config.agent import AgentConfig, ForwardConfig
+from pico.config.agent import AgentConfig
 from pico.config.directories import AGENT_FILE, configuration_directory
 from pico.config.fields import Leaf, Tree, flag_of, format_default
+from pico.config.forward import ForwardConfig
 from pico.config.keys import FILE_LEAVES, PROFILE, keys_of
 from pico.config.kinds import Kind, parse_bool
 

@@ -11,28 +11,28 @@ from typing import TYPE_CHECKING
 from pico.base.former_names import CLIENT as FORMER_NAMES
 
 if TYPE_CHECKING:
-    from pico.agent.connect.dialer import Dialer, RoundRobinDialer, Tunnel, TunnelUser
-    from pico.agent.connect.listener import Listener, Watcher
-    from pico.agent.connect.node_client import DialSettings, NodeClient
-    from pico.agent.connect.token import RenewingToken
     from pico.client.embedded import forward, listen
-    from pico.client.forwarding import ClientEndpoint
     from pico.client.functions import connect
     from pico.config.addresses import NodeURL, parse_node_url
     from pico.config.sections import ClientTLS
+    from pico.dialing.client_endpoint import ClientEndpoint
+    from pico.dialing.dialer import Dialer, RoundRobinDialer, Tunnel, TunnelUser
+    from pico.dialing.listener import Listener, Watcher
+    from pico.dialing.node_client import DialSettings, NodeClient
+    from pico.dialing.token import RenewingToken
     from pico.net.find_proxy import Proxy, parse_proxy
     from pico.net.tls_endpoint import make_trust
     from pico.tunnel.handshake import DialError
     from pico.wire.backoff import Backoff, ReconnectPolicy
 
 _MODULES = {
-    "pico.agent.connect.dialer": ("Dialer", "RoundRobinDialer", "Tunnel", "TunnelUser"),
-    "pico.agent.connect.node_client": ("DialSettings", "NodeClient"),
-    "pico.client.forwarding": ("ClientEndpoint",),
+    "pico.dialing.dialer": ("Dialer", "RoundRobinDialer", "Tunnel", "TunnelUser"),
+    "pico.dialing.node_client": ("DialSettings", "NodeClient"),
+    "pico.forwarder.ports": ("ClientEndpoint",),
     "pico.client.functions": ("connect",),
     "pico.tunnel.handshake": ("DialError",),
-    "pico.agent.connect.listener": ("Listener", "Watcher"),
-    "pico.agent.connect.token": ("RenewingToken",),
+    "pico.dialing.listener": ("Listener", "Watcher"),
+    "pico.dialing.token": ("RenewingToken",),
     "pico.client.embedded": ("forward", "listen"),
     "pico.config.addresses": ("NodeURL", "parse_node_url"),
     "pico.config.sections": ("ClientTLS",),

@@ -24,23 +24,24 @@ from twisted.logger import ILogObserver, LogEvent, Logger, LogLevel, formatEvent
 from zope.interface import provider
 
 from pico.agent.assembly import make_agent
-from pico.agent.connect.settings import TOKEN_FILE, load_agent, state_directory
-from pico.agent.connect.token import RenewingToken
 from pico.agent.endpoints.endpoint_set import LocalService
 from pico.agent.events import AgentConnected, AgentEvent, AgentLost, AgentRefused
-from pico.agent.local.application import Application, ProgramPart
+from pico.agent.local.application import LocalApplication, ProgramPart
 from pico.agent.local.loop_check import leads_back
 from pico.agent.options import DialOptions, Observers, Runtime
 from pico.client.functions import HasAddress, ServedEndpoint, global_reactor
 from pico.client.functions import listen as listen_without_rules
 from pico.config.access import given_rules, simple_rules
 from pico.config.addresses import parse_service_of, protocol_in
-from pico.config.agent import AgentConfig, AgentServer, HealthConfig, ListenerConfig
+from pico.config.agent import AgentConfig, AgentServer
 from pico.config.kinds import Kind
+from pico.config.listener import HealthConfig, ListenerConfig
 from pico.config.load import Loaded
 from pico.config.sections import AccessLog
+from pico.dialing.settings import TOKEN_FILE, load_agent, state_directory
+from pico.dialing.token import RenewingToken
 from pico.errors import ConfigError
-from pico.net.ports import adopt
+from pico.net.listening import adopt
 from pico.tunnel.endpoint import default_name, link_to, machine_name, readable_name
 
 if TYPE_CHECKING:
@@ -182,7 +183,7 @@ def load_service(
     ``name`` to the address ``target``. See :func:`forward` for the other arguments.
 
     :param rules: the values of ``allow``, ``password`` and ``login``, which say who may use the endpoint.
-    :param identity: see :func:`pico.agent.connect.settings.load_agent`.
+    :param identity: see :func:`pico.dialing.settings.load_agent`.
     :raises ConfigError: a setting is invalid.
     """
     loaded = load_agent(identity=identity, **settings)
@@ -326,7 +327,9 @@ def expose(
 
 
 @contextmanager
-def _application(target: object, name: str, grace: float, reactor: PosixReactorBase) -> Iterator[Application | None]:
+def _application(
+    target: object, name: str, grace: float, reactor: PosixReactorBase
+) -> Iterator[LocalApplication | None]:
     """Run ``target`` in a thread while the block runs if it is an ASGI or WSGI application; otherwise yield
     ``None``.
     """
@@ -343,7 +346,7 @@ def _application(target: object, name: str, grace: float, reactor: PosixReactorB
     try:
         if not worker.wait_until_ready():
             raise RuntimeError("the application has not started")
-        yield Application(name, worker, reactor=reactor)
+        yield LocalApplication(name, worker, reactor=reactor)
     finally:
         worker.finish()
 

@@ -27,16 +27,16 @@ from twisted.internet.interfaces import (
 from twisted.logger import Logger
 from zope.interface import implementer
 
-from pico.agent.connect.core import PROTECTED, refusal_delays
-from pico.agent.connect.dialer import RoundRobinDialer, make_agent_token, make_dialers
-from pico.agent.connect.listener import Listener
-from pico.agent.connect.node_client import NodeClient, make_dial_settings
-from pico.agent.connect.settings import TOKEN_FILE, load_agent, load_forward
-from pico.agent.connect.token import make_token
 from pico.base.names import CLIENTS
-from pico.client.forwarding import ClientEndpoint
 from pico.config.addresses import PROXY_PORT
-from pico.config.agent import Connect
+from pico.config.connect import Connect
+from pico.dialing.client_endpoint import ClientEndpoint
+from pico.dialing.core import PROTECTED, refusal_delays
+from pico.dialing.dialer import RoundRobinDialer, make_agent_token, make_dialers
+from pico.dialing.listener import Listener
+from pico.dialing.node_client import NodeClient, make_dial_settings
+from pico.dialing.settings import TOKEN_FILE, load_agent, load_forward
+from pico.dialing.token import make_token
 from pico.errors import PicoError
 from pico.net.deadlines import Deadlines
 from pico.tunnel.endpoint import explain_whole_host, link_to, machine_name

@@ -5,12 +5,7 @@ from typing import Annotated
 
 import msgspec
 
-from pico.config.kinds import (
-    Bool,
-    Duration,
-    Kind,
-    Text,
-)
+from pico.config.kinds import Bool, Duration, Kind, Text
 
 
 class KeySet(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,18 +8,7 @@ import msgspec
 
 from pico.base.names import NodeId
 from pico.config.fields import Traits
-from pico.config.kinds import (
-    Bool,
-    Count,
-    Duration,
-    Factor,
-    File,
-    Kind,
-    ListenAddress,
-    Name,
-    OwnAddress,
-    Size,
-)
+from pico.config.kinds import Bool, Count, Duration, Factor, File, Kind, ListenAddress, Name, OwnAddress, Size
 
 if TYPE_CHECKING:
     from random import Random

@@ -8,11 +8,11 @@ import msgspec
 
 from pico.config.access import EndpointRules
 from pico.config.addresses import dirname, join, locate_service
-from pico.config.agent import ListenerConfig
 from pico.config.faults import Fault
 from pico.config.fields import Leaf, Path, Tree, parse_value
 from pico.config.keys import OPTIONAL_SETTINGS, Keys, SourcedValue, Values, keys_of
 from pico.config.kinds import Kind
+from pico.config.listener import ListenerConfig
 from pico.config.secret_files import SecretFiles
 from pico.config.sources import build, check_values, complete_protocol, conflicts
 from pico.config.text import is_blank, quoted

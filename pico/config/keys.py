@@ -7,10 +7,12 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from pico.config.agent import AgentConfig, ForwardConfig, ListenerConfig
+from pico.config.agent import AgentConfig
 from pico.config.faults import did_you_mean, nearest
 from pico.config.fields import Leaf, Path, Setting, Tree, flag_of, leaves, variable_of
+from pico.config.forward import ForwardConfig
 from pico.config.kinds import Kind
+from pico.config.listener import ListenerConfig
 from pico.config.server import ServerConfig
 
 _OWN_LINKS = (

@@ -21,13 +21,16 @@ import msgspec
 from msgspec.structs import replace
 
 from pico.config.addresses import complete_url
-from pico.config.agent import AgentConfig, ForwardConfig, ListenerConfig, OperatorConfig, dropped_rules
+from pico.config.agent import AgentConfig
+from pico.config.connect import OperatorConfig
 from pico.config.directories import state_directory
 from pico.config.faults import Fault, InvalidConfig
 from pico.config.fields import Path, Tree
 from pico.config.file_reader import EMPTY_KEY, Node, Section, from_file
+from pico.config.forward import ForwardConfig
 from pico.config.keys import FILE_LEAVES, PROFILE, Keys, SourcedValue, Values, keys_of
 from pico.config.kinds import Kind
+from pico.config.listener import ListenerConfig, dropped_rules
 from pico.config.named_paths import private_paths_in
 from pico.config.secret_files import ReadSecret, SecretFiles
 from pico.config.sources import build, check_values, complete_protocol, conflicts, from_environment, from_flags

@@ -10,11 +10,12 @@ import msgspec
 import yaml
 
 from pico.config.access import AccessRule
-from pico.config.agent import ForwardedPort, ListenerConfig, Redirect, RouteConfig
 from pico.config.auth import Auth, KeySet
 from pico.config.fields import Leaf, Path, Tree, format_default, format_number, format_value, leaves, sections
+from pico.config.forward import ForwardedPort
 from pico.config.keys import AGENT, FILE_LEAVES, FORWARD, SERVER, keys_of
 from pico.config.kinds import Kind
+from pico.config.listener import ListenerConfig, Redirect, RouteConfig
 from pico.config.load import Loaded
 from pico.config.login import StaffRule
 from pico.config.notify import Receiver

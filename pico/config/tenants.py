@@ -8,10 +8,7 @@ import msgspec
 from pico.config.access import EndpointRules
 from pico.config.auth import TunnelAuth
 from pico.config.fields import Traits
-from pico.config.kinds import (
-    Count,
-    Kind,
-)
+from pico.config.kinds import Count, Kind
 
 
 class TenantDefaults(msgspec.Struct, frozen=True, kw_only=True):

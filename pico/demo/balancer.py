@@ -17,7 +17,8 @@ from twisted.internet.interfaces import IAddress, IReactorTCP
 from twisted.internet.protocol import Factory
 from twisted.internet.task import react
 
-from pico.net.ports import listen_tcp, make_client_endpoint
+from pico.net.connecting import make_client_endpoint
+from pico.net.listening import listen_tcp
 from pico.net.splice import Splice, SpliceEnd
 
 #: Seconds until a backend that does not answer is skipped.

@@ -9,16 +9,16 @@ from pathlib import Path
 from typing import Final
 
 from pico.config.fleet import DatabaseAddress
-from pico.node.fleet.api.callers import OPERATOR_KEY, operator_token
 from pico.node.fleet.database.connection import make_connection
 from pico.node.fleet.database.transaction import Mode
 from pico.node.fleet.membership.invitations import InvitationRecord, add_invitation, hash_of
 from pico.node.fleet.membership.records import stored_as
 from pico.node.fleet.membership.tokens import key_file, read_or_create
+from pico.node.fleet.operator_key import OPERATOR_KEY, operator_token
 from pico.node.fleet.remote.instructions import add_invitation_services
 from pico.node.tokens.keys import sign_token
 from pico.wire.check_in import ManagedService
-from pico.wire.fleet import Invitation
+from pico.wire.fleet import InvitationText
 
 #: The names of the agents, and their customers. The last is for taking offline.
 MEMBERS: Final = {"headquarters": "acme", "warehouse": "acme", "plant-2": "globex"}
@@ -117,5 +117,5 @@ def write_invitations(directory: Path, url: str, service: int) -> None:
                 services.append(ManagedService(endpoint="ssh", address="tcp://localhost:22", by="demo"))
             with transaction.of_tenant(customer):
                 add_invitation_services(transaction, record.id, services)
-            (directory / f"{name}.invitation").write_text(Invitation(url, transaction.id, secret).format())
+            (directory / f"{name}.invitation").write_text(InvitationText(url, transaction.id, secret).format())
     connection.close()

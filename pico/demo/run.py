@@ -30,12 +30,12 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from pico.agent.connect.settings import state_directory
 from pico.agent.inspector.local import find_agents
 from pico.demo import fleet
+from pico.dialing.settings import state_directory
 from pico.errors import ListenError, PicoError
-from pico.node.fleet.api.reports import EventPage
-from pico.node.fleet.history.sentences import describe_event
+from pico.node.fleet.model import EventPage
+from pico.node.fleet.sentences import describe_event
 
 assert sys.platform != "win32"  # see pico.cli.main
 

@@ -18,7 +18,7 @@ from twisted.internet.task import LoopingCall, react
 from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request, Site
 
-from pico.net.ports import listen_tcp
+from pico.net.listening import listen_tcp
 
 #: The request headers that the page shows, because they reveal how the request was routed.
 _SHOWN = ("Host", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "User-Agent")

@@ -51,7 +51,7 @@ class AddressOrder:
 
 
 @attrs.define
-class Attempt:
+class DialAttempt:
     """One attempt to reach a node, or its proxy. The caller reports the result with :meth:`end`.
 
     :ivar segment_size: the largest TCP segment in both directions, in bytes; 0 leaves that to the system.

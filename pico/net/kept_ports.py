@@ -1,7 +1,7 @@
 """Keeps listening sockets open across a process replacement, by storing them in the parent process.
 
 The new process inherits the same sockets. It accepts no connections until it is ready, and the previous process accepts
-them until then. :mod:`pico.net.ports` uses this module for every port, so other modules need not know about it.
+them until then. :mod:`pico.net.listening` uses this module for every port, so other modules need not know about it.
 """
 
 from __future__ import annotations

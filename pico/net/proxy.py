@@ -8,22 +8,16 @@ import attrs
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.error import ConnectingCancelledError, ConnectionDone, ConnectionLost
 from twisted.internet.error import TimeoutError as ConnectTimeout
-from twisted.internet.interfaces import (
-    IProtocol,
-    IProtocolFactory,
-    IReactorTCP,
-    IReactorTime,
-    IStreamClientEndpoint,
-)
+from twisted.internet.interfaces import IProtocol, IProtocolFactory, IReactorTCP, IReactorTime, IStreamClientEndpoint
 from zope.interface import implementer
 
 from pico.config.sections import ClientTLS
 from pico.errors import PicoError, describe_error
-from pico.net.attempts import Attempt
+from pico.net.attempts import DialAttempt
+from pico.net.connecting import make_client_endpoint
 from pico.net.find_proxy import Proxy, ProxyResponseReader
 from pico.net.first_message import FirstReply
 from pico.net.http.transport import hand_over
-from pico.net.ports import make_client_endpoint
 from pico.net.tls_advice import with_advice
 from pico.net.tls_endpoint import TLSEndpoint
 from pico.net.waiters import SingleProtocolFactory
@@ -47,7 +41,7 @@ class ProxyEndpoint:
     _reactor: IReactorTCP
     _clock: IReactorTime
     _timeout: float
-    _attempt: Attempt | None = None
+    _attempt: DialAttempt | None = None
 
     def connect(self, protocolFactory: IProtocolFactory) -> Deferred[IProtocol]:  # noqa: N803 - Twisted's name
         return Deferred.fromCoroutine(self._connect(protocolFactory))

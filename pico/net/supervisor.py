@@ -82,7 +82,7 @@ def take_socket(descriptor: InheritedDescriptor) -> socket.socket:
     return made
 
 
-class Notifier:
+class SupervisorSocket:
     """Sends sd_notify(3) messages to the supervisor. Only the first failure is logged."""
 
     _log = Logger(namespace="systemd")
@@ -119,7 +119,7 @@ class Supervised(Service):
     def __init__(
         self,
         service: Service,
-        notifier: Notifier,
+        notifier: SupervisorSocket,
         *,
         clock: IReactorTime,
         status: Callable[[], str],

@@ -60,8 +60,8 @@ from pico.errors import ConfigError, PicoError, describe_error
 from pico.net.blocking_tls import BAD_FLEET_CA, LEGACY_CIPHERS, load_system_authorities, overlooked_bundle
 from pico.net.certificate_files import name_in, printable, read_certificates, read_key_pair, reason_of
 from pico.net.http.transport import IStreamTransport, hand_over
+from pico.net.lookup import is_address
 from pico.net.pinned_keys import explain_mismatch
-from pico.net.ports import is_address
 from pico.net.tls_advice import OTHER_REASONS, UNKNOWN_ISSUER, trust_advice
 from pico.net.waiters import SingleProtocolFactory
 

@@ -323,7 +323,7 @@ class DirectConnection(tcp.Connection):
 
 
 class DirectServer(DirectConnection, tcp.Server):
-    """An accepted connection; made by :class:`pico.net.ports.DirectPort`.
+    """An accepted connection; made by :class:`pico.net.listening.DirectPort`.
 
     An IPv4 peer of a dual-stack socket has an IPv4 address.
     """
@@ -411,7 +411,7 @@ class DirectServer(DirectConnection, tcp.Server):
 
 
 class DirectClient(DirectConnection, tcp.Client):
-    """A dialled connection; made by :func:`pico.net.ports.make_client_endpoint`."""
+    """A dialled connection; made by :func:`pico.net.connecting.make_client_endpoint`."""
 
     def createInternetSocket(self) -> socket.socket:
         self.init_attributes()

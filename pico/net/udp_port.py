@@ -49,7 +49,7 @@ class DatagramPort(udp.Port):
 
     :ivar asked: the destination address of the datagram that is being delivered, to be passed to :meth:`answer`; empty
         if the port has only one address.
-    :ivar overlaps: see :class:`pico.net.ports.DirectPort`.
+    :ivar overlaps: see :class:`pico.net.listening.DirectPort`.
     """
 
     asked = b""

@@ -24,8 +24,8 @@ from zope.interface import implementer
 
 from pico.config.addresses import NodeURL
 from pico.errors import PicoError, describe_error
+from pico.net.connecting import make_client_endpoint
 from pico.net.find_proxy import find_proxy
-from pico.net.ports import make_client_endpoint
 from pico.net.proxy import ProxyEndpoint
 from pico.net.tls_endpoint import TLSEndpoint, Trust, system_trust
 

@@ -56,7 +56,7 @@ class Identity:
     :ivar subject: the token's ``sub`` claim; may be empty.
     :ivar id: the token's ``jti`` claim; may be empty.
     :ivar token: the record of the token for ``pico token list``; ``None`` if the sender has no token.
-    :ivar member: ``None`` unless the sender has joined the fleet.
+    :ivar joined: ``None`` unless the sender has joined the fleet.
     :ivar grants: ``None`` unless the sender has a token for several tenants, or is a member of staff. ``tenant`` is
         then the tenant that the sender has named.
     :ivar caller: the subject and the ID, as logs and agents get them.
@@ -70,7 +70,7 @@ class Identity:
     id: str = ""
     ports: bool = True
     token: SeenToken | None = attrs.field(default=None, eq=False, repr=False)
-    member: JoinedAgentClaims | None = None
+    joined: JoinedAgentClaims | None = None
     grants: Sequence[Grant] | None = None
     caller: Caller = attrs.field(
         init=False, eq=False, repr=False, default=attrs.Factory(lambda self: Caller(self.subject, self.id), True)

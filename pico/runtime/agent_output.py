@@ -17,7 +17,6 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IReactorTCP, IReactorTime
 from twisted.logger import Logger
 
-from pico.agent.connect.core import PROTECTED
 from pico.agent.endpoints.endpoint_set import ListenerChanges
 from pico.agent.events import (
     AccessRequested,
@@ -31,8 +30,11 @@ from pico.agent.events import (
 )
 from pico.base.names import TCP, TLS, UDP
 from pico.config.addresses import PROXY_PORT, Address, ServiceAddress, is_local, parse_node_url, parse_service_of
-from pico.config.agent import AgentConfig, Connect, ListenerConfig
+from pico.config.agent import AgentConfig
+from pico.config.connect import Connect
+from pico.config.listener import ListenerConfig
 from pico.config.text import format_duration
+from pico.dialing.core import PROTECTED
 from pico.net.find_proxy import find_proxy
 from pico.net.waiters import Waiters
 from pico.runtime.terminal import request_line, use_color_on

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from pico.access.store import AccessStore, store_in
-from pico.agent.connect.settings import state_directory
+from pico.dialing.settings import state_directory
 
 #: The parent of the state directories of ``pico-agent@.service``, each of which belongs to its own dynamic user.
 _OF_UNITS: Final = Path("/var/lib/private/pico-agent")

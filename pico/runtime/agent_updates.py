@@ -20,8 +20,6 @@ from twisted.internet.threads import deferToThreadPool
 from twisted.logger import Logger
 
 from pico import __version__
-from pico.agent.connect.identity import reason_of
-from pico.agent.connect.settings import identity_path, keep_private
 from pico.agent.update.contract import (
     RETIRED,
     SERVING,
@@ -36,11 +34,13 @@ from pico.agent.update.pipes import Pipes
 from pico.base.standalone import why_not_standalone
 from pico.base.state_files import try_lock
 from pico.config.agent import AgentConfig
+from pico.dialing.identity import reason_of
+from pico.dialing.settings import identity_path, keep_private
 from pico.errors import ConfigError, ListenError, PicoError
+from pico.installer.ownership import find_writable
+from pico.installer.systemd import is_root
 from pico.net.waiters import background
 from pico.runtime.foreground import Supervisor, install, open_log, run_service
-from pico.tools.service.ownership import find_writable
-from pico.tools.service.systemd import is_root
 from pico.wire.check_in import MAX_UPDATE_KEYS
 from pico.wire.releases import ReleaseKey
 

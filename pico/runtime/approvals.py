@@ -16,9 +16,9 @@ from zope.interface import implementer
 
 from pico.access.store import AccessStore, store_in
 from pico.agent.access.approvals import ApprovalPrompts, describe_visitor, too_late
-from pico.agent.connect.settings import state_directory
 from pico.agent.events import AccessRequested, AgentEvent
 from pico.config.agent import AgentConfig
+from pico.dialing.settings import state_directory
 from pico.errors import ConfigError, PicoError
 from pico.runtime.agent_output import write_line
 

@@ -25,7 +25,7 @@ from pico.config.sections import Log as LogConfig
 from pico.errors import PicoError
 from pico.net.kept_ports import is_kept
 from pico.net.process import raise_open_files_limit, return_free_memory_regularly, tune
-from pico.net.supervisor import Notifier, Supervised, inherited_sockets, take_socket
+from pico.net.supervisor import Supervised, SupervisorSocket, inherited_sockets, take_socket
 from pico.net.turn import Turn
 from pico.runtime.terminal import use_color_on
 from pico.tools.doctor.finding import Level
@@ -34,7 +34,7 @@ from pico.tools.doctor.open_files import OpenFiles, judge_open_files
 _log = Logger(namespace="main")
 
 if sys.platform == "win32":
-    from pico.tools.service.windows_host import HOSTED, READY
+    from pico.installer.windows_host import HOSTED, READY
 
 #: The signal that a process receives when its terminal is closed.
 if sys.platform == "win32":
@@ -148,7 +148,7 @@ class Supervisor:
             return service
         return Supervised(
             service,
-            Notifier(supervision.address),
+            SupervisorSocket(supervision.address),
             clock=self._clock,
             status=status,
             when_ready=when_ready,

@@ -18,9 +18,6 @@ from twisted.internet.interfaces import IReactorTCP, IReactorTime
 
 from pico import __version__
 from pico.agent.assembly import make_agent, prepare_targets
-from pico.agent.connect.dialer import make_agent_token
-from pico.agent.connect.settings import state_directory
-from pico.agent.connect.token import FleetToken
 from pico.agent.endpoints.endpoint_set import ListenerChanges, ListenerSource
 from pico.agent.endpoints.own_name import with_own_name
 from pico.agent.events import AgentConnected, AgentEvent
@@ -29,8 +26,12 @@ from pico.agent.options import DialOptions, Observers, Runtime
 from pico.base.standalone import INSTALLATION
 from pico.base.state_files import STATUS_FILE, StateFile
 from pico.config.addresses import parse_service_of
-from pico.config.agent import AgentConfig, ListenerConfig
+from pico.config.agent import AgentConfig
+from pico.config.listener import ListenerConfig
 from pico.config.sections import AccessLog
+from pico.dialing.dialer import make_agent_token
+from pico.dialing.settings import state_directory
+from pico.dialing.token import FleetToken
 from pico.errors import ConfigError, PicoError
 from pico.runtime.agent_output import AgentLog, AgentProgress, JSONOutput, TextOutput, make_inspector
 from pico.runtime.programs import Program
@@ -155,7 +156,7 @@ class ForegroundAgent:
 
     def _named(self, config: AgentConfig, listeners: Sequence[ListenerConfig]) -> AgentConfig:
         if self._fleet is not None:
-            listeners = with_own_name(listeners, self._fleet.member.identity, unnamed=self._unnamed)
+            listeners = with_own_name(listeners, self._fleet.joined.identity, unnamed=self._unnamed)
         return msgspec.structs.replace(config, listeners=tuple(listeners))
 
     def _to_serve(self, config: AgentConfig) -> AgentConfig:
@@ -206,7 +207,7 @@ def _make_fleet_token(config: AgentConfig, runtime: Runtime, cannot_update: str)
         return None
     made = make_agent_token(config.connect, "", os.environ, reactor=runtime.reactor, clock=runtime.clock)
     token = cast(FleetToken, made)
-    token.member.update = UpdateReport(unable=cannot_update[:255], installed=__version__) if cannot_update else None
+    token.joined.update = UpdateReport(unable=cannot_update[:255], installed=__version__) if cannot_update else None
     return token
 
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NoReturn, cast
 
 from pico.base.names import UDP
 from pico.config.addresses import Address
-from pico.config.agent import ForwardConfig
+from pico.config.forward import ForwardConfig
 from pico.config.load import Loaded
 from pico.errors import PicoError
 from pico.runtime.agent import changing_token_file
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from twisted.internet.interfaces import IReactorFDSet
 
     from pico.base.log.start import Log
-    from pico.client.forwarding import ClientEndpoint
+    from pico.dialing.client_endpoint import ClientEndpoint
     from pico.runtime.foreground import Reactor
 
 
@@ -40,13 +40,13 @@ def run_forwarder(
     """
     from twisted.internet.defer import succeed
 
-    from pico.agent.connect.node_client import NodeClient, make_dial_settings
-    from pico.agent.connect.settings import state_directory
-    from pico.agent.connect.token import make_token
-    from pico.client.forwarding import ForwardedPort, ForwardedUDPPort, Forwarder, LocalPort
-    from pico.client.gateway import GatewayService
-    from pico.client.web import ForwardedWebPort, Nodes
     from pico.config.addresses import PROXY_PORT
+    from pico.dialing.node_client import NodeClient, make_dial_settings
+    from pico.dialing.settings import state_directory
+    from pico.dialing.token import make_token
+    from pico.forwarder.gateway import GatewayService
+    from pico.forwarder.ports import ForwardedPort, ForwardedUDPPort, Forwarder, LocalPort
+    from pico.forwarder.web import ForwardedWebPort, Nodes
     from pico.runtime.agent_output import ARROW, write_line
     from pico.runtime.foreground import Supervisor, install, open_log, raise_file_limit, run_service
     from pico.tools.doctor.open_files import OTHER_FILES, OpenFiles
@@ -90,7 +90,7 @@ def _run_streams(service: ClientEndpoint, reactor: Reactor, log: Log) -> int:
     """Connect standard input and output to a service until the connection ends, and return the exit status."""
     from twisted.internet.defer import Deferred
 
-    from pico.client.standard_streams import StandardStreams
+    from pico.forwarder.standard_streams import StandardStreams
     from pico.runtime.foreground import run_service
 
     failed: Deferred[PicoError] = Deferred()

@@ -10,19 +10,19 @@ from typing import Final
 
 import msgspec
 
-from pico.agent.connect.identity import digest_of
-from pico.agent.connect.member import GONE, REVOKED, Member, MemberLog
-from pico.aio.fleet import make_member
-from pico.config.agent import Connect
+from pico.aio.fleet import make_joined_agent
+from pico.config.connect import Connect
+from pico.dialing.identity import digest_of
+from pico.dialing.joined_agent import GONE, REVOKED, JoinedAgent, JoinLog
 from pico.errors import PicoError
 from pico.tunnel.handshake import DialError
-from pico.wire.fleet import Invitation
+from pico.wire.fleet import InvitationText
 
 #: Seconds for which a join is repeated while the node asks for that.
 _RETRY_TIME: Final = 10.0
 
 
-async def join_fleet(connect: Connect, replace: bool, warn: Callable[[str], None]) -> Member:
+async def join_fleet(connect: Connect, replace: bool, warn: Callable[[str], None]) -> JoinedAgent:
     """Join, and try again for a short time if the node is busy.
 
     :param replace: whether to give up an identity that still works.
@@ -38,25 +38,25 @@ async def join_fleet(connect: Connect, replace: bool, warn: Callable[[str], None
         await asyncio.sleep(delay)
 
 
-async def _join(connect: Connect, replace: bool, warn: Callable[[str], None]) -> Member:
-    member = make_member(connect, MemberLog(warn=warn))
-    former = member.identity
+async def _join(connect: Connect, replace: bool, warn: Callable[[str], None]) -> JoinedAgent:
+    joined = make_joined_agent(connect, JoinLog(warn=warn))
+    former = joined.identity
     if former.id and not replace:
-        member.check_invitation()
-        if digest_of(Invitation.parse(connect.invitation)) in former.invitations:
-            await member.renew()
-            return member
-        joined = f"this machine has already joined as {former.full_name}"
+        joined.check_invitation()
+        if digest_of(InvitationText.parse(connect.invitation)) in former.invitations:
+            await joined.renew()
+            return joined
+        already = f"this machine has already joined as {former.full_name}"
         advice = "to join as a new agent, add --replace"
         try:
-            await make_member(msgspec.structs.replace(connect, invitation="")).renew()
+            await make_joined_agent(msgspec.structs.replace(connect, invitation="")).renew()
         except DialError as error:
             if error.status not in (REVOKED, GONE):
-                problem = f"{joined}, and cannot tell whether it is still a member: {error}; {advice}"
+                problem = f"{already}, and cannot tell whether it is still a member: {error}; {advice}"
                 raise DialError(problem, error.status, error.retry_after) from None
         else:
-            raise PicoError(f"{joined}, so the invitation was not used; {advice}")
-    await member.join()
+            raise PicoError(f"{already}, so the invitation was not used; {advice}")
+    await joined.join()
     if former.id:
         warn(f"this replaces {former.full_name}; restart the agents that run on this machine")
-    return member
+    return joined

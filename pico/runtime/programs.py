@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from twisted.internet.interfaces import IReactorFromThreads, IReactorSocket, IReactorTCP
 
     from pico.agent.apps.worker import Worker
-    from pico.agent.local.application import Application
+    from pico.agent.local.application import LocalApplication
     from pico.agent.mcp.bridge import Bridge
 
 
@@ -32,7 +32,7 @@ class Program(Protocol):
         :param grace: the seconds that open requests get to finish when the program stops.
         """
 
-    def connect(self, reactor: IReactorTCP, end: Callable[[PicoError], object]) -> Bridge | Application:
+    def connect(self, reactor: IReactorTCP, end: Callable[[PicoError], object]) -> Bridge | LocalApplication:
         """Wait until the program is ready, and return the object through which the agent connects to it.
 
         :param end: called with an error to stop the agent.
@@ -94,9 +94,9 @@ class ApplicationProcess:
     def _say(self, text: str) -> None:
         print(f"pico: {text}", file=sys.stderr, flush=True)
 
-    def connect(self, reactor: IReactorTCP, end: Callable[[PicoError], object]) -> Application:
+    def connect(self, reactor: IReactorTCP, end: Callable[[PicoError], object]) -> LocalApplication:
         """Wait for the application. Exit if it fails to start; the application has already printed the reason."""
-        from pico.agent.local.application import Application
+        from pico.agent.local.application import LocalApplication
 
         worker = next(self._workers, None)
         if worker is None:
@@ -108,7 +108,7 @@ class ApplicationProcess:
             else:
                 end(PicoError(f"{self.name} has ended with status {status}"))
 
-        application = Application(self.name, worker, reactor=cast("IReactorSocket", reactor), on_end=ended)
+        application = LocalApplication(self.name, worker, reactor=cast("IReactorSocket", reactor), on_end=ended)
 
         def replace() -> None:
             for worker in self._workers:

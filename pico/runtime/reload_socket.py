@@ -26,8 +26,8 @@ from twisted.internet.tcp import Connection
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from pico.agent.connect.settings import state_directory
 from pico.base.state_files import write_private
+from pico.dialing.settings import state_directory
 from pico.errors import PicoError
 from pico.net.addresses import port_of
 from pico.node.parent.plan import RELOAD_TIMEOUT, START_TIMEOUT

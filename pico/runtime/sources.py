@@ -11,7 +11,18 @@ from typing import TypeVar, cast
 import attrs
 import msgspec
 
-from pico.agent.connect.settings import (
+from pico.base.names import OWN_NAME
+from pico.config.addresses import parse_service_of
+from pico.config.agent import AgentConfig
+from pico.config.fields import Tree
+from pico.config.foreign import explain_foreign_file
+from pico.config.forward import ForwardConfig
+from pico.config.keys import FILE_LEAVES, PROFILE, Program, detect_program
+from pico.config.kinds import parse_bool
+from pico.config.load import ADDRESSES, Loaded, load
+from pico.config.server import ServerConfig
+from pico.config.text import strip_around
+from pico.dialing.settings import (
     MAX_CONFIG,
     find_file,
     keep_private,
@@ -20,16 +31,6 @@ from pico.agent.connect.settings import (
     read_text,
     with_identity,
 )
-from pico.base.names import OWN_NAME
-from pico.config.addresses import parse_service_of
-from pico.config.agent import AgentConfig, ForwardConfig
-from pico.config.fields import Tree
-from pico.config.foreign import explain_foreign_file
-from pico.config.keys import FILE_LEAVES, PROFILE, Program, detect_program
-from pico.config.kinds import parse_bool
-from pico.config.load import ADDRESSES, Loaded, load
-from pico.config.server import ServerConfig
-from pico.config.text import strip_around
 from pico.errors import ConfigError
 
 Config = TypeVar("Config", bound=msgspec.Struct)
@@ -236,7 +237,7 @@ def check_server(config: ServerConfig) -> None:
     from twisted.internet.testing import MemoryReactorClock
 
     from pico.node.server.node import make_server
-    from pico.node.server.tokens import with_own_keys
+    from pico.node.server.own_keys import with_own_keys
 
     try:
         _check_log_file(config.log.path)
@@ -259,10 +260,10 @@ def _checks_of_sections(config: ServerConfig) -> list[Callable[[], object]]:
 
     from pico.net.tls_server import load_certificates
     from pico.node.proxy.client_ports import port_rules
-    from pico.node.server.base import make_domains
-    from pico.node.server.clients import load_pages
     from pico.node.server.cluster import load_node_tls
-    from pico.node.server.tokens import check_revoked_tokens, check_tenants
+    from pico.node.server.conflicts import check_revoked_tokens, check_tenants
+    from pico.node.server.proxy import load_pages
+    from pico.node.server.settings import make_domains
 
     ports = {"proxy.tls": config.proxy.tls, "upstream.tls": config.upstream.tls, "admin.tls": config.admin.tls}
     return [

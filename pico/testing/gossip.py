@@ -21,7 +21,7 @@ from pico.node.cluster.published import Served, write_key, write_served
 from pico.node.gossip.config import DEFAULT_LIMITS, DEFAULT_TIMING, GossipLimits, Timing
 from pico.node.gossip.member import Member
 from pico.node.gossip.sessions import Keyring
-from pico.node.gossip.state import Changed, Event, Status, Unresponsive
+from pico.node.gossip.state import Changed, Event, PeerStatus, Unresponsive
 from pico.testing.datagrams import Address, DatagramNetwork, DatagramSocket
 
 
@@ -125,7 +125,7 @@ class MemoryMember:
         for data, address in queued:
             self._receive(data, address)
 
-    def status(self, of: MemoryMember | str) -> Status | None:
+    def status(self, of: MemoryMember | str) -> PeerStatus | None:
         """Return the status of another member as this member sees it, or ``None`` if that member is unknown."""
         peer = self.core.peers.find(of if isinstance(of, str) else of.id)
         return None if peer is None else peer.status

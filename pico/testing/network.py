@@ -13,13 +13,7 @@ from collections.abc import Callable, Sequence
 import attrs
 from twisted.internet.address import IPv4Address
 from twisted.internet.defer import Deferred, succeed
-from twisted.internet.error import (
-    CannotListenError,
-    ConnectError,
-    NoRouteError,
-    NotConnectingError,
-    UserError,
-)
+from twisted.internet.error import CannotListenError, ConnectError, NoRouteError, NotConnectingError, UserError
 from twisted.internet.error import ConnectionRefusedError as Refused
 from twisted.internet.error import TimeoutError as ConnectTimeout
 from twisted.internet.interfaces import (

@@ -20,15 +20,7 @@ from pico.net.first_message import FirstMessage
 from pico.net.http.client import FailureKind
 from pico.net.http.transport import hand_over
 from pico.tunnel.stream import TunnelStream
-from pico.wire.link_streams import (
-    Answer,
-    Malformed,
-    Preamble,
-    PreambleReader,
-    Verdict,
-    encode_answer,
-    split_client,
-)
+from pico.wire.link_streams import Answer, Malformed, Preamble, PreambleReader, Verdict, encode_answer, split_client
 
 _Message = TypeVar("_Message")
 

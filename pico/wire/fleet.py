@@ -71,7 +71,7 @@ def token_notices(token: str) -> list[bytes]:
     return [*((TOKEN_PART + part).encode("ascii") for part in parts), (NEW_TOKEN + last).encode("ascii")]
 
 
-class Invitation(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+class InvitationText(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """What an agent needs to join a fleet.
 
     :ivar url: the address of the nodes' port for agents.
@@ -93,7 +93,7 @@ class Invitation(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         return INVITATION_PREFIX + encode(data + zlib.crc32(data).to_bytes(_CHECKSUM_BYTES))
 
     @classmethod
-    def parse(cls, text: str) -> Invitation:
+    def parse(cls, text: str) -> InvitationText:
         """Find the invitation in a text, such as a mail or a JSON object.
 
         :raises ValueError: the text has no whole invitation, or different ones. The message does not repeat the text.
@@ -109,7 +109,7 @@ class Invitation(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         return found.popitem()[1]
 
     @classmethod
-    def _at_start(cls, text: str) -> Invitation | None:
+    def _at_start(cls, text: str) -> InvitationText | None:
         """Read the invitation with which a text begins, without its prefix.
 
         Mail programs wrap and quote long lines, so other characters are skipped, and only the checksum tells after
@@ -163,7 +163,7 @@ def signed_text(database: str, challenge: str) -> bytes:
     return f"pico fleet 1\n{database}\n{challenge}".encode()
 
 
-class Grant(msgspec.Struct, frozen=True, kw_only=True):
+class IssuedToken(msgspec.Struct, frozen=True, kw_only=True):
     """The response to an agent that has joined or asked for a new token.
 
     :ivar id: the agent's ID, which is the subject of its tokens.

@@ -80,7 +80,7 @@ class Purpose(enum.IntEnum):
     CERTIFICATES = 4
 
 
-class Refusal(enum.IntEnum):
+class HandshakeFailure(enum.IntEnum):
     """Why a handshake failed."""
 
     MALFORMED = 1
@@ -100,19 +100,19 @@ class Refusal(enum.IntEnum):
 
 #: The explanation of each refusal code when the other node sends it. "It" is the other node.
 _REFUSED = {
-    Refusal.MALFORMED: "it cannot parse this node's messages",
-    Refusal.VERSION: "it uses a different version of the handshake",
-    Refusal.MODE: "only one of the two nodes has cluster secret keys or a cluster name",
-    Refusal.PROOF: "it has another cluster name, or not this node's first cluster secret key",
-    Refusal.SAME_ID: "it has the same node ID",
-    Refusal.WRONG_NODE: "it expected another node at this address",
-    Refusal.PURPOSE: "it does not accept connections for this purpose",
-    Refusal.OVERLOADED: "it has too many connections",
-    Refusal.DRAINING: "it is draining",
-    Refusal.OLD_GENERATION: "it knows a later start of this node",
-    Refusal.TIMEOUT: "it waited too long for this node",
-    Refusal.CLOSED: "it closed the connection",
-    Refusal.ITSELF: "it is this node itself",
+    HandshakeFailure.MALFORMED: "it cannot parse this node's messages",
+    HandshakeFailure.VERSION: "it uses a different version of the handshake",
+    HandshakeFailure.MODE: "only one of the two nodes has cluster secret keys or a cluster name",
+    HandshakeFailure.PROOF: "it has another cluster name, or not this node's first cluster secret key",
+    HandshakeFailure.SAME_ID: "it has the same node ID",
+    HandshakeFailure.WRONG_NODE: "it expected another node at this address",
+    HandshakeFailure.PURPOSE: "it does not accept connections for this purpose",
+    HandshakeFailure.OVERLOADED: "it has too many connections",
+    HandshakeFailure.DRAINING: "it is draining",
+    HandshakeFailure.OLD_GENERATION: "it knows a later start of this node",
+    HandshakeFailure.TIMEOUT: "it waited too long for this node",
+    HandshakeFailure.CLOSED: "it closed the connection",
+    HandshakeFailure.ITSELF: "it is this node itself",
 }
 
 
@@ -228,7 +228,7 @@ class Handshake:
             received = self._received
             kind, length = _HEADER.unpack_from(received)
             if length > MAX_BODY or kind not in _TYPES:
-                events.append(self._fail(Refusal.MALFORMED, "it sent something that is not a handshake"))
+                events.append(self._fail(HandshakeFailure.MALFORMED, "it sent something that is not a handshake"))
                 break
             end = _HEADER.size + length
             if len(received) < end:
@@ -244,7 +244,7 @@ class Handshake:
         if self.next_deadline() is None:
             return []
         self.state = State.FAILED
-        return [Failed(RemoteProtocolError(Refusal.CLOSED, "it closed the connection during the handshake"))]
+        return [Failed(RemoteProtocolError(HandshakeFailure.CLOSED, "it closed the connection during the handshake"))]
 
     def accept(self) -> None:
         """Accept an authenticated client."""
@@ -252,7 +252,7 @@ class Handshake:
         self._out.append(_message(_Type.PROOF, self._proof(Role.SERVER, self._key)))
         self.state = State.AGREED
 
-    def refuse(self, refusal: Refusal) -> None:
+    def refuse(self, refusal: HandshakeFailure) -> None:
         """Refuse an authenticated client."""
         self._check_deciding()
         self._send_refusal(refusal)
@@ -278,42 +278,44 @@ class Handshake:
         deadline = self.next_deadline()
         if deadline is None or now < deadline:
             return []
-        return [self._fail(Refusal.TIMEOUT, "the handshake timed out")]
+        return [self._fail(HandshakeFailure.TIMEOUT, "the handshake timed out")]
 
     def _receive_message(self, kind: _Type, message: bytes) -> Event | None:
         body = message[_HEADER.size :]
         if kind is _Type.REFUSAL:
             self.state = State.FAILED
-            refusal = _REFUSALS.get(body[0] if body else 0, Refusal.MALFORMED)
+            refusal = _REFUSALS.get(body[0] if body else 0, HandshakeFailure.MALFORMED)
             return Failed(RemoteProtocolError(refusal, _REFUSED[refusal]))
         if kind is _Type.HELLO and self.state is State.HELLO:
             return self._receive_hello(message, body)
         if kind is _Type.PROOF and self.state is State.PROOF:
             return self._receive_proof(body)
-        return self._fail(Refusal.MALFORMED, "it sent an unexpected message")
+        return self._fail(HandshakeFailure.MALFORMED, "it sent an unexpected message")
 
     def _receive_hello(self, message: bytes, body: bytes) -> Event | None:
         if len(body) <= _HELLO.size or not body.startswith(_MAGIC):
-            return self._fail(Refusal.MALFORMED, "it sent something that is not a handshake")
+            return self._fail(HandshakeFailure.MALFORMED, "it sent something that is not a handshake")
         _, version, mode, _, generation = _HELLO.unpack_from(body)
         if version != VERSION:
-            return self._fail(Refusal.VERSION, f"it uses version {version} of the handshake, and this node {VERSION}")
+            return self._fail(
+                HandshakeFailure.VERSION, f"it uses version {version} of the handshake, and this node {VERSION}"
+            )
         if mode != self._mode:
-            return self._fail(Refusal.MODE, _REFUSED[Refusal.MODE])
+            return self._fail(HandshakeFailure.MODE, _REFUSED[HandshakeFailure.MODE])
         try:
             peer = NodeInstance(NodeId(body[_HELLO.size :].decode()), generation)
         except UnicodeDecodeError:
-            return self._fail(Refusal.MALFORMED, "its ID is not UTF-8")
+            return self._fail(HandshakeFailure.MALFORMED, "its ID is not UTF-8")
         if len(body) > _HELLO.size + MAX_ID or not peer.id.isprintable():
-            return self._fail(Refusal.MALFORMED, "its ID is too long or not printable")
+            return self._fail(HandshakeFailure.MALFORMED, "its ID is too long or not printable")
         if peer.id == self._own.id:
-            refusal = Refusal.ITSELF if generation == self._own.generation else Refusal.SAME_ID
+            refusal = HandshakeFailure.ITSELF if generation == self._own.generation else HandshakeFailure.SAME_ID
             return self._fail(refusal, _REFUSED[refusal])
         expected = self._expected
         if expected is not None and peer.id != expected.id:
-            return self._fail(Refusal.WRONG_NODE, f"it is {peer.id}, not {expected.id}")
+            return self._fail(HandshakeFailure.WRONG_NODE, f"it is {peer.id}, not {expected.id}")
         if expected is not None and generation != expected.generation:
-            return self._fail(Refusal.WRONG_NODE, f"{peer.id} has been restarted")
+            return self._fail(HandshakeFailure.WRONG_NODE, f"{peer.id} has been restarted")
         self._peer = peer
         self.state = State.PROOF
         if self._role is Role.SERVER:
@@ -328,17 +330,17 @@ class Handshake:
     def _receive_proof(self, body: bytes) -> Event:
         if self._role is Role.CLIENT:
             if not hmac.compare_digest(body, self._proof(Role.SERVER, self._key)):
-                return self._fail(Refusal.PROOF, "it has another cluster name or secret key")
+                return self._fail(HandshakeFailure.PROOF, "it has another cluster name or secret key")
             self.state = State.AGREED
             return Authenticated(self._peer, self._purpose)
         if not body:
-            return self._fail(Refusal.MALFORMED, "its proof is empty")
+            return self._fail(HandshakeFailure.MALFORMED, "its proof is empty")
         purpose = _PURPOSES.get(body[0])
         if purpose is None:
-            return self._fail(Refusal.PURPOSE, f"purpose {body[0]} is unknown to this node")
+            return self._fail(HandshakeFailure.PURPOSE, f"purpose {body[0]} is unknown to this node")
         self._purpose = purpose
         if not self._find_key(body[1:]):
-            return self._fail(Refusal.PROOF, "it has another cluster name, or none of this node's secret keys")
+            return self._fail(HandshakeFailure.PROOF, "it has another cluster name, or none of this node's secret keys")
         self.state = State.DECIDING
         return Authenticated(self._peer, purpose)
 
@@ -362,11 +364,11 @@ class Handshake:
         if self.state is not State.DECIDING:
             raise LocalProtocolError("only an authenticated client can be accepted or refused")
 
-    def _fail(self, refusal: Refusal, reason: str) -> Failed:
+    def _fail(self, refusal: HandshakeFailure, reason: str) -> Failed:
         self._send_refusal(refusal)
         return Failed(RemoteProtocolError(refusal, reason))
 
-    def _send_refusal(self, refusal: Refusal) -> None:
+    def _send_refusal(self, refusal: HandshakeFailure) -> None:
         self.state = State.FAILED
         self._received = b""
         self._out.append(_message(_Type.REFUSAL, bytes((refusal,))))
@@ -378,4 +380,4 @@ def _message(kind: _Type, body: bytes) -> bytes:
 
 _TYPES = {kind.value: kind for kind in _Type}
 _PURPOSES = {purpose.value: purpose for purpose in Purpose}
-_REFUSALS = {refusal.value: refusal for refusal in Refusal}
+_REFUSALS = {refusal.value: refusal for refusal in HandshakeFailure}

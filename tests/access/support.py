@@ -29,7 +29,7 @@ from pico.net.http.client import Backend
 from pico.net.http.exchange import Exchange, Stage
 from pico.net.http.responses import Response
 from pico.wire.http1.events import ResponseHead
-from tests.net.http.support import MemoryGateway, Peer
+from tests.net.http.support import MemoryIntermediary, Peer
 
 SHOP = (
     AccessRule(allow=("everyone",), path=("/open",), origin="a.yaml:1"),
@@ -95,7 +95,7 @@ class Signatures(Authenticator[WebhookAuth]):
         return Challenge("signature required", "sign it", status=403)
 
 
-class Door(MemoryGateway):
+class Door(MemoryIntermediary):
     """A gateway with a gate, and visitors that the test describes.
 
     :ivar refused: what has refused each request that has ended; empty for others.

@@ -10,7 +10,7 @@ from pico.access.links import CATCH_ALL, LinkTargets
 from pico.access.rules import Rules, Verdict, make_rule
 from pico.agent.http.route_rules import rules_for
 from pico.config.access import CONDITION_NAMES, AccessRule
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 
 EVERYONE = ("everyone",)
 DENY = AccessRule(deny=EVERYONE)

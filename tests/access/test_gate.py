@@ -8,7 +8,7 @@ from pico.access.gate import MAX_HINTS
 from pico.access.gate_responses import MAX_FORM
 from pico.access.page import MARK
 from pico.access.rules import Rule, Verdict
-from pico.access.sealed import SESSION, Grant, Scope
+from pico.access.sealed import SESSION, Scope, SealedAccess
 from tests.access.support import BROWSER, COOKIE, FORM, SCRIPT, SEALER, SHOP, START, Door, GateCase, basic, status
 from tests.log_events import keep_log_events
 
@@ -106,7 +106,7 @@ class SameConnectionTests(GateCase):
 
     def setUp(self) -> None:
         super().setUp()
-        grant, scope = Grant(START, START + 10), Scope("acme", "shop", "shop.example.com")
+        grant, scope = SealedAccess(START, START + 10), Scope("acme", "shop", "shop.example.com")
         self.cookie = f"Cookie: {COOKIE}={SEALER.seal(SESSION, grant, scope, 'otter', b'n' * 12)}".encode()
         self.client = self.door.client()
 

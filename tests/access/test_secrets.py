@@ -13,14 +13,14 @@ from pico.access.authenticators.password_check import (
     PasswordCheck,
     hash_password,
 )
-from pico.access.sealed import LINK, SESSION, Grant, Scope, Sealer
+from pico.access.sealed import LINK, SESSION, Scope, SealedAccess, Sealer
 from pico.config.passwords import MAX_PASSWORD, parse_password
 from pico.config.text import decode_secret
 
 SHOP = Scope("acme", "shop", "shop.example.com")
 SECRET = b"k" * 32
 NONCE = b"n" * 12
-GRANT = Grant(began=100, ends=200)
+GRANT = SealedAccess(began=100, ends=200)
 
 
 class SealedTests(SynchronousTestCase):

@@ -7,7 +7,7 @@ import re
 from pico.access.authenticators.base import Visitor
 from pico.access.links import link_secret
 from pico.access.page import MARK
-from pico.access.sealed import LINK, Grant, Scope
+from pico.access.sealed import LINK, Scope, SealedAccess
 from pico.access.sessions import SESSION_TIME
 from pico.config.access import AccessRule
 from tests.access.support import ALLOWED, BROWSER, COOKIE, FORM, SEALER, SHOP, START, GateCase, status
@@ -25,7 +25,7 @@ class SessionTests(GateCase):
         self.assertEqual(status(self.ask("GET /", cookie)), 401)
 
     def test_session_of_another_endpoint_or_tenant_is_worth_nothing(self) -> None:
-        grant = Grant(START, START + 1000)
+        grant = SealedAccess(START, START + 1000)
         for tenant, endpoint, expected in (("acme", "shop", 200), ("acme", "blog", 401), ("other", "shop", 401)):
             scope = Scope(tenant, endpoint, "shop.example.com")
             sealed = SEALER.seal("session", grant, scope, "otter", b"n" * 12)
@@ -107,7 +107,7 @@ class SessionTests(GateCase):
 
 class LinkTests(GateCase):
     def link(self, host: str = "shop.example.com", ends: int = 100, path: str = "") -> str:
-        grant = Grant(START, START + ends, by_link=True)
+        grant = SealedAccess(START, START + ends, by_link=True)
         return SEALER.seal(LINK, grant, Scope("acme", "shop", host), link_secret(path), b"n" * 12)
 
     def follow(self, path: str) -> bytes:

@@ -5,7 +5,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.access.rules import Rules, make_rule
 from pico.access.shared_caches import private_lines
 from pico.config.access import AccessRule
-from pico.config.agent import ListenerConfig, Redirect
+from pico.config.listener import ListenerConfig, Redirect
 from tests.node.server.support import Network, Service, load_node
 from tests.node.server.test_auth_methods import KEY, token
 

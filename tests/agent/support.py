@@ -14,7 +14,9 @@ from pico.agent.events import AgentConnected, AgentEvent, AgentLost, AgentRefuse
 from pico.agent.inspector.service import Inspector
 from pico.agent.options import Observers, Runtime
 from pico.agent.service import AgentService
-from pico.config.agent import AgentConfig, Connect, Inspect, ListenerConfig
+from pico.config.agent import AgentConfig, Inspect
+from pico.config.connect import Connect
+from pico.config.listener import ListenerConfig
 from pico.testing import HalfCloseRecordingProtocol, MemoryHost, MemoryNetwork
 from tests.agent.connect.support import PORT, Answer, Node
 from tests.net.http.support import Peer

@@ -9,14 +9,15 @@ import msgspec
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.assembly import make_agent
-from pico.agent.connect.identity import read_identity
 from pico.agent.events import AgentConnected, AgentRefused
 from pico.agent.options import Observers, Runtime
-from pico.config.agent import AgentConfig, HealthConfig, ListenerConfig
+from pico.config.agent import AgentConfig
+from pico.config.listener import HealthConfig, ListenerConfig
+from pico.dialing.identity import read_identity
 from pico.errors import ConfigError
 from pico.node.tokens.keys import sign_token
 from pico.runtime.sources import gather
-from pico.wire.fleet import Invitation
+from pico.wire.fleet import InvitationText
 from tests.node.server.support import ADMIN, UPSTREAM, Network, Service, load_node, request_bytes
 from tests.scrape import value_of
 
@@ -119,7 +120,7 @@ class JoinTests(FleetTestCase):
 
     def test_invitation_of_another_fleet_is_an_error(self):
         self.stop(self.start(self.invite()))
-        error = self.assertRaises(ConfigError, self.start, Invitation(URL, "other", "secret").format())
+        error = self.assertRaises(ConfigError, self.start, InvitationText(URL, "other", "secret").format())
         self.assertIn("the invitation is for another fleet", str(error))
 
     def test_next_node_is_asked_if_the_first_is_down(self):

@@ -7,10 +7,12 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico import __version__
 from pico.agent.assembly import make_agent, warn_if_down
-from pico.agent.connect.core import OVERLAP
 from pico.agent.events import AgentConnected, AgentRefused
 from pico.agent.options import Runtime
-from pico.config.agent import AgentConfig, AgentServer, Connect, ListenerConfig, ServiceTLS
+from pico.config.agent import AgentConfig, AgentServer
+from pico.config.connect import Connect
+from pico.config.listener import ListenerConfig, ServiceTLS
+from pico.dialing.core import OVERLAP
 from pico.errors import ConfigError
 from pico.net.http.headers import header_value
 from pico.testing import MemoryNetwork

@@ -8,11 +8,11 @@ from typing import Any
 
 import attrs
 
-from pico.agent.connect.core import SLOW_NODE_TIMEOUT
 from pico.aio.dialer import DialSettings
 from pico.aio.endpoint import Listener
 from pico.base.names import NO_REQUESTS
 from pico.config.addresses import parse_node_url
+from pico.dialing.core import SLOW_NODE_TIMEOUT
 from pico.errors import ConfigError
 from pico.tunnel.handshake import DialError
 from tests.agent.connect.support import refusal

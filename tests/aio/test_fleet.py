@@ -9,9 +9,9 @@ from pathlib import Path
 
 import msgspec
 
-from pico.agent.connect.identity import Identity
 from pico.aio.fleet import FleetListener
-from pico.config.agent import Connect
+from pico.config.connect import Connect
+from pico.dialing.identity import Identity
 from tests.agent.connect.support import PORT
 from tests.agent.managed.support import PlayedNode
 from tests.aio.support import AsyncTestCase

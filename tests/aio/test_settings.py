@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 from pico.aio.settings import dial_settings
-from pico.config.agent import Connect
+from pico.config.connect import Connect
 from pico.errors import PicoError
 from tests.aio.support import AsyncTestCase
 

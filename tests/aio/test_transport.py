@@ -4,11 +4,11 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, cast
 
-from pico.agent.connect.core import NoticeFilter
 from pico.aio.dialer import DialSettings, NodeClient
 from pico.aio.transport import HIGH_WATER, StreamTransport
-from pico.aio.tunnel import Tunnel
+from pico.aio.tunnel import AsyncioTunnel
 from pico.config.addresses import parse_node_url
+from pico.dialing.core import NoticeFilter
 from pico.testing import RecordingProducer
 from pico.tunnel.handshake import OFFERED
 from pico.tunnel.session import TunnelSession
@@ -62,7 +62,9 @@ class StreamTransportTests(AsyncTestCase):
             streams: list[StreamTransport] = []
             dialer = NodeClient(DialSettings([parse_node_url("localhost")]))
             tunnel = await dialer.request(
-                "/", OFFERED, lambda accepted, url: Tunnel(accepted, url, streams.append, (5.0, 5.0), NoticeFilter())
+                "/",
+                OFFERED,
+                lambda accepted, url: AsyncioTunnel(accepted, url, streams.append, (5.0, 5.0), NoticeFilter()),
             )
             client = open_stream(node)
             await turns()

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
-from pico.agent.connect.core import NoticeFilter
-from pico.aio.tunnel import Tunnel
+from pico.aio.tunnel import AsyncioTunnel
 from pico.config.addresses import parse_node_url
+from pico.dialing.core import NoticeFilter
 from pico.tunnel.handshake import Accepted
 from pico.wire.websocket.connection import ByteStream, Side
 from pico.wire.yamux.pings import FIRST_PACER_PING
@@ -25,7 +25,7 @@ class Line(asyncio.Transport):
         self.sent = 0
         self.streams = []
         url = parse_node_url("http://localhost:8001")
-        self.tunnel = Tunnel(Accepted("n", frozenset()), url, self._accept, (10, 10), NoticeFilter(), bbr=False)
+        self.tunnel = AsyncioTunnel(Accepted("n", frozenset()), url, self._accept, (10, 10), NoticeFilter(), bbr=False)
         self.tunnel.connection_made(self)
 
     def _accept(self, stream):

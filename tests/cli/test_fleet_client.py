@@ -2,8 +2,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.cli.nodes.fleet_client import as_csv
-from pico.node.fleet.history.usage import Usage
+from pico.cli.fleet.client import as_csv
+from pico.node.fleet.model import Usage
 
 
 class CSVTests(SynchronousTestCase):

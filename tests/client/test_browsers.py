@@ -2,7 +2,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.client.browsers import hold_redirect, is_browser_stream, refuse_foreign
+from pico.forwarder.browsers import hold_redirect, is_browser_stream, refuse_foreign
 from tests.heads import request_head
 
 OWN, SIBLING, FOREIGN = (f"http://{name}.localhost:7000" for name in ("admin.acme", "wiki.acme", "admin.globex"))

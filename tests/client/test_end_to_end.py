@@ -11,10 +11,10 @@ from twisted.internet.defer import Deferred, fail
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.core import OVERLAP
-from pico.agent.connect.dialer import Dialer, Tunnel, TunnelDialer, TunnelUser
-from pico.agent.connect.listener import Listener
-from pico.agent.connect.token import RenewingToken
+from pico.dialing.core import OVERLAP
+from pico.dialing.dialer import Dialer, Tunnel, TunnelDialer, TunnelUser
+from pico.dialing.listener import Listener
+from pico.dialing.token import RenewingToken
 from pico.testing import MemoryNetwork
 from pico.tunnel.drain import IDLE_WAIT
 from pico.tunnel.errors import StreamRefused

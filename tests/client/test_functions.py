@@ -11,7 +11,7 @@ from twisted.internet.protocol import ServerFactory
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.client.functions import ServerEndpoint, connect, listen
-from pico.config.agent import Connect
+from pico.config.connect import Connect
 from pico.testing import MemoryNetwork
 from pico.tunnel.handshake import DialError
 from tests.agent.connect.support import PICO, Echo, Node, Speaker, refusal

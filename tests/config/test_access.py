@@ -3,8 +3,9 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.access import simple_rules
-from pico.config.agent import AgentConfig, ListenerConfig
+from pico.config.agent import AgentConfig
 from pico.config.faults import InvalidConfig
+from pico.config.listener import ListenerConfig
 from pico.config.load import load
 from pico.config.secret_files import SecretFile
 from pico.config.server import ServerConfig

@@ -2,8 +2,9 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.config.agent import AgentConfig, HeaderChanges, Headers, Redirect, RequestLimit
+from pico.config.agent import AgentConfig
 from pico.config.faults import InvalidConfig
+from pico.config.listener import HeaderChanges, Headers, Redirect, RequestLimit
 from pico.config.load import load
 
 LISTENER = "listeners:\n  - endpoint_id: e\n    addr: 3000\n    "

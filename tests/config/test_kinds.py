@@ -5,9 +5,10 @@ from math import inf
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.addresses import parse_service_of
-from pico.config.agent import ForwardedPort, parse_forward, parse_listener
 from pico.config.fields import Leaf, Setting, format_default, format_value, parse_value
+from pico.config.forward import ForwardedPort, parse_forward
 from pico.config.kinds import Kind
+from pico.config.listener import parse_listener
 from pico.config.proxy import ClientPort, parse_client_port
 from tests.config.support import SAMPLES
 

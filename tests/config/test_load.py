@@ -4,9 +4,10 @@ from textwrap import indent
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.config.agent import AgentConfig, ListenerConfig, parse_listener
+from pico.config.agent import AgentConfig
 from pico.config.faults import InvalidConfig
 from pico.config.fields import leaves
+from pico.config.listener import ListenerConfig, parse_listener
 from pico.config.load import load
 from pico.config.secret_files import SecretFile
 from pico.config.server import ServerConfig

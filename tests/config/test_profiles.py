@@ -4,7 +4,8 @@ from collections.abc import Mapping
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.config.agent import AgentConfig, OperatorConfig
+from pico.config.agent import AgentConfig
+from pico.config.connect import OperatorConfig
 from pico.config.faults import InvalidConfig
 from pico.config.load import Profiles, load
 

@@ -6,8 +6,9 @@ from itertools import product
 import msgspec
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.config.agent import AgentConfig, ListenerConfig
+from pico.config.agent import AgentConfig
 from pico.config.keys import FILE_LEAVES, PROGRAMS, keys_of
+from pico.config.listener import ListenerConfig
 from pico.config.load import Loaded, load
 from pico.config.secret_files import SecretFile
 from pico.config.server import ServerConfig

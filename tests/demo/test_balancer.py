@@ -8,7 +8,8 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.demo.balancer import main
-from pico.net.ports import listen_tcp, make_client_endpoint
+from pico.net.connecting import make_client_endpoint
+from pico.net.listening import listen_tcp
 from pico.testing.network import MemoryNetwork
 from pico.testing.pipe import MemoryTransport, RecordingProtocol
 

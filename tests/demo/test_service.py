@@ -6,7 +6,7 @@ from twisted.internet.endpoints import connectProtocol
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.demo.service import main
-from pico.net.ports import make_client_endpoint
+from pico.net.connecting import make_client_endpoint
 from pico.testing.network import MemoryNetwork
 from pico.testing.pipe import RecordingProtocol
 

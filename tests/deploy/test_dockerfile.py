@@ -7,7 +7,8 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.config.agent import AgentConfig, ForwardConfig
+from pico.config.agent import AgentConfig
+from pico.config.forward import ForwardConfig
 from pico.config.load import load
 from pico.config.server import ServerConfig
 

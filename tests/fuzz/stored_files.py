@@ -13,13 +13,13 @@ from pico.agent.managed.owner import APPROVALS_FILE, OWNER_STATUS_FILE, PROGRESS
 from pico.agent.managed.timed import Approval, Moment, Progress, advance
 from pico.base.state_files import json_file
 from pico.client import DialSettings, NodeClient, parse_node_url
-from pico.client.addresses import AddressBook
-from pico.client.web import Nodes
 from pico.config.targets import Targets
 from pico.config.text import format_time
 from pico.errors import PicoError
-from pico.node.server.tokens import REFUSED_RIGHTS, TOKEN_KEY, read_refused_rights
-from pico.tools.service.fleets import FLEET_FILE, FleetInstallation, status_lines
+from pico.forwarder.addresses import AddressBook
+from pico.forwarder.web import Nodes
+from pico.installer.fleets import FLEET_FILE, FleetInstallation, status_lines
+from pico.node.server.own_keys import REFUSED_RIGHTS, TOKEN_KEY, read_refused_rights
 from tests.node.server.support import Network
 
 _INSTALLATION = FleetInstallation("example-com", is_system=False)

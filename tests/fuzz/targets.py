@@ -193,18 +193,18 @@ class _StrictTurn(Turn):
 
 def _http2(pieces: Pieces) -> None:
     """Serve a client. What it gets depends on the pieces, because an error ends all that is not answered yet."""
-    gateway = http2.HTTP2Gateway()
-    gateway.deadlines.turn = _StrictTurn(gateway.clock)
+    intermediary = http2.HTTP2Intermediary()
+    intermediary.deadlines.turn = _StrictTurn(intermediary.clock)
     client = Peer()
-    gateway.connect(client, gateway.http2_server())
+    intermediary.connect(client, intermediary.http2_server())
     for piece in pieces:
         client.transport.write(piece)
-        gateway.pump()
-    for peer in gateway.services[0].peers:
+        intermediary.pump()
+    for peer in intermediary.services[0].peers:
         peer.transport.write(_OK + b"Transfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\nX: y\r\n\r\n")
-    gateway.pump()
+    intermediary.pump()
     client.transport.loseConnection()
-    gateway.pump()
+    intermediary.pump()
 
 
 def _http2_frames(pieces: Pieces) -> object:
@@ -697,7 +697,7 @@ TARGETS = (
         _JSON_WORDS,
     ),
     Target(
-        "addresses of a gateway",
+        "addresses of a intermediary",
         stored_files.gateway_addresses,
         (b'["acme/db","M\\u00fcller GmbH/db","db"]', b'["","/","a/b/c","db","db"]'),
         _JSON_WORDS,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pico.net.supervisor import Notifier
+from pico.net.supervisor import SupervisorSocket
 from pico.testing import RecordingProtocol
 
 
@@ -14,7 +14,7 @@ class Echo(RecordingProtocol):
         self.transport.write(data)
 
 
-class FakeNotifier(Notifier):
+class FakeNotifier(SupervisorSocket):
     def __init__(self) -> None:
         self.sent: list[dict[str, str]] = []
         self.closed = False

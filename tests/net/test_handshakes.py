@@ -11,7 +11,7 @@ from twisted.internet.protocol import Protocol, ServerFactory
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.net.handshakes import HANDSHAKE_READS, LONG_TURN, LONG_WAIT, MAX_SHARE, MAX_WAIT, SHARE, HandshakeQueue
-from pico.net.ports import listen_tcp
+from pico.net.listening import listen_tcp
 from pico.net.reactor import ShortEPollReactor
 from pico.net.transport import end_handshake
 from tests.log_events import keep_log_events

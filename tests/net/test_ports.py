@@ -1,4 +1,4 @@
-"""Tests for :mod:`pico.net.ports`. System tests use it with real sockets."""
+"""Tests for :mod:`pico.net.listening`. System tests use it with real sockets."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ from zope.interface import implementer
 from zope.interface.verify import verifyObject
 
 from pico.errors import ListenError
-from pico.net.ports import DirectPort, listen_tcp, make_client_endpoint
+from pico.net.connecting import make_client_endpoint
+from pico.net.listening import DirectPort, listen_tcp
 from pico.testing import MemoryNetwork, MemoryTransport, RecordingProtocol
 
 

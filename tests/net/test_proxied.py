@@ -9,8 +9,8 @@ from twisted.internet.protocol import Factory, ServerFactory
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.net.addresses import format_address
+from pico.net.connecting import make_client_endpoint
 from pico.net.deadlines import Deadlines
-from pico.net.ports import make_client_endpoint
 from pico.net.proxied import TIMEOUT, LoadBalancers, ProxiedPort
 from pico.testing import MemoryNetwork, MemoryTransport, RecordingProtocol
 from pico.wire.proxy_protocol import ProxyHeader, encode_header

@@ -1,4 +1,4 @@
-"""Tests for :mod:`pico.net.ports`."""
+"""Tests for :mod:`pico.net.listening`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.net.ports import Race
+from pico.net.connecting import Race
 
 
 class RaceTests(SynchronousTestCase):

@@ -9,7 +9,7 @@ from twisted.internet.tcp import Connection
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.errors import describe_error
-from pico.net.ports import make_client_endpoint
+from pico.net.connecting import make_client_endpoint
 from pico.net.socket_limit import SocketLimit, TooManySockets
 from pico.testing import MemoryNetwork
 

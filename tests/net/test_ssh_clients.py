@@ -11,7 +11,7 @@ from twisted.internet.protocol import Factory, ServerFactory
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.sections import TLS
-from pico.net.ports import make_client_endpoint
+from pico.net.connecting import make_client_endpoint
 from pico.net.ssh_clients import PortWithSSH
 from pico.net.tls_server import ServerCertificates, TLSPortFactory
 from pico.testing import MemoryNetwork, MemoryTransport, RecordingProtocol

@@ -23,8 +23,8 @@ from pico.base.systemd import (
     take_variables,
 )
 from pico.errors import ListenError
-from pico.net.ports import adopt_tcp
-from pico.net.supervisor import STATUS_INTERVAL, STOPPING_INTERVAL, Notifier, Supervised, inherited_sockets
+from pico.net.listening import adopt_tcp
+from pico.net.supervisor import STATUS_INTERVAL, STOPPING_INTERVAL, Supervised, SupervisorSocket, inherited_sockets
 from tests.net.support import FakeNotifier
 
 
@@ -152,7 +152,7 @@ class NotifierTests(SynchronousTestCase):
             abstract = f"pico-test-{os.getpid()}"
             for address, bound in ((path, path), ("@" + abstract, "\0" + abstract)):
                 receiver = self.receiver(bound)
-                notifier = Notifier(address)
+                notifier = SupervisorSocket(address)
                 notifier.send(timeout=1.0, READY="1", STATUS="two words")
                 self.assertEqual(receiver.recv(1000), b"READY=1\nSTATUS=two words")
                 notifier.close()
@@ -161,7 +161,7 @@ class NotifierTests(SynchronousTestCase):
         abstract = f"pico-test-full-{os.getpid()}"
         self.receiver("\0" + abstract)
         for address in ("/nonexistent/notify", "@" + abstract):
-            notifier = Notifier(address)
+            notifier = SupervisorSocket(address)
             for _ in range(2000):
                 notifier.send(WATCHDOG="1")
             notifier.close()

@@ -14,7 +14,7 @@ from twisted.internet.protocol import Factory, ServerFactory
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.sections import TLS, ClientTLS
-from pico.net.ports import make_client_endpoint
+from pico.net.connecting import make_client_endpoint
 from pico.net.tls_endpoint import TLSEndpoint, TLSFailed, make_trust
 from pico.net.tls_on_demand import MAX_WAIT, MAX_WAITING, KeyPair, OnDemandTLSPort
 from pico.net.tls_server import ACME_PROTOCOL, ServerCertificates

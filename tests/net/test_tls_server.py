@@ -21,7 +21,7 @@ from zope.interface.verify import verifyObject
 
 from pico.config.sections import TLS, ClientTLS
 from pico.errors import ConfigError
-from pico.net.ports import make_client_endpoint
+from pico.net.connecting import make_client_endpoint
 from pico.net.tls_endpoint import TLSEndpoint, TLSFailed, make_trust
 from pico.net.tls_server import CHECK_INTERVAL, ServerCertificates, TLSPortFactory
 from pico.testing import MemoryNetwork, MemoryTransport, RecordingProtocol

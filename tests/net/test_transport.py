@@ -31,7 +31,7 @@ from pico.testing import HalfCloseRecordingProtocol, RecordingProducer, Recordin
 from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http1.headers import HeaderCache
 from tests.net.http.requester import QuietRequester
-from tests.net.http.support import MemoryGateway, Service
+from tests.net.http.support import MemoryIntermediary, Service
 from tests.net.poll_reactor import OnSockets, PollReactor
 from tests.testing.transports import TransportTests
 
@@ -69,7 +69,7 @@ class OptionTests(SynchronousTestCase):
         for body, quick in ((b"", 1), (b"ok", 0)):
             made, _ = self.connect()
             self.addCleanup(made.socket.close)
-            client = HTTP1ClientProtocol(Service(MemoryGateway(), "a"), cache=HeaderCache(), limits=HTTP1Limits())
+            client = HTTP1ClientProtocol(Service(MemoryIntermediary(), "a"), cache=HeaderCache(), limits=HTTP1Limits())
             client.makeConnection(made)
             client.send_request(QuietRequester(), b"GET", b"/", [b"Host: h"], length=0)
             made.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)

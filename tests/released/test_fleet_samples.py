@@ -13,9 +13,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.assembly import make_agent
 from pico.agent.options import Runtime
-from pico.config.agent import AgentConfig, Connect, ListenerConfig
+from pico.config.agent import AgentConfig
 from pico.config.auth import ClientAuth
+from pico.config.connect import Connect
 from pico.config.fleet import DEFAULT_FILE, DatabaseSettings
+from pico.config.listener import ListenerConfig
 from pico.config.proxy import Proxy
 from pico.node.fleet.history.usage import INTERVAL
 from pico.node.server.node import make_server

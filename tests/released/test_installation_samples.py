@@ -13,10 +13,11 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.agent.assembly import make_agent
 from pico.agent.managed.owner import OWNER_STATUS_FILE, PROGRESS_FILE, OwnerLink, read_settings
 from pico.agent.options import Runtime
-from pico.config.agent import AgentConfig, Connect
+from pico.config.agent import AgentConfig
 from pico.config.auth import ClientAuth
+from pico.config.connect import Connect
 from pico.config.proxy import Proxy
-from pico.tools.service.fleets import FleetInstallation, status_lines
+from pico.installer.fleets import FleetInstallation, status_lines
 from tests.cli.invoking import invoke
 from tests.node.fleet.support import json_of
 from tests.node.server.support import UPSTREAM, Service

@@ -26,8 +26,8 @@ from pico.node.acme.account import AccountFiles
 from pico.node.acme.store import CertificateStore
 from pico.node.cluster.neighbours import Neighbours
 from pico.node.server.node import make_server
+from pico.node.server.own_keys import with_own_keys
 from pico.node.server.ssh import load_host_key
-from pico.node.server.tokens import with_own_keys
 from pico.node.upstream.known_endpoints import KnownEndpoints
 from tests.cli.invoking import invoke
 from tests.log_events import keep_log_events

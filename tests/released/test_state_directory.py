@@ -13,7 +13,7 @@ from pico.base.state_files import Saver
 from pico.config.server import ServerConfig
 from pico.node.acme.account import AccountFiles
 from pico.node.acme.store import CertificateStore
-from pico.node.server.tokens import with_own_keys
+from pico.node.server.own_keys import with_own_keys
 from pico.node.upstream.known_endpoints import KnownEndpoints
 from tests.log_events import keep_log_events
 

@@ -8,7 +8,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.events import AgentConnected, AgentLost, AgentRefused, ConnectionServed, RequestServed
 from pico.config.access import simple_rules
-from pico.config.agent import AgentConfig, Connect, ListenerConfig, RouteConfig
+from pico.config.agent import AgentConfig
+from pico.config.connect import Connect
+from pico.config.listener import ListenerConfig, RouteConfig
 from pico.config.sections import ClientTLS
 from pico.runtime.agent_output import AgentLog, AgentProgress, JSONOutput, TextOutput
 from pico.tunnel.handshake import NOT_A_NODE, ProxyAddress

@@ -6,7 +6,7 @@ from functools import partial
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.node.gossip.state import Joined, Status
+from pico.node.gossip.state import Joined, PeerStatus
 from pico.testing import MemoryGroup, PropagationMeasurement
 from tests.node.gossip.support import all_agree, all_alive, all_see
 from tests.seeds import seeded
@@ -56,7 +56,7 @@ class FailureDetectionTests(SynchronousTestCase):
                 victim = members.pop()
                 victim.kill()
                 if members:
-                    times.append(group.until(partial(all_see, members, victim, Status.UNREACHABLE), within=3))
+                    times.append(group.until(partial(all_see, members, victim, PeerStatus.UNREACHABLE), within=3))
             print(f"\n{count} members: detected by all after {min(times):.2f} to {max(times):.2f} s")
             self.assertEqual(sum(member.core.counters.deaths for member in members), victims * len(members))
 
@@ -70,7 +70,7 @@ class FailureDetectionTests(SynchronousTestCase):
             self.assertEqual(events, [])
             victim = members.pop()
             victim.kill()
-            group.until(partial(all_see, members, victim, Status.UNREACHABLE), within=3)
+            group.until(partial(all_see, members, victim, PeerStatus.UNREACHABLE), within=3)
 
     @seeded(0)
     def test_changes_reach_all_members_despite_packet_loss(self, seed: int) -> None:

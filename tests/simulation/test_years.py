@@ -9,7 +9,7 @@ from collections import Counter
 
 from msgspec.structs import replace
 
-from pico.agent.connect.identity import read_identity
+from pico.dialing.identity import read_identity
 from tests.node.fleet.support import DAY, Fleet, FleetTestCase, json_of
 from tests.seeds import seeded
 

@@ -24,7 +24,7 @@ from zope.interface import implementer
 
 from pico.config.server import ACME
 from pico.errors import ListenError
-from pico.net.ports import listen_tcp
+from pico.net.listening import listen_tcp
 from pico.net.tls_endpoint import hosts_of
 from pico.node.acme.account import AccountFiles
 from pico.node.acme.authority import Authorities, make_authorities

@@ -11,7 +11,7 @@ import threading
 
 import trustme
 
-from pico.wire.fleet import Invitation
+from pico.wire.fleet import InvitationText
 from tests.system.case import SystemTestCase, pico
 from tests.system.processes import PICO
 from tests.system.services import HTTPService
@@ -55,7 +55,7 @@ class BadLineTests(SystemTestCase):
             threading.Thread(target=inspect, daemon=True).start()
             done = pico(
                 "join",
-                Invitation("https://fleet.test", "database", "secret").format(),
+                InvitationText("https://fleet.test", "database", "secret").format(),
                 f"--connect.proxy-url=http://127.0.0.1:{listening.getsockname()[1]}",
                 f"--connect.identity={self.testbed.directory}/identity.json",
             )

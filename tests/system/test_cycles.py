@@ -18,7 +18,8 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.task import deferLater
 from twisted.trial.unittest import TestCase
 
-from pico.net.ports import listen_tcp, make_client_endpoint
+from pico.net.connecting import make_client_endpoint
+from pico.net.listening import listen_tcp
 from pico.net.transport import DirectClient
 from tests.system.case import Node, SystemTestCase, flags
 from tests.system.http_client import Client, request_bytes

@@ -14,7 +14,7 @@ from twisted.trial.unittest import TestCase
 from pico.net.addresses import port_of
 from pico.node.gossip.member import Member
 from pico.node.gossip.sessions import Keyring
-from pico.node.gossip.state import Event, Status
+from pico.node.gossip.state import Event, PeerStatus
 from pico.node.gossip.udp import MAX_DATAGRAM, Gossip
 
 assert isinstance(_reactor, ReactorBase)
@@ -63,7 +63,7 @@ class RealTests(TestCase):
         self.look([])
         return waiting
 
-    def status(self, gossip: Gossip, of: Gossip) -> Status | None:
+    def status(self, gossip: Gossip, of: Gossip) -> PeerStatus | None:
         """Return the status of a member, as another one sees it."""
         peer = gossip.member.peers.find(of.member.local.id)
         return None if peer is None else peer.status
@@ -90,11 +90,11 @@ class RealTests(TestCase):
         )
         leaver, leaver_port = started.pop()
         self.assertEqual(await leaver.leave(), len(started))
-        await self.until(lambda: all(self.status(gossip, leaver) is Status.LEFT for gossip, _ in started))
+        await self.until(lambda: all(self.status(gossip, leaver) is PeerStatus.LEFT for gossip, _ in started))
         leaver_port.stopListening()
         victim, victim_port = started.pop()
         victim_port.stopListening()
-        await self.until(lambda: all(self.status(gossip, victim) is Status.UNREACHABLE for gossip, _ in started))
+        await self.until(lambda: all(self.status(gossip, victim) is PeerStatus.UNREACHABLE for gossip, _ in started))
         for gossip, _ in started:
             self.assertEqual(gossip.member.counters.unverified, 0)
 

@@ -6,14 +6,7 @@ import hashlib
 from urllib.parse import quote
 
 from tests.system.case import SharedTestbedTestCase
-from tests.system.http_client import (
-    Broken,
-    Client,
-    Malformed,
-    NoResponse,
-    fetch,
-    request_bytes,
-)
+from tests.system.http_client import Broken, Client, Malformed, NoResponse, fetch, request_bytes
 from tests.system.pattern import PERIOD, PatternCheck, pattern
 from tests.system.processes import eventually
 from tests.system.recording_service import RecordingService

@@ -11,16 +11,7 @@ import h11
 from tests.system.case import Node, SharedTestbedTestCase, SystemTestCase, Testbed
 from tests.system.http_client import Client, Response, request_bytes
 from tests.system.processes import DEADLINE, eventually
-from tests.system.tunnel_peer import (
-    DATA,
-    FIN,
-    Header,
-    Recording,
-    TunnelPeer,
-    accept_key,
-    http_response,
-    load,
-)
+from tests.system.tunnel_peer import DATA, FIN, Header, Recording, TunnelPeer, accept_key, http_response, load
 
 
 def read_request(data: bytes) -> tuple[h11.Request, bytes] | None:

@@ -17,7 +17,7 @@ from typing import ClassVar
 
 import yaml
 
-from pico.cli.nodes.admin import MAX_ANSWER, fetch, parse_admin_url
+from pico.cli.admin_client import MAX_ANSWER, fetch, parse_admin_url
 from pico.errors import PicoError
 from tests.system.case import Node, SharedTestbedTestCase, SystemTestCase, Testbed, pico, run
 from tests.system.http_client import Response

@@ -38,11 +38,12 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 from zope.interface import implementer
 
 from pico.errors import ListenError
+from pico.net.connecting import make_client_endpoint
 from pico.net.deadlines import Deadlines
 from pico.net.http.responses import Response
 from pico.net.http.server import Application, HTTPServerProtocol, RequestHandler, ServerSettings
 from pico.net.http1.server import HTTP1ServerProtocol
-from pico.net.ports import adopt_tcp, listen_tcp, make_client_endpoint
+from pico.net.listening import adopt_tcp, listen_tcp
 from pico.net.splice import Splice
 from pico.net.transport import DirectClient, DirectServer, Hangup, hangup_of, has_unread
 from pico.wire.http1.events import RequestHead

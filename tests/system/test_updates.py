@@ -22,8 +22,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from pico import __version__
-from pico.agent.connect.machine import system_name
 from pico.base.standalone import PACKAGES
+from pico.dialing.machine import system_name
 from pico.wire.fleet import CHALLENGE_PATH, TOKEN_PATH
 from pico.wire.releases import MANIFEST, RELEASES_PATH, SIGNATURE, archive_name
 from tests.agent.update.support import tar

@@ -42,7 +42,7 @@ _NEED_WINDOWS = {
     "pico.runtime.agent_state",
     "pico.runtime.terminal",
     "pico.cli.tools.service",
-    "pico.tools.service.windows_host",
+    "pico.installer.windows_host",
 }
 
 #: Names that are missing in a module; ``*`` stands for any end or beginning.

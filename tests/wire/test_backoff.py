@@ -6,13 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.wire.backoff import (
-    GO_AWAY_SPREAD,
-    Backoff,
-    ReconnectPolicy,
-    is_permanent,
-    retry_after,
-)
+from pico.wire.backoff import GO_AWAY_SPREAD, Backoff, ReconnectPolicy, is_permanent, retry_after
 
 #: The largest jitter that ``random.random()`` gives, almost.
 MOST = 1 - 2**-53

@@ -7,9 +7,9 @@ import textwrap
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.wire.fleet import Invitation
+from pico.wire.fleet import InvitationText
 
-INVITATION = Invitation("https://fleet.example.com", "database", "secret", [bytes(range(256))])
+INVITATION = InvitationText("https://fleet.example.com", "database", "secret", [bytes(range(256))])
 TEXT = INVITATION.format()
 LINES = textwrap.wrap(TEXT, 60, break_on_hyphens=False)
 
@@ -28,10 +28,10 @@ class InvitationTests(SynchronousTestCase):
             f"It begins with pico1_ and is {TEXT}",
             f"{TEXT[:3]}\n{TEXT[3:]}",
         ):
-            self.assertEqual(Invitation.parse(text), INVITATION, text)
+            self.assertEqual(InvitationText.parse(text), INVITATION, text)
 
     def test_text_without_exactly_one_whole_invitation_is_refused(self):
-        other = Invitation("https://fleet.example.com", "database", "other").format()
+        other = InvitationText("https://fleet.example.com", "database", "other").format()
         for text, problem in (
             ("Hello", "begins with pico1_"),
             (f"{TEXT[:-2]} Thanks", "incomplete"),
@@ -39,4 +39,4 @@ class InvitationTests(SynchronousTestCase):
             ("pico1_" + " a" * 100_000, "incomplete"),
             (f"{TEXT} or {other}", "2 different invitations"),
         ):
-            self.assertIn(problem, str(self.assertRaises(ValueError, Invitation.parse, text)))
+            self.assertIn(problem, str(self.assertRaises(ValueError, InvitationText.parse, text)))

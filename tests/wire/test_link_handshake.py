@@ -21,9 +21,9 @@ from pico.wire.link_handshake import (
     Authenticated,
     Event,
     Handshake,
+    HandshakeFailure,
     NodeInstance,
     Purpose,
-    Refusal,
     Role,
     State,
 )
@@ -150,12 +150,14 @@ class HandshakeTests(SynchronousTestCase):
             (NodeInstance(NodeId("b"), 23), "b has been restarted"),
         ):
             one, other = run(dialler(expected=expected), acceptor())
-            self.assertEqual((refusals(one), refusals(other)), ([Refusal.WRONG_NODE], [Refusal.WRONG_NODE]))
+            self.assertEqual(
+                (refusals(one), refusals(other)), ([HandshakeFailure.WRONG_NODE], [HandshakeFailure.WRONG_NODE])
+            )
             assert isinstance(one[0], Failed)
             self.assertEqual(str(one[0].error), words)
 
     def test_server_may_refuse_with_any_reason(self) -> None:
-        for refusal in Refusal:
+        for refusal in HandshakeFailure:
             one, other = dialler(), acceptor()
             other.receive_data(one.data_to_send())
             one.receive_data(other.data_to_send())
@@ -166,45 +168,47 @@ class HandshakeTests(SynchronousTestCase):
 
     def test_unknown_refusal_is_a_refusal(self) -> None:
         for body in (b"\xff", b""):
-            self.assertEqual(refusals(dialler().receive_data(message(REFUSAL, body))), [Refusal.MALFORMED])
+            self.assertEqual(refusals(dialler().receive_data(message(REFUSAL, body))), [HandshakeFailure.MALFORMED])
 
 
 class StrangerTests(SynchronousTestCase):
     def test_wrong_key_is_refused_by_both_sides(self) -> None:
         one, other = dialler((OTHER,)), acceptor((OLD, NEW))
         one_heard, other_heard = run(one, other)
-        self.assertEqual((refusals(one_heard), refusals(other_heard)), ([Refusal.PROOF], [Refusal.PROOF]))
+        self.assertEqual(
+            (refusals(one_heard), refusals(other_heard)), ([HandshakeFailure.PROOF], [HandshakeFailure.PROOF])
+        )
         for proof in (b"", b"p" * 32, b"p" * 33):
             one = dialler()
             one.receive_data(hello(B))
-            self.assertEqual(refusals(one.receive_data(message(PROOF, proof))), [Refusal.PROOF])
+            self.assertEqual(refusals(one.receive_data(message(PROOF, proof))), [HandshakeFailure.PROOF])
 
     def test_node_with_keys_refuses_one_without(self) -> None:
         for one_keys, other_keys in (((), (OLD,)), ((OLD,), ())):
             one, other = run(dialler(one_keys), acceptor(other_keys))
-            self.assertEqual((refusals(one), refusals(other)), ([Refusal.MODE], [Refusal.MODE]))
+            self.assertEqual((refusals(one), refusals(other)), ([HandshakeFailure.MODE], [HandshakeFailure.MODE]))
 
     def test_proof_must_match_the_mode(self) -> None:
         for keys, mode, proof in (((OLD,), 1, b""), ((), 0, b"p" * 32)):
             other = acceptor(keys)
             other.receive_data(hello(A, mode=mode))
-            self.assertEqual(refusals(other.receive_data(message(PROOF, b"\x02" + proof))), [Refusal.PROOF])
+            self.assertEqual(refusals(other.receive_data(message(PROOF, b"\x02" + proof))), [HandshakeFailure.PROOF])
 
     def test_recording_proves_nothing(self) -> None:
         from_one, from_other = recorded(dialler(), acceptor())
         other = acceptor(nonce=b"n" * 32)
-        self.assertEqual(refusals(other.receive_data(b"".join(from_one))), [Refusal.PROOF])
+        self.assertEqual(refusals(other.receive_data(b"".join(from_one))), [HandshakeFailure.PROOF])
         one = dialler(nonce=b"n" * 32)
-        self.assertEqual(refusals(one.receive_data(b"".join(from_other))), [Refusal.PROOF])
+        self.assertEqual(refusals(one.receive_data(b"".join(from_other))), [HandshakeFailure.PROOF])
 
     def test_reflected_messages_prove_nothing(self) -> None:
         one = dialler()
-        self.assertEqual(refusals(one.receive_data(one.data_to_send())), [Refusal.ITSELF])
+        self.assertEqual(refusals(one.receive_data(one.data_to_send())), [HandshakeFailure.ITSELF])
         one = dialler()
         one.receive_data(hello(B, nonce=b"d" * 32))
         _, _, proof = one.data_to_send().partition(message(PROOF, b"\x02" + bytes(32))[:4])
         self.assertEqual(len(proof), 32)
-        self.assertEqual(refusals(one.receive_data(message(PROOF, proof))), [Refusal.PROOF])
+        self.assertEqual(refusals(one.receive_data(message(PROOF, proof))), [HandshakeFailure.PROOF])
 
     def test_relayed_messages_under_another_name_prove_nothing(self) -> None:
         one, other = dialler(), acceptor()
@@ -212,10 +216,10 @@ class StrangerTests(SynchronousTestCase):
         one.data_to_send()
         other.receive_data(hello(mallory, nonce=b"d" * 32))
         one.receive_data(hello(mallory, nonce=b"a" * 32))
-        self.assertEqual(refusals(other.receive_data(one.data_to_send())), [Refusal.PROOF])
+        self.assertEqual(refusals(other.receive_data(one.data_to_send())), [HandshakeFailure.PROOF])
 
     def test_node_with_the_same_id_is_refused(self) -> None:
-        for generation, refusal in ((11, Refusal.ITSELF), (12, Refusal.SAME_ID)):
+        for generation, refusal in ((11, HandshakeFailure.ITSELF), (12, HandshakeFailure.SAME_ID)):
             one, other = run(dialler(), acceptor(own=NodeInstance(A.id, generation)))
             self.assertEqual((refusals(one), refusals(other)), ([refusal], [refusal]))
 
@@ -238,23 +242,23 @@ class StrangerTests(SynchronousTestCase):
 
 class FaultTests(SynchronousTestCase):
     #: What comes first, and why it is refused.
-    TABLE: tuple[tuple[bytes, Refusal], ...] = (
-        (b"GET / HTTP/1.1\r\n", Refusal.MALFORMED),
-        (b"\x00\x00\x00", Refusal.MALFORMED),
-        (struct.pack("!BH", HELLO, MAX_BODY + 1), Refusal.MALFORMED),
-        (message(4, b""), Refusal.MALFORMED),
-        (message(HELLO, b""), Refusal.MALFORMED),
-        (hello(magic=b"PIKO"), Refusal.MALFORMED),
-        (hello(NodeInstance(NodeId(""), 1)), Refusal.MALFORMED),
-        (hello(NodeInstance(NodeId("i" * (MAX_ID + 1)), 1)), Refusal.MALFORMED),
-        (hello(NodeInstance(NodeId("two\nlines"), 1)), Refusal.MALFORMED),
+    TABLE: tuple[tuple[bytes, HandshakeFailure], ...] = (
+        (b"GET / HTTP/1.1\r\n", HandshakeFailure.MALFORMED),
+        (b"\x00\x00\x00", HandshakeFailure.MALFORMED),
+        (struct.pack("!BH", HELLO, MAX_BODY + 1), HandshakeFailure.MALFORMED),
+        (message(4, b""), HandshakeFailure.MALFORMED),
+        (message(HELLO, b""), HandshakeFailure.MALFORMED),
+        (hello(magic=b"PIKO"), HandshakeFailure.MALFORMED),
+        (hello(NodeInstance(NodeId(""), 1)), HandshakeFailure.MALFORMED),
+        (hello(NodeInstance(NodeId("i" * (MAX_ID + 1)), 1)), HandshakeFailure.MALFORMED),
+        (hello(NodeInstance(NodeId("two\nlines"), 1)), HandshakeFailure.MALFORMED),
         (
             hello()[:1] + struct.pack("!H", 49) + hello(NodeInstance(NodeId(""), 1))[3:] + b"\xff\xff\xff",
-            Refusal.MALFORMED,
+            HandshakeFailure.MALFORMED,
         ),
-        (hello(version=2), Refusal.VERSION),
-        (hello(mode=2), Refusal.MODE),
-        (message(PROOF, b"\x02" + bytes(32)), Refusal.MALFORMED),
+        (hello(version=2), HandshakeFailure.VERSION),
+        (hello(mode=2), HandshakeFailure.MODE),
+        (message(PROOF, b"\x02" + bytes(32)), HandshakeFailure.MALFORMED),
     )
 
     def test_invalid_first_message_is_refused_however_it_is_split(self) -> None:
@@ -270,10 +274,10 @@ class FaultTests(SynchronousTestCase):
 
     def test_invalid_second_message_is_refused(self) -> None:
         for data, refusal in (
-            (hello(), Refusal.MALFORMED),
-            (message(PROOF, b""), Refusal.MALFORMED),
-            (message(PROOF, b"\x09" + bytes(32)), Refusal.PURPOSE),
-            (message(REFUSAL, b"\x04"), Refusal.PROOF),
+            (hello(), HandshakeFailure.MALFORMED),
+            (message(PROOF, b""), HandshakeFailure.MALFORMED),
+            (message(PROOF, b"\x09" + bytes(32)), HandshakeFailure.PURPOSE),
+            (message(REFUSAL, b"\x04"), HandshakeFailure.PROOF),
         ):
             other = acceptor()
             other.receive_data(hello())
@@ -282,7 +286,7 @@ class FaultTests(SynchronousTestCase):
     def test_connection_closed_before_agreement_is_a_failure(self) -> None:
         for side in (dialler(), acceptor()):
             side.data_to_send()
-            self.assertEqual(refusals(side.receive_eof()), [Refusal.CLOSED])
+            self.assertEqual(refusals(side.receive_eof()), [HandshakeFailure.CLOSED])
             self.assertEqual(side.data_to_send(), b"")
         one, other = dialler(), acceptor()
         run(one, other)
@@ -293,8 +297,8 @@ class FaultTests(SynchronousTestCase):
             side.data_to_send()
             self.assertEqual(side.next_deadline(), 10.0)
             self.assertEqual(side.handle_timer(9.9), [])
-            self.assertEqual(refusals(side.handle_timer(10.0)), [Refusal.TIMEOUT])
-            self.assertEqual(side.data_to_send(), message(REFUSAL, bytes((Refusal.TIMEOUT,))))
+            self.assertEqual(refusals(side.handle_timer(10.0)), [HandshakeFailure.TIMEOUT])
+            self.assertEqual(side.data_to_send(), message(REFUSAL, bytes((HandshakeFailure.TIMEOUT,))))
             self.assertEqual(side.handle_timer(11.0), [])
         one, other = dialler(), acceptor()
         run(one, other)
@@ -311,7 +315,7 @@ class FaultTests(SynchronousTestCase):
             self.assertRaises(LocalProtocolError, acceptor, keys, own, nonce)
         for side in (dialler(), acceptor()):
             self.assertRaises(LocalProtocolError, side.accept)
-            self.assertRaises(LocalProtocolError, side.refuse, Refusal.DRAINING)
+            self.assertRaises(LocalProtocolError, side.refuse, HandshakeFailure.DRAINING)
 
     def test_no_secret_is_sent_or_shown(self) -> None:
         one, other = dialler((OTHER,)), acceptor()

@@ -2,19 +2,7 @@
 
 from __future__ import annotations
 
-from dev.generate.grafana.parts import (
-    NODE,
-    NONE_WANTED,
-    RED,
-    YELLOW,
-    Dashboard,
-    Panel,
-    Query,
-    Row,
-    bars,
-    lines,
-    number,
-)
+from dev.generate.grafana.parts import NODE, NONE_WANTED, RED, YELLOW, Dashboard, Panel, Query, Row, bars, lines, number
 
 #: Compares what the most advanced node knew two minutes ago with what the others know now. Without the offset the
 #: versions would always differ, because nodes are not scraped simultaneously.

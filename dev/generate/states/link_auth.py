@@ -10,7 +10,7 @@ import attrs
 from dev.generate.states.explore import Input, Machine, NotNow
 from pico.base.names import NodeId
 from pico.wire.events import Failed
-from pico.wire.link_handshake import Authenticated, Event, Handshake, NodeInstance, Refusal, Role, State
+from pico.wire.link_handshake import Authenticated, Event, Handshake, HandshakeFailure, NodeInstance, Role, State
 
 _DEADLINE = 10.0
 
@@ -59,7 +59,7 @@ def _answer(result: object) -> str:
     words = []
     for event in result if isinstance(result, list) else []:
         if isinstance(event, Failed):
-            words.append(f"**Failed** {Refusal(event.error.code).name}")
+            words.append(f"**Failed** {HandshakeFailure(event.error.code).name}")
         elif isinstance(event, Authenticated):
             words.append("**Authenticated**")
     return ", ".join(words)
@@ -79,13 +79,13 @@ LINK_AUTH: Machine[Side] = Machine(
         Input("HELLO", "from a node with another ID and the same mode", lambda s: s.core.receive_data(_messages(s)[0])),
         Input("PROOF", "made with a key that both have", lambda s: s.core.receive_data(_messages(s)[1])),
         Input("wrong PROOF", "made with another key", _receive(struct.pack("!BH", 2, 33) + b"\2" + bytes(32))),
-        Input("REFUSAL", "in this case DRAINING", _receive(struct.pack("!BHB", 3, 1, Refusal.DRAINING))),
+        Input("REFUSAL", "in this case DRAINING", _receive(struct.pack("!BHB", 3, 1, HandshakeFailure.DRAINING))),
         Input("garbage", "bytes that are not a message", _receive(b"GET / HTTP/1.1\r\n")),
         Input("end", "`receive_eof()`", lambda side: side.core.receive_eof()),
         Input("timer, early", "before the deadline", _timer(_DEADLINE - 1)),
         Input("timer", "at the deadline", _timer(_DEADLINE)),
         Input("accept", "`accept()`", lambda side: side.core.accept()),
-        Input("refuse", "`refuse(OVERLOADED)`", lambda side: side.core.refuse(Refusal.OVERLOADED)),
+        Input("refuse", "`refuse(OVERLOADED)`", lambda side: side.core.refuse(HandshakeFailure.OVERLOADED)),
     ),
     _answer,
 )

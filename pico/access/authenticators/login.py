@@ -12,7 +12,7 @@ from pico.access.auth_methods import LoginAuth
 from pico.access.authenticators.base import Admission, Authenticator, Challenge, Visit
 from pico.access.authenticators.login_accounts import AllowedAccounts, Person
 from pico.access.gate_responses import make_answer, make_error
-from pico.access.page import Link, account_page, link_part
+from pico.access.page import PageLink, account_page, link_part
 from pico.base.names import LOGIN_PARAMETER
 from pico.net.http.exchange import Exchange
 from pico.net.http.responses import Response
@@ -57,7 +57,7 @@ class Accounts(Authenticator[LoginAuth]):
     def challenge(self, visit: Visit, auth_method: LoginAuth) -> Challenge:
         person = self._person(visit)
         heading = "Log in to continue" if person is None else f"{person.label} has no access"
-        link = Link("Log in" if person is None else "Use another account", _login_url(visit))
+        link = PageLink("Log in" if person is None else "Use another account", _login_url(visit))
         return Challenge("login required", _DETAIL, title=heading, html=link_part(heading, "", [link]))
 
 

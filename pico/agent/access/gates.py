@@ -34,8 +34,6 @@ from pico.access.rules import Rules, make_rule
 from pico.access.sealed import Scope
 from pico.access.sessions import Sessions
 from pico.access.store import AccessStore, EndpointRecord
-from pico.agent.connect.dialer import Tunnel, TunnelDialer, TunnelUser
-from pico.agent.connect.token import RenewingToken
 from pico.agent.http.rewriter import client_host
 from pico.base.names import (
     ACCESS,
@@ -52,7 +50,10 @@ from pico.base.names import (
 )
 from pico.base.state_files import Saver
 from pico.config.addresses import is_own_name
-from pico.config.agent import AgentConfig, ListenerConfig
+from pico.config.agent import AgentConfig
+from pico.config.listener import ListenerConfig
+from pico.dialing.dialer import Tunnel, TunnelDialer, TunnelUser
+from pico.dialing.token import RenewingToken
 from pico.errors import ConfigError
 from pico.net.deadlines import Deadlines
 from pico.net.http.exchange import Exchange

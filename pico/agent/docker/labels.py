@@ -14,9 +14,9 @@ import attrs
 
 from pico.base.names import is_host
 from pico.config.access import simple_rules
-from pico.config.agent import HealthConfig
 from pico.config.faults import did_you_mean
 from pico.config.kinds import EVERYONE, Kind, parse_bool, parse_word_list
+from pico.config.listener import HealthConfig
 from pico.config.text import parse_duration, quoted
 
 ENDPOINT: Final = "pico.endpoint"

@@ -21,8 +21,8 @@ from pico.agent.docker.labels import ENDPOINT, AccessLabels, access_of, endpoint
 from pico.base.names import split_device_host
 from pico.config.access import AccessRule, simple_rules
 from pico.config.addresses import Address
-from pico.config.agent import ListenerConfig
 from pico.config.docker import DockerConfig
+from pico.config.listener import ListenerConfig
 from pico.config.text import quoted
 
 #: The longest time, in seconds, for which nodes refuse a listener without rules after a listener with rules has left.

@@ -22,13 +22,14 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from pico.agent.connect.settings import read_secret
 from pico.agent.docker.engine import ContainerEvent, Engine, EventStream
 from pico.agent.docker.plan import LOCAL, Container, ExposurePlan
 from pico.agent.endpoints.endpoint_set import UseListeners
-from pico.config.agent import AgentConfig, ListenerConfig
+from pico.config.agent import AgentConfig
+from pico.config.listener import ListenerConfig
 from pico.config.passwords import parse_password
 from pico.config.text import is_text
+from pico.dialing.settings import read_secret
 from pico.errors import describe_error
 
 _log: Final = Logger(namespace="client")

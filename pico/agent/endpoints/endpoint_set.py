@@ -16,13 +16,8 @@ import attrs
 from msgspec.structs import replace
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, gatherResults
-from twisted.internet.interfaces import (
-    IProtocol,
-    IProtocolFactory,
-    IReactorTCP,
-)
+from twisted.internet.interfaces import IProtocol, IProtocolFactory, IReactorTCP
 
-from pico.agent.connect.listener import Listener
 from pico.agent.endpoints.service_state import ServiceState
 from pico.agent.endpoints.status import EndpointStatus
 from pico.agent.events import AgentEvent
@@ -30,10 +25,11 @@ from pico.agent.http.backend import ServiceBackend
 from pico.agent.raw.tcp import TCPListener
 from pico.agent.raw.udp import UDPListener
 from pico.base.notifier import Notifier
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
+from pico.dialing.listener import Listener
 from pico.errors import PicoError
+from pico.net.connecting import Permit
 from pico.net.deadlines import Deadline, Deadlines
-from pico.net.ports import Permit
 from pico.tunnel.stream import TunnelStream
 from pico.wire.check_in import ManagedService
 

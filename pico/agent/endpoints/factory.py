@@ -8,23 +8,9 @@ from typing import TYPE_CHECKING, TypeVar, cast
 
 import attrs
 from msgspec.structs import replace
-from twisted.internet.interfaces import (
-    IReactorUDP,
-    IStreamClientEndpoint,
-)
+from twisted.internet.interfaces import IReactorUDP, IStreamClientEndpoint
 
 from pico.access.filter import Filter
-from pico.agent.connect.core import refusal_delays
-from pico.agent.connect.dialer import (
-    Dialer,
-    RoundRobinDialer,
-    Tunnel,
-    TunnelDialer,
-    make_agent_token,
-    make_dialers,
-)
-from pico.agent.connect.listener import Listener, Watcher
-from pico.agent.connect.settings import keep_private
 from pico.agent.endpoints.endpoint_set import Endpoint, LocalService, ManagedTerms, StreamServer
 from pico.agent.endpoints.service_state import ServiceState
 from pico.agent.endpoints.status import EndpointStatus
@@ -42,12 +28,17 @@ from pico.agent.raw.tcp import TCPListener
 from pico.agent.raw.udp import UDPListener
 from pico.base.names import PROTOCOLS, TCP, TLS, UDP
 from pico.config.addresses import ServiceAddress, parse_service_of
-from pico.config.agent import AgentConfig, Headers, ListenerConfig
+from pico.config.agent import AgentConfig
+from pico.config.listener import Headers, ListenerConfig
 from pico.config.named_paths import private_paths
+from pico.dialing.core import refusal_delays
+from pico.dialing.dialer import Dialer, RoundRobinDialer, Tunnel, TunnelDialer, make_agent_token, make_dialers
+from pico.dialing.listener import Listener, Watcher
+from pico.dialing.settings import keep_private
 from pico.errors import ConfigError
+from pico.net.connecting import Permit
 from pico.net.http.access_log import AccessLogger, RequestMetricFamilies
 from pico.net.http.headers import REQUEST_ID_LINE
-from pico.net.ports import Permit
 from pico.tunnel.endpoint import link_to
 from pico.wire.http1.headers import HeaderCache
 

@@ -10,7 +10,6 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTCP, IReactorTime, IStreamClientEndpoint
 
 from pico.access.rules import Rules, make_rule
-from pico.agent.connect.settings import state_directory
 from pico.agent.endpoints.status import EndpointStatus
 from pico.agent.http.headers import uncached_request_lines, with_prefix
 from pico.agent.http.listener import ListenerSettings
@@ -20,9 +19,11 @@ from pico.agent.inspector.service import Inspector, socket_in
 from pico.agent.local.health import TIMEOUT, probe
 from pico.base.names import MAX_PASSED, PASSED
 from pico.config.addresses import ServiceAddress
-from pico.config.agent import AgentConfig, ListenerConfig
+from pico.config.agent import AgentConfig
+from pico.config.listener import ListenerConfig
+from pico.dialing.settings import state_directory
+from pico.net.connecting import make_client_endpoint
 from pico.net.http.client import Backend
-from pico.net.ports import make_client_endpoint
 from pico.net.tls_endpoint import TLSEndpoint
 from pico.tunnel.endpoint import link_to
 from pico.wire.http1.events import RequestHead

@@ -7,9 +7,9 @@ from fnmatch import fnmatchcase
 
 from msgspec.structs import replace
 
-from pico.agent.connect.identity import Identity
 from pico.base.names import OWN_NAME, is_host
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
+from pico.dialing.identity import Identity
 
 
 def default_endpoint(identity: Identity, generated: str) -> str:

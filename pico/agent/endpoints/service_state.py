@@ -13,10 +13,10 @@ from twisted.internet.error import DNSLookupError
 from twisted.internet.error import TimeoutError as ConnectTimeout
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
-from pico.agent.connect.dialer import Tunnel
 from pico.agent.endpoints.status import EndpointStatus
+from pico.dialing.dialer import Tunnel
 from pico.errors import describe_error
-from pico.net.ports import LookupTimeout
+from pico.net.lookup import LookupTimeout
 from pico.wire.check_in import SERVICE_FAILS, SERVICE_STATE, SERVICE_WORKS
 
 #: The least time between two notices about changes, in seconds.

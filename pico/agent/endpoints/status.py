@@ -7,16 +7,10 @@ from typing import Protocol as TypingProtocol
 
 import attrs
 
-from pico.agent.connect.core import PROTECTED
-from pico.agent.connect.dialer import Tunnel
-from pico.agent.events import (
-    AgentConnected,
-    AgentEvent,
-    AgentLost,
-    AgentRefused,
-    ServiceChecked,
-)
+from pico.agent.events import AgentConnected, AgentEvent, AgentLost, AgentRefused, ServiceChecked
 from pico.base.notifier import Notifier
+from pico.dialing.core import PROTECTED
+from pico.dialing.dialer import Tunnel
 from pico.net.http.server import Phase
 from pico.tunnel.session import TunnelSession
 
@@ -28,7 +22,7 @@ PROPAGATION_SECONDS = 1.0
 
 
 class HasTunnels(TypingProtocol):
-    """The part of :class:`pico.agent.connect.listener.Listener` that :class:`EndpointStatus` uses."""
+    """The part of :class:`pico.dialing.listener.Listener` that :class:`EndpointStatus` uses."""
 
     @property
     def tunnels(self) -> Sequence[Tunnel]: ...

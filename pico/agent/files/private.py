@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Final
 from unicodedata import normalize
 
-from pico.agent.connect.settings import PRIVATE_PATHS, profiles_path, state_directory
+from pico.dialing.settings import PRIVATE_PATHS, profiles_path, state_directory
 
 #: The directory in which Kubernetes keeps the current files of a ConfigMap or Secret. Links beside it lead into it.
 VOLUME_VERSION: Final = re.compile(r"\.\.[0-9]{4}(?:_[0-9]{2}){5}\.[0-9]+")

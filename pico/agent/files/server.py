@@ -33,13 +33,14 @@ from pico.agent.http.listener import LIMITS
 from pico.agent.http.route_table import INDEX, PathRoute
 from pico.agent.local.application import ProgramPart
 from pico.config.addresses import parse_service_of
-from pico.config.agent import AgentConfig, ListenerConfig
+from pico.config.agent import AgentConfig
+from pico.config.listener import ListenerConfig
 from pico.errors import ConfigError
 from pico.net.deadlines import Deadlines
 from pico.net.http.responses import Response, error_response
 from pico.net.http.server import Application, HTTPServerProtocol, RequestHandler, ServerSettings
 from pico.net.http1.server import HTTP1ServerProtocol
-from pico.net.ports import adopt
+from pico.net.listening import adopt
 from pico.net.socket_limit import limit_sockets
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import Header, HeaderCache

@@ -14,8 +14,8 @@ from pico.access.gate_responses import id_of
 from pico.access.limits import RequestRate
 from pico.access.paths import PathPattern, RequestPath
 from pico.base.names import CLIENT_HEADER
-from pico.config.agent import HeaderChanges, Headers, ListenerConfig, Redirect, RequestLimit
 from pico.config.kinds import parse_rate
+from pico.config.listener import HeaderChanges, Headers, ListenerConfig, Redirect, RequestLimit
 from pico.net.http.exchange import Exchange
 from pico.net.http.headers import header_value
 from pico.net.http.responses import SHARED_LINES, Response, error_response, preflight_response
@@ -91,7 +91,7 @@ class RateLimit(Filter):
     """Limits the rate of requests, for each client address or for the whole endpoint.
 
     With a limit per address, the gate refuses clients whose address is unknown; see
-    :attr:`pico.config.agent.ListenerConfig.rules`.
+    :attr:`pico.config.listener.ListenerConfig.rules`.
     """
 
     def __init__(self, config: RequestLimit, now: Callable[[], float]) -> None:

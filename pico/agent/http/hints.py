@@ -7,7 +7,7 @@ from typing import Final
 
 from pico.agent.http.rewriter import client_host, is_lan_address, origins_of
 from pico.config.addresses import ServiceAddress
-from pico.config.agent import ListenerConfig, ServiceTLS
+from pico.config.listener import ListenerConfig, ServiceTLS
 from pico.wire.http1.events import RequestHead
 
 #: The origin of a URL. The groups are the scheme, the host and the port. The rest of the URL may contain secrets.

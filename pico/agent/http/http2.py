@@ -12,7 +12,7 @@ from twisted.python.failure import Failure
 
 from pico.agent.http.backend import failure_kind
 from pico.agent.http.listener import LIMITS
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.net.deadlines import Deadlines
 from pico.net.http.client import Backend, FailureKind, HTTPClientProtocol, Requester
 from pico.net.http2.client import HTTP2ClientConnection

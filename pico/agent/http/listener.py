@@ -29,9 +29,9 @@ from pico.base.names import CALLER_HEADER, CALLERS, GO_AWAY, READING_HEADER, SER
 from pico.base.native import mypyc_attr
 from pico.net.addresses import format_host_port, port_of
 from pico.net.deadlines import Deadline, Deadlines
-from pico.net.http.access_log import MAX_VALUE, AccessLogger, RequestMetrics, Route
+from pico.net.http.access_log import MAX_VALUE, AccessLogger, LoggedRoute, RequestMetrics
 from pico.net.http.client import Backend, FailureKind
-from pico.net.http.exchange import Exchange, Gateway, Stage
+from pico.net.http.exchange import Exchange, Intermediary, Stage
 from pico.net.http.headers import header_value, received_id
 from pico.net.http.responses import Response, error_response, is_grpc
 from pico.net.http.server import HTTPServerProtocol, RequestHandler, ServerSettings, host_of
@@ -192,8 +192,8 @@ class ListenerSettings:
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class AgentListener(Gateway):
-    """Serves HTTP on an endpoint's streams, and is the gateway of the exchanges."""
+class AgentListener(Intermediary):
+    """Serves HTTP on an endpoint's streams, and is the intermediary of the exchanges."""
 
     def __init__(
         self,
@@ -305,11 +305,11 @@ class AgentListener(Gateway):
 
     def request_malformed(self, server: HTTPServerProtocol, status: int, reason: str) -> Response:
         if self._access_log.wants(status):
-            route = Route("", self._settings.endpoint, server.peer_host, self._settings.service)
+            route = LoggedRoute("", self._settings.endpoint, server.peer_host, self._settings.service)
             self._access_log.write_refused(route, status, reason)
         return error_response(status, reason)
 
-    # Gateway
+    # Intermediary
 
     def route(self, exchange: Exchange) -> Backend | Response | Literal[Stage.PENDING]:
         return (self._ask_filters(exchange, 0) or self._backend) if self._filters else self._backend
@@ -530,9 +530,9 @@ class AgentListener(Gateway):
             host=without_device_key(cut(text_of(exchange.head.host or b""), MAX_VALUE)),
         )
 
-    def _route_of(self, exchange: Exchange) -> Route:
+    def _route_of(self, exchange: Exchange) -> LoggedRoute:
         client = _read_caller(exchange.head.fields.value(CALLER_HEADER))[0] if exchange.caller is not None else ""
-        return Route(
+        return LoggedRoute(
             client=client or cut(text_of(header_value(exchange.head.headers, b"x-forwarded-for")), MAX_VALUE),
             endpoint=self._settings.endpoint,
             tunnel=exchange.server.peer_host,

@@ -15,7 +15,7 @@ from pico.access.paths import Match, PathPattern, RequestPath
 from pico.access.rules import Rule, Verdict, make_rule, rules_for_any_client
 from pico.agent.http.route_table import INDEX, PathRoute, RouteTable
 from pico.config.addresses import ServiceAddress, is_folder, is_local, parse_service_of
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 
 
 def with_index_rules(config: ListenerConfig) -> ListenerConfig:

@@ -11,7 +11,7 @@ from typing import Final
 
 from pico.access.paths import Match, PathPattern, RequestPath
 from pico.config.addresses import parse_service_of
-from pico.config.agent import RouteConfig
+from pico.config.listener import RouteConfig
 from pico.errors import ConfigError
 
 #: The file that a folder serves at the URL of a directory.

@@ -16,7 +16,7 @@ from pico.access.rules import Rules
 from pico.agent.inspector.compare import compare
 from pico.agent.inspector.exports import FORMS, export
 from pico.agent.inspector.har import make_har_entry, write_har
-from pico.agent.inspector.refusals import Refusal, explain_refusal
+from pico.agent.inspector.refusals import RefusalExplanation, explain_refusal
 from pico.agent.inspector.replay import CannotReplay, Edit, Replayer, ReplayTarget
 from pico.agent.inspector.search import Search
 from pico.agent.inspector.store import Entry, Store
@@ -257,7 +257,7 @@ class Api:
             return json_response(describe_messages(entry, int(after) if after.isdecimal() else 0, secrets=secrets))
         if what == "rules":
             rules = self._rules(entry)
-            return json_response(explain_refusal(entry, rules) if rules is not None else Refusal())
+            return json_response(explain_refusal(entry, rules) if rules is not None else RefusalExplanation())
         if what == "compare":
             return self._compare(request, entry, other, secrets)
         if what in FORMS:

@@ -35,7 +35,7 @@ class RuleResult(msgspec.Struct, frozen=True, kw_only=True):
     verdict: str = ""
 
 
-class Refusal(msgspec.Struct, frozen=True, kw_only=True):
+class RefusalExplanation(msgspec.Struct, frozen=True, kw_only=True):
     """The explanation of a refused request: how each access rule applied, and what would allow the request.
 
     :ivar advice: where to put ``line``, the suggested rule that would allow the request; empty if no single rule would.
@@ -50,7 +50,7 @@ class Refusal(msgspec.Struct, frozen=True, kw_only=True):
     problem: str = ""
 
 
-def explain_refusal(entry: Entry, rules: Rules) -> Refusal:
+def explain_refusal(entry: Entry, rules: Rules) -> RefusalExplanation:
     decision = rules.decide(entry.method, entry.path, client_of(entry))
     if decision.rule is not None:
         decisive = rules.rules.index(decision.rule)
@@ -70,7 +70,7 @@ def explain_refusal(entry: Entry, rules: Rules) -> Refusal:
         else:
             result = RuleResult(origin=rule.origin, rule=str(rule), result="not reached", verdict="")
         results.append(result)
-    return Refusal(
+    return RefusalExplanation(
         rules=results,
         advice=advice,
         line=line,

@@ -33,8 +33,8 @@ from pico.net.addresses import is_own_name, is_wildcard, port_of
 from pico.net.deadlines import Deadlines
 from pico.net.http.responses import Response
 from pico.net.http.server import host_of
+from pico.net.listening import listen_tcp
 from pico.net.pages.site import PAGE_LINES, Answer, PageRequest, Site, error_response, file_response
-from pico.net.ports import listen_tcp
 
 _log: Final = Logger(namespace="inspector")
 

@@ -14,7 +14,7 @@ from zope.interface import classImplements
 from pico.agent.inspector.messages import EventReader, FrameReader
 from pico.agent.inspector.store import Sender, Store
 from pico.net.http.client import Backend, HTTPClientProtocol
-from pico.net.http.exchange import Exchange, Gateway, Stage
+from pico.net.http.exchange import Exchange, Intermediary, Stage
 from pico.net.http.responses import Response
 from pico.net.http.server import HTTPServerProtocol
 from pico.net.splice import SpliceEnd
@@ -67,8 +67,10 @@ class Tap:
             self._offset = self._time_of_day() - now
         return now + self._offset
 
-    def make_exchange(self, gateway: Gateway, server: HTTPServerProtocol, head: RequestHead, now: float) -> Exchange:
-        return InspectedExchange(gateway, server, head, now, self)
+    def make_exchange(
+        self, intermediary: Intermediary, server: HTTPServerProtocol, head: RequestHead, now: float
+    ) -> Exchange:
+        return InspectedExchange(intermediary, server, head, now, self)
 
 
 class InspectedExchange(Exchange):
@@ -79,8 +81,10 @@ class InspectedExchange(Exchange):
 
     __slots__ = ("_events", "_tap", "entry")
 
-    def __init__(self, gateway: Gateway, server: HTTPServerProtocol, head: RequestHead, now: float, tap: Tap) -> None:
-        super().__init__(gateway, server, head, now)
+    def __init__(
+        self, intermediary: Intermediary, server: HTTPServerProtocol, head: RequestHead, now: float, tap: Tap
+    ) -> None:
+        super().__init__(intermediary, server, head, now)
         self._events: EventReader | None = None
         self._tap = tap
         self.entry = tap.store.begin(tap.endpoint, head, tap.epoch(now))

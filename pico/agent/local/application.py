@@ -25,7 +25,7 @@ from zope.interface import implementer
 from pico.agent.apps.worker import Worker
 from pico.net.http.client import HTTPClientProtocol
 from pico.net.http.transport import IStreamTransport
-from pico.net.ports import adopt
+from pico.net.listening import adopt
 from pico.net.waiters import Waiters
 
 
@@ -66,7 +66,7 @@ class ProgramPart:
         return succeed(None)
 
 
-class Application(ProgramPart):
+class LocalApplication(ProgramPart):
     """An application as the service of an endpoint. It can be replaced without losing a request."""
 
     def __init__(

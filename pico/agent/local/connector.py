@@ -25,9 +25,10 @@ from zope.interface import implementer
 from pico.agent.http.hints import needs_close_notify
 from pico.agent.local.unix import UnixEndpoint
 from pico.config.addresses import ServiceAddress
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.errors import describe_error
-from pico.net.ports import LookupTimeout, Permit, make_client_endpoint
+from pico.net.connecting import Permit, make_client_endpoint
+from pico.net.lookup import LookupTimeout
 from pico.net.socket_limit import limit_sockets
 from pico.net.tls_advice import with_advice
 from pico.net.tls_endpoint import MALFORMED_CERTIFICATE, TLSEndpoint, TLSFailed, make_trust

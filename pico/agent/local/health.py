@@ -19,7 +19,7 @@ from twisted.python.failure import Failure
 from pico.agent.http.filters import HeaderEditor
 from pico.base.names import UDP
 from pico.config.addresses import ServiceAddress
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.errors import ConfigError, describe_error
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.waiters import SingleProtocolFactory

@@ -13,7 +13,7 @@ from pico.agent.events import AgentConnected, AgentEvent
 from pico.config.addresses import ServiceAddress, parse_service_of
 from pico.config.agent import AgentConfig
 from pico.errors import ConfigError, PicoError
-from pico.net.ports import make_client_endpoint
+from pico.net.connecting import make_client_endpoint
 from pico.net.waiters import SingleProtocolFactory
 from pico.tunnel.endpoint import PROBE_TIMEOUT, link_to, loop_probe, shows_loop
 

@@ -15,7 +15,7 @@ from twisted.internet.interfaces import IProtocol, IProtocolFactory, IReactorSoc
 from twisted.internet.task import deferLater
 from zope.interface import implementer
 
-from pico.net.ports import adopt
+from pico.net.listening import adopt
 
 #: Seconds between attempts while the service's backlog is full. The system does not report when there is room again.
 _RETRY_INTERVAL: Final = 0.02

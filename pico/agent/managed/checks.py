@@ -17,7 +17,7 @@ from twisted.internet.error import DNSLookupError
 from twisted.internet.interfaces import IReactorPluggableNameResolver, IReactorTCP, IReactorTime
 from twisted.logger import ILogObserver, LogEvent, Logger, LogLevel, globalLogPublisher
 
-from pico.agent.connect.check_in import CheckIn
+from pico.agent.check_in import CheckIn
 from pico.agent.endpoints.endpoint_set import EndpointSet
 from pico.agent.endpoints.service_state import ServiceState, describe_failure, without_certificate
 from pico.agent.local.connector import ServiceConnector
@@ -27,11 +27,11 @@ from pico.base.log.observer import message_of
 from pico.base.names import UDP
 from pico.base.secret_patterns import JWT, MASK
 from pico.config.addresses import ServiceAddress, parse_node_url, parse_service_of, without_secrets
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.config.text import format_duration
 from pico.errors import PicoError
 from pico.net.find_proxy import find_proxy
-from pico.net.ports import IPAddress, LookupTimeout, look_up
+from pico.net.lookup import IPAddress, LookupTimeout, look_up
 from pico.net.tls_endpoint import TLSFailed
 from pico.net.waiters import background
 from pico.tunnel.handshake import shown
@@ -48,7 +48,7 @@ _REMEMBERED: Final = 16
 
 
 class Checks:
-    """The :class:`~pico.agent.connect.check_in.InstructionHandler` for checks. It runs one check at a time."""
+    """The :class:`~pico.agent.check_in.InstructionHandler` for checks. It runs one check at a time."""
 
     def __init__(
         self, limits: DialLimits, check_in: CheckIn, endpoints: EndpointSet, reactor: IReactorTCP, clock: IReactorTime
@@ -102,7 +102,7 @@ class Checks:
         )
         token = self._check_in.token
         now = self._clock.seconds()
-        connect = token.member.connect
+        connect = token.joined.connect
         proxy = find_proxy(parse_node_url(connect.url[0]), connect.proxy_url, token.environment)
         times = [tunnel.session.rtt for listener in token.listeners for tunnel in listener.tunnels]
         self._diagnosis = Diagnosis(

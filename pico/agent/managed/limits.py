@@ -10,11 +10,11 @@ from functools import lru_cache
 from typing import Final
 
 from pico.config.addresses import Address, ServiceAddress, is_ip, parse_service_of, protocol_in
-from pico.config.agent import HTTPClient, ListenerConfig, ServiceTLS
 from pico.config.kinds import MAX_COUNT, Kind, parse_endpoint
+from pico.config.listener import HTTPClient, ListenerConfig, ServiceTLS
 from pico.config.targets import Targets, is_host, plain_address
 from pico.errors import ConfigError
-from pico.net.ports import IPAddress
+from pico.net.lookup import IPAddress
 from pico.wire.check_in import MAX_TARGETS, ManagedService
 
 _SCHEMES: Final = ("http://", "https://", "tcp://", "udp://")

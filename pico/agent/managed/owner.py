@@ -22,9 +22,7 @@ from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
 from pico import __version__
-from pico.agent.connect.check_in import CheckIn
-from pico.agent.connect.identity import reason_of
-from pico.agent.connect.settings import MAX_CONFIG, read_secret, read_text
+from pico.agent.check_in import CheckIn
 from pico.agent.managed.limits import make_targets
 from pico.agent.managed.services import ManagedServices
 from pico.agent.managed.timed import MAX_DURATION, Approval, Approvals, Moment, Progress, advance
@@ -34,6 +32,8 @@ from pico.config.directories import AGENT_FILE
 from pico.config.load import load
 from pico.config.targets import Targets, parse_target
 from pico.config.text import format_time
+from pico.dialing.identity import reason_of
+from pico.dialing.settings import MAX_CONFIG, read_secret, read_text
 from pico.errors import ConfigError, PicoError
 from pico.net.waiters import background
 from pico.wire.check_in import ENDINGS, Instructions, Report, ServiceReport, TimedTarget

@@ -15,18 +15,18 @@ from twisted.internet.interfaces import IDelayedCall, IReactorPluggableNameResol
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from pico.agent.connect.check_in import CheckIn
-from pico.agent.connect.core import PROTECTED
+from pico.agent.check_in import CheckIn
 from pico.agent.endpoints.endpoint_set import Endpoint, EndpointSet, ManagedTerms
 from pico.agent.events import AgentConnected, AgentEvent, AgentLost, AgentRefused
 from pico.agent.managed.limits import DialLimits, Guard, NotAllowed, listener_for, only_names_node
 from pico.base.notifier import Notifier
 from pico.config.addresses import ServiceAddress, is_ip, without_secrets
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.config.targets import Targets
 from pico.config.text import format_duration
+from pico.dialing.core import PROTECTED
 from pico.errors import PicoError
-from pico.net.ports import look_up
+from pico.net.lookup import look_up
 from pico.tunnel.handshake import shown
 from pico.wire.check_in import APPLIED, FAILED, NO_ADDRESS, REFUSED, Instructions, ManagedService, Report, ServiceReport
 
@@ -78,7 +78,7 @@ class _Entry:
 
 
 class ManagedServices:
-    """The :class:`~pico.agent.connect.check_in.InstructionHandler` for services.
+    """The :class:`~pico.agent.check_in.InstructionHandler` for services.
 
     :ivar changed: reports that :attr:`summary` may have changed.
     """

@@ -40,7 +40,7 @@ from pico.net.deadlines import Deadline, Deadlines
 from pico.net.http.responses import Response, error_response, preflight_response
 from pico.net.http.server import Application, HTTPServerProtocol, RequestHandler, ServerSettings
 from pico.net.http1.server import HTTP1ServerProtocol
-from pico.net.ports import adopt
+from pico.net.listening import adopt
 from pico.wire.http1.events import HTTP1Limits, RequestHead
 from pico.wire.http1.headers import HeaderCache
 

@@ -7,12 +7,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.error import ConnectingCancelledError
-from twisted.internet.interfaces import (
-    IProtocol,
-    IProtocolFactory,
-    IReactorTime,
-    IStreamClientEndpoint,
-)
+from twisted.internet.interfaces import IProtocol, IProtocolFactory, IReactorTime, IStreamClientEndpoint
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -30,15 +25,7 @@ from pico.net.splice import Splice, SpliceEnd
 from pico.net.waiters import SingleProtocolFactory
 from pico.tunnel.opening import AcceptedStream
 from pico.tunnel.stream import TunnelStream
-from pico.wire.link_streams import (
-    Answer,
-    Kind,
-    Malformed,
-    Preamble,
-    Verdict,
-    encode_answer,
-    split_client,
-)
+from pico.wire.link_streams import Answer, Kind, Malformed, Preamble, Verdict, encode_answer, split_client
 from pico.wire.proxy_protocol import encode_header, make_header
 
 if TYPE_CHECKING:

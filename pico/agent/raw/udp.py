@@ -12,12 +12,7 @@ from typing import Final, cast
 from twisted.internet.address import IPv4Address
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.error import CannotListenError, DNSLookupError, MessageLengthError
-from twisted.internet.interfaces import (
-    IProtocol,
-    IReactorPluggableNameResolver,
-    IReactorUDP,
-    IUDPTransport,
-)
+from twisted.internet.interfaces import IProtocol, IReactorPluggableNameResolver, IReactorUDP, IUDPTransport
 from twisted.internet.protocol import DatagramProtocol
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -28,10 +23,11 @@ from pico.base.names import UDP
 from pico.config.addresses import ServiceAddress
 from pico.errors import describe_error
 from pico.net.addresses import format_address
+from pico.net.connecting import Permit
 from pico.net.datagrams import DatagramStream
 from pico.net.deadlines import Deadlines
 from pico.net.http.access_log import AccessLogger
-from pico.net.ports import IPAddress, Permit, look_up
+from pico.net.lookup import IPAddress, look_up
 from pico.net.socket_limit import check_room
 from pico.tunnel.errors import StreamReset
 from pico.tunnel.opening import AcceptedStream

@@ -14,10 +14,10 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
 from pico import __version__
-from pico.agent.connect.member import try_with_token
-from pico.agent.connect.node_client import NodeClient, make_dial_settings
-from pico.agent.connect.token import FleetToken
 from pico.config.addresses import NodeURL
+from pico.dialing.joined_agent import try_with_token
+from pico.dialing.node_client import NodeClient, make_dial_settings
+from pico.dialing.token import FleetToken
 from pico.net.http.headers import header_value
 from pico.net.http.transport import hand_over
 from pico.net.waiters import Waiters
@@ -38,7 +38,7 @@ Sink = Callable[[bytes], Awaitable[object]]
 
 
 class _Get(Protocol):
-    """A :class:`~pico.agent.connect.post.NodeRequest` until the head of the response, and then the body's protocol."""
+    """A :class:`~pico.dialing.post.NodeRequest` until the head of the response, and then the body's protocol."""
 
     def __init__(self, url: NodeURL, path: str, token: str, start: int) -> None:
         self._core = core = ClientConnection(HeaderCache(size=16))
@@ -112,7 +112,7 @@ class Downloader:
 
     @property
     def node_count(self) -> int:
-        return len(make_dial_settings(self._token.member.connect, "", self._token.environment))
+        return len(make_dial_settings(self._token.joined.connect, "", self._token.environment))
 
     def use_next_node(self) -> None:
         self._attempts += 1
@@ -143,7 +143,7 @@ class Downloader:
             raise
 
     async def _get(self, version: str, name: str, start: int, size: int | None, store: Sink, token: str) -> None:
-        nodes = make_dial_settings(self._token.member.connect, "", self._token.environment)
+        nodes = make_dial_settings(self._token.joined.connect, "", self._token.environment)
         node = nodes[self._attempts % len(nodes)]
         get = _Get(node.url, download_path(version, name), token, start)
         head, transport = await NodeClient(node, reactor=self._reactor, clock=self._clock).exchange(get)

@@ -31,10 +31,10 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
-from pico.agent.connect.identity import reason_of
 from pico.agent.update.contract import RETIRED, SERVING, SIGNERS_FILE, TRIAL, LauncherBriefing, Pulse, command_of
 from pico.agent.update.pipes import Pipes, spawn
 from pico.base.state_files import write_private
+from pico.dialing.identity import reason_of
 from pico.net.waiters import Waiters, background
 from pico.wire.releases import version_key
 

@@ -32,14 +32,14 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from pico.agent.connect.check_in import CheckIn
-from pico.agent.connect.identity import reason_of
-from pico.agent.connect.machine import system_name
+from pico.agent.check_in import CheckIn
 from pico.agent.update import folders
 from pico.agent.update.contract import ATTEMPT_FILE, SERVING, TRIAL, TURNED_AWAY_FILE, LauncherBriefing
 from pico.agent.update.download import Downloader
 from pico.base.state_files import write_private
 from pico.config.kinds import parse_hours
+from pico.dialing.identity import reason_of
+from pico.dialing.machine import system_name
 from pico.errors import PicoError
 from pico.net.waiters import Waiters, background
 from pico.tunnel.handshake import DialError
@@ -138,7 +138,7 @@ class Tools:
 
 
 class Updater:
-    """The :class:`~pico.agent.connect.check_in.InstructionHandler` for updates."""
+    """The :class:`~pico.agent.check_in.InstructionHandler` for updates."""
 
     def __init__(
         self, version: str, limits: UpdateLimits, briefing: LauncherBriefing, check_in: CheckIn, tools: Tools
@@ -426,7 +426,7 @@ class Updater:
 
     async def _can_check_in(self) -> bool:
         try:
-            await self._check_in.token.member.renew()
+            await self._check_in.token.joined.renew()
         except PicoError:
             return False
         return self.is_online

@@ -63,7 +63,7 @@ def rules_in(values: Mapping[str, object], tenant: str, endpoint: str) -> tuple[
     password = made = ""
     path = cast("str | None", values.get("password_file"))
     if path is not None:
-        from pico.agent.connect.settings import read_secret
+        from pico.dialing.settings import read_secret
 
         try:
             password = read_secret(path).text
@@ -79,7 +79,7 @@ def rules_in(values: Mapping[str, object], tenant: str, endpoint: str) -> tuple[
             warn([f"--password-file: {path}: {warning}"])
     elif values.get("password"):
         from pico.access.store import store_in
-        from pico.agent.connect.settings import state_directory
+        from pico.dialing.settings import state_directory
 
         password = made = store_in(state_directory()).password_for(tenant, endpoint)
     allow, login = (",".join(cast(Sequence[str], values.get(name) or ())) for name in ("allow", "login"))
@@ -258,7 +258,7 @@ def _rules_of_node(sources: Sources, host: str) -> tuple[str, Sequence[Rules]]:
     from pico.config.server import ServerConfig
     from pico.node.proxy.access import find_rules, make_tables
     from pico.node.proxy.domains import key_of
-    from pico.node.server.base import make_domains
+    from pico.node.server.settings import make_domains
 
     config = with_domain(_load(sources, ServerConfig))
     route = make_domains(config).find(host.encode())

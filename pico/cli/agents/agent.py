@@ -32,11 +32,12 @@ from pico.cli.options import (
     with_default_file,
 )
 from pico.config.addresses import is_folder, is_socket, parse_service_of
-from pico.config.agent import AgentConfig, ListenerConfig, RouteConfig, dropped_rules, parse_listener, parse_route
+from pico.config.agent import AgentConfig
 from pico.config.faults import InvalidConfig, nearest
 from pico.config.foreign import NGROK_FLAGS
 from pico.config.keys import keys_of
 from pico.config.kinds import parse_word_list
+from pico.config.listener import ListenerConfig, RouteConfig, dropped_rules, parse_listener, parse_route
 from pico.errors import ConfigError
 from pico.runtime.agent import run_agent
 from pico.runtime.programs import MCPServer, Program
@@ -432,8 +433,8 @@ def _check_rules_are_kept(config: AgentConfig, listener: ListenerConfig, unnamed
     configured = config.listeners
     given = (listener,)
     if configured and config.connect.identity:
-        from pico.agent.connect.identity import Identity, read_identity
         from pico.agent.endpoints.own_name import with_own_name
+        from pico.dialing.identity import Identity, read_identity
 
         identity = read_identity(config.connect.identity, must_be_valid=False)
         identity = identity if identity.id else Identity(name="name", endpoints=("name",))

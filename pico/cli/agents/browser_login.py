@@ -18,7 +18,7 @@ import click
 import msgspec
 
 from pico.access.page import PAGE_LINES, link_page
-from pico.cli.nodes.admin import TIMEOUT, AdminURL, Refused, fetch, parse_admin_url
+from pico.cli.admin_client import TIMEOUT, AdminURL, RequestRefused, fetch, parse_admin_url
 from pico.config.addresses import is_own_name
 from pico.errors import PicoError
 from pico.runtime.terminal import printable
@@ -38,7 +38,7 @@ def find_login_host(node: AdminURL, timeout: float = TIMEOUT) -> AdminURL:
     try:
         found = _ask(attrs.evolve(node, path=staff.ROOT), "GET", staff.STAFF, staff.LoginHost, timeout=timeout)
         login = parse_admin_url(found.url + staff.ROOT)
-    except (Refused, ValueError):
+    except (RequestRefused, ValueError):
         problem = "its operator has not set login.staff, or this is not its address for clients"
         raise PicoError(f"staff cannot sign in at {node}: {problem}; for a token, leave out --browser") from None
     if not (login.secure or is_own_name(login.host)):
@@ -77,7 +77,7 @@ def sign_out(login: AdminURL) -> bool:
     """
     try:
         fetch(login, staff.TOKEN, TIMEOUT, "DELETE")
-    except Refused as refusal:
+    except RequestRefused as refusal:
         if refusal.answer.get("error") != "invalid token":
             raise
         return False

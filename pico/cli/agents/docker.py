@@ -53,11 +53,11 @@ def docker(**values: object) -> None:
         from twisted.internet.endpoints import UNIXClientEndpoint
         from twisted.internet.interfaces import IReactorTime
 
-        from pico.agent.connect.settings import state_directory
         from pico.agent.docker.engine import TIMEOUT, Engine
         from pico.agent.docker.machine import AgentMachine, CheckedImages
         from pico.agent.docker.watcher import ContainerWatcher
-        from pico.net.ports import make_client_endpoint
+        from pico.dialing.settings import state_directory
+        from pico.net.connecting import make_client_endpoint
 
         if isinstance(address, str):
             endpoint = cast("IStreamClientEndpoint", UNIXClientEndpoint(reactor, address))

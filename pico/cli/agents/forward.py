@@ -10,7 +10,7 @@ from pico.base.names import TCP, UDP
 from pico.cli.command import Group, argument
 from pico.cli.options import PREFIX, TreeCommand, load_config, settings_in
 from pico.config.addresses import parse_local
-from pico.config.agent import ForwardConfig
+from pico.config.forward import ForwardConfig
 from pico.config.kinds import parse_full_name
 from pico.errors import ConfigError, PicoError
 from pico.runtime.forwarder import run_forwarder

@@ -13,7 +13,8 @@ import click
 
 from pico.cli.command import Command, argument, option, output_flag, print_result
 from pico.cli.options import SettingsCommand, options_of, settings_in, warn
-from pico.config.agent import AgentConfig, Connect
+from pico.config.agent import AgentConfig
+from pico.config.connect import Connect
 from pico.config.keys import FILE_LEAVES, keys_of
 from pico.errors import ConfigError, PicoError
 from pico.runtime.terminal import has_keyboard, printable
@@ -68,14 +69,14 @@ def join(words: Sequence[str], replace: bool, output: str, **values: object) -> 
     from pico.config.addresses import parse_node_url
     from pico.runtime.joining import join_fleet
 
-    member = asyncio.run(join_fleet(connect, replace, lambda text: warn([text])))
-    if member.unsaved:
-        raise PicoError(f"{member.unsaved}; correct that, and run this command again")
-    identity = member.identity
-    url = parse_node_url(member.connect.url[0])
+    joined = asyncio.run(join_fleet(connect, replace, lambda text: warn([text])))
+    if joined.unsaved:
+        raise PicoError(f"{joined.unsaved}; correct that, and run this command again")
+    identity = joined.identity
+    url = parse_node_url(joined.connect.url[0])
     data = {name: getattr(identity, name) for name in ("id", "tenant", "name", "endpoints")}
-    joined = f"joined {url.authority.decode()} as {identity.full_name}"
-    print_result(output, joined, {**data, "url": url.text, "identity": connect.identity})
+    message = f"joined {url.authority.decode()} as {identity.full_name}"
+    print_result(output, message, {**data, "url": url.text, "identity": connect.identity})
     if output == "text" and sys.stdout.isatty():
         name = printable(shlex.quote(next(iter(identity.endpoints), "*").replace("*", "app")))
         click.echo(f"now run: pico agent http {name} 3000")
@@ -110,7 +111,7 @@ def _hide_arguments(words: Sequence[str]) -> None:
 def _read_invitation(words: Sequence[str], flags: dict[str, str]) -> str:
     """Return the invitation from the arguments or standard input; empty if the settings may have one."""
     from pico.config.text import decode_secret
-    from pico.wire.fleet import MAX_SIZE, Invitation
+    from pico.wire.fleet import MAX_SIZE, InvitationText
 
     variables = {"PICO_CONNECT__INVITATION", "PICO_CONNECT__INVITATION_FILE", FILE_LEAVES[0].variable}
     if not words and (FILE_LEAVES[0].dotted in flags or not variables.isdisjoint(os.environ)):
@@ -122,6 +123,6 @@ def _read_invitation(words: Sequence[str], flags: dict[str, str]) -> str:
     else:
         text = decode_secret(sys.stdin.buffer.read(4 * MAX_SIZE))
     try:
-        return Invitation.parse(text).format() if text.strip() else ""
+        return InvitationText.parse(text).format() if text.strip() else ""
     except ValueError as error:
         raise ConfigError(str(error)) from None

@@ -138,7 +138,7 @@ def _choose_path(record: EndpointRecord, wanted: str | None) -> str:
 
 def _make_link(store: AccessStore, record: EndpointRecord, expires: float, path: str) -> str:
     from pico.access.links import link_secret
-    from pico.access.sealed import LINK, LINK_PARAMETER, NONCE_SIZE, Grant, Scope
+    from pico.access.sealed import LINK, LINK_PARAMETER, NONCE_SIZE, Scope, SealedAccess
 
     now = time.time()
     scope = Scope(record.tenant, record.endpoint, urlsplit(record.url).hostname or "")
@@ -150,7 +150,7 @@ def _make_link(store: AccessStore, record: EndpointRecord, expires: float, path:
     began = max(now, record.links_ended + 0.002)
     with suppress(PicoError):  # A link also works if the state directory is read-only.
         began = store.change(record.tenant, record.endpoint, note_link).last_link
-    grant = Grant(began=round(began, 3), ends=round(now + expires), by_link=True)
+    grant = SealedAccess(began=round(began, 3), ends=round(now + expires), by_link=True)
     key = store.sealer(record.key).seal(LINK, grant, scope, link_secret(path), os.urandom(NONCE_SIZE))
     return f"{record.url}{path.removesuffix('*') or '/'}?{LINK_PARAMETER.decode()}={key}"
 

@@ -8,14 +8,15 @@ import sys
 
 import click
 
-from pico.agent.connect.settings import MAX_SECRET, identity_path, profiles_path, read_secret
 from pico.cli.agents.profile_file import ProfileFile, write_file
 from pico.cli.command import Command, argument, option
 from pico.config.addresses import PROXY_PORT, parse_node_url
-from pico.config.agent import AgentConfig, Connect
+from pico.config.agent import AgentConfig
+from pico.config.connect import Connect
 from pico.config.keys import PROFILE
 from pico.config.load import DEFAULT, Profiles, load
 from pico.config.text import decode_secret, token_in
+from pico.dialing.settings import MAX_SECRET, identity_path, profiles_path, read_secret
 from pico.errors import PicoError
 from pico.runtime.terminal import has_keyboard, printable
 

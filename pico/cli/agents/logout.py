@@ -6,11 +6,11 @@ import os
 
 import click
 
-from pico.agent.connect.settings import profiles_path
 from pico.cli.agents.profile_file import ProfileFile
 from pico.cli.agents.staff_profile import StaffProfile
 from pico.cli.command import Command, option
 from pico.config.load import DEFAULT
+from pico.dialing.settings import profiles_path
 
 
 @click.command("logout", cls=Command)

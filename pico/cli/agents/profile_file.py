@@ -11,8 +11,8 @@ from typing import Any
 
 import yaml
 
-from pico.agent.connect.settings import MAX_CONFIG, MAX_SECRET, read_text
 from pico.config.load import DEFAULT, SECTIONS
+from pico.dialing.settings import MAX_CONFIG, MAX_SECRET, read_text
 from pico.errors import PicoError
 
 #: The settings that supply a token. A new login removes all of them from the profile.

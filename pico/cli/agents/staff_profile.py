@@ -19,13 +19,13 @@ from urllib.parse import quote
 import attrs
 import click
 
-from pico.agent.connect.settings import read_secret
+from pico.cli.admin_client import AdminURL, parse_admin_url
 from pico.cli.agents.browser_login import find_login_host, sign_in, sign_out
 from pico.cli.agents.profile_file import ProfileFile, write_file
-from pico.cli.nodes.admin import AdminURL, parse_admin_url
 from pico.config.addresses import PROXY_PORT, is_own_name, parse_node_url
-from pico.config.agent import OperatorConfig
+from pico.config.connect import OperatorConfig
 from pico.config.load import DEFAULT, Profiles, load
+from pico.dialing.settings import read_secret
 from pico.errors import PicoError
 from pico.net.blocking_tls import make_context
 from pico.runtime.terminal import printable

@@ -11,8 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 import attrs
 import click
 
-from pico.cli.command import Group, argument, option, output_flag
-from pico.cli.nodes.admin import (
+from pico.cli.admin_client import (
     METRICS,
     TIMEOUT,
     AdminCommand,
@@ -24,6 +23,7 @@ from pico.cli.nodes.admin import (
     find_admin_port,
     route,
 )
+from pico.cli.command import Group, argument, option, output_flag
 from pico.cli.nodes.status_forms import (
     CERTIFICATES,
     ERRORS,

@@ -12,7 +12,7 @@ from functools import partial
 import attrs
 import yaml
 
-from pico.cli.nodes.admin import Reply
+from pico.cli.admin_client import Reply
 from pico.config.text import format_time
 from pico.errors import PicoError
 from pico.node.admin.problems import age

@@ -14,7 +14,7 @@ from rich.live import Live
 from rich.table import Table as RichTable
 from rich.text import Text
 
-from pico.cli.nodes.admin import Reply
+from pico.cli.admin_client import Reply
 from pico.cli.nodes.status_forms import Form, Rates, RowKey, Table, as_json, as_yaml, rates
 from pico.config.text import format_duration
 from pico.errors import PicoError

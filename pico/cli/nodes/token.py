@@ -224,7 +224,7 @@ def _check_accepted(path: str, rights: Collection[str], *, must_be: bool) -> Col
 
     :param must_be: whether it is an error if that concerns all the rights.
     """
-    from pico.node.server.tokens import read_refused_rights
+    from pico.node.server.own_keys import read_refused_rights
 
     refused = {right: setting for right, setting in read_refused_rights(Path(path)).items() if right in rights}
     if refused:
@@ -252,7 +252,7 @@ def _first_address(key_path: str) -> str:
     """Return the node's public host, read from the example agent command that a node started with ``--domain`` saves
     next to its token signing key; empty if there is no such file.
     """
-    from pico.node.server.tokens import AGENT_COMMAND
+    from pico.node.server.own_keys import AGENT_COMMAND
 
     try:
         command = Path(key_path).with_name(AGENT_COMMAND).read_text(encoding="utf-8", errors="replace")
@@ -292,7 +292,7 @@ def inspect(text: str, path: str, endpoint: str, right: str | None, audience: st
       pico token inspect - --endpoint customer1-api < customer1.token
     """
     from pico.node.tokens.keys import verifying_keys
-    from pico.node.tokens.verify import Policy, verify_token
+    from pico.node.tokens.verify import TokenPolicy, verify_token
     from pico.wire.jwt import read_token
 
     data = encode_secret(bare(decode_secret(sys.stdin.buffer.read()) if text == "-" else text))
@@ -306,7 +306,7 @@ def inspect(text: str, path: str, endpoint: str, right: str | None, audience: st
         raise PicoError("not verified, because there is no token.pub here; name the key with --key")
     key = _read(path)
     try:
-        found = verify_token(data, verifying_keys(key), Policy(audience, issuer), time.time())
+        found = verify_token(data, verifying_keys(key), TokenPolicy(audience, issuer), time.time())
     except ValueError as error:
         raise PicoError(f"{path}: {error}") from None
     except RemoteProtocolError as error:
@@ -338,7 +338,7 @@ def _default_key(name: str) -> str:
     """Return the default key file: ``name`` in the working directory, or else the key that a local node has
     generated.
     """
-    from pico.node.server.tokens import TOKEN_KEY
+    from pico.node.server.own_keys import TOKEN_KEY
     from pico.runtime.sources import gather
 
     directories = (gather({}).load(ServerConfig).config.state_dir, "/var/lib/pico")

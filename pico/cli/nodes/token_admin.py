@@ -11,9 +11,9 @@ from typing import TypeVar
 import click
 import msgspec
 
+from pico.cli.admin_client import TIMEOUT, AdminCommand, AdminURL, fetch, route
 from pico.cli.command import argument, option, output_flag
-from pico.cli.nodes.admin import TIMEOUT, AdminCommand, AdminURL, fetch, route
-from pico.cli.nodes.fleet_client import print_json
+from pico.cli.fleet.client import print_json
 from pico.cli.options import warn
 from pico.config.text import format_duration, format_time
 from pico.errors import PicoError

@@ -277,7 +277,7 @@ def _save(path: Path | None, text: str) -> None:
 
 
 def _read_token(token: str, file: str) -> str:
-    from pico.agent.connect.settings import read_token_file
+    from pico.dialing.settings import read_token_file
 
     if token and file:
         raise click.UsageError("--connect.token and --connect.token-file cannot be used together; remove one of them")

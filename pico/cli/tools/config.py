@@ -16,8 +16,9 @@ from click.shell_completion import CompletionItem
 from pico.cli.command import Command, Group, Option, argument, option, output_flag
 from pico.cli.options import PREFIX, SettingsCommand, options_of, settings_in, warn
 from pico.config.addresses import PROXY_PORT
-from pico.config.agent import AgentConfig, ForwardConfig
+from pico.config.agent import AgentConfig
 from pico.config.faults import InvalidConfig
+from pico.config.forward import ForwardConfig
 from pico.config.keys import FILE_LEAVES, PROFILE, PROGRAMS, Program, keys_of
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError
@@ -143,8 +144,8 @@ def _check_start(config: msgspec.Struct) -> None:
 
         make_agent(config, Runtime(reactor, reactor), dial=DialOptions(environment=os.environ))
     elif isinstance(config, ForwardConfig):
-        from pico.agent.connect.node_client import make_dial_settings
-        from pico.agent.connect.token import make_token
+        from pico.dialing.node_client import make_dial_settings
+        from pico.dialing.token import make_token
 
         token = make_token(config.connect, "", clock=reactor, time_of_day=time.time)
         make_dial_settings(config.connect, token, os.environ, port=PROXY_PORT)
@@ -213,8 +214,8 @@ def show(which: Sequence[str], output: str, **values: object) -> None:
 def _with_implied(loaded: Loaded[msgspec.Struct], config: ServerConfig) -> Loaded[msgspec.Struct]:
     """Return the loaded configuration with the settings added that other settings, such as ``domain``, imply."""
     from pico.config.exposure import with_addresses, with_domain
+    from pico.node.server.own_keys import TOKEN_KEY
     from pico.node.server.reload import changes
-    from pico.node.server.tokens import TOKEN_KEY
 
     complete = with_addresses(config)
     if not config.domain:
@@ -247,7 +248,7 @@ def _load(
 
     :param must_have_joined: whether a missing identity file is a fault, instead of a warning.
     """
-    from pico.agent.connect.identity import NotJoined
+    from pico.dialing.identity import NotJoined
     from pico.runtime.sources import gather
 
     flags = settings_in(values)

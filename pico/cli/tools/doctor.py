@@ -68,7 +68,7 @@ def doctor(timeout: str | None, output: str | None, show_all: bool, **values: ob
         has_settings = flags or any(name.startswith("PICO_") for name in os.environ)
         if not has_settings and (installed := _installed_findings(timeout or _TIMEOUT)) is not None:
             _run("agent", {}, None, None, False, installed)
-        from pico.agent.connect.settings import identity_path
+        from pico.dialing.settings import identity_path
         from pico.runtime.sources import gather
 
         try:
@@ -119,9 +119,9 @@ def agent(
 def _installed_findings(timeout: str) -> Iterator[Finding] | None:
     """Return the findings about the agents that are installed as services; ``None`` if there is no such agent."""
     from pico.cli.tools.service_fleet import installations_meant
+    from pico.installer.fleets import describe_unit, own_installation
+    from pico.installer.systemd import has_systemd
     from pico.tools.doctor.installed import check_installation, check_service, find_services
-    from pico.tools.service.fleets import describe_unit, own_installation
-    from pico.tools.service.systemd import has_systemd
 
     if has_systemd() and own_installation() is None:
         services = find_services()

@@ -23,13 +23,13 @@ from pico.config.agent import AgentConfig
 from pico.config.directories import AGENT_FILE, configuration_directory, state_directory
 from pico.config.keys import FILE_LEAVES, FORWARD, PROFILE
 from pico.errors import PicoError
+from pico.installer.systemd import Manager, has_systemd, is_root, require_systemd
+from pico.installer.units import UNIT_NAMES, InstalledService, ServiceCommand
 from pico.runtime.terminal import printable
-from pico.tools.service.systemd import Manager, has_systemd, is_root, require_systemd
-from pico.tools.service.units import UNIT_NAMES, InstalledService, ServiceCommand
 
 if TYPE_CHECKING:
-    from pico.tools.service.fleets import FleetInstallation
-    from pico.tools.service.install import InvokingUser
+    from pico.installer.fleets import FleetInstallation
+    from pico.installer.install import InvokingUser
 
 _which = argument(
     "program",
@@ -89,8 +89,8 @@ def install(arguments: Sequence[str], file: str, user: str) -> None:
     if arguments and (file or arguments[0] not in UNIT_NAMES):
         raise click.UsageError("write either -c FILE, or a command that begins with agent, server or forward")
     from pico.cli.tools.service_command import examine
-    from pico.tools.service.install import install as install_service
-    from pico.tools.service.install import make_plan, start_at_boot, warnings_about
+    from pico.installer.install import install as install_service
+    from pico.installer.install import make_plan, start_at_boot, warnings_about
 
     if user and not is_root():
         raise click.UsageError("--user is for a system service of systemd; run this command with sudo")
@@ -124,7 +124,7 @@ def _account_for(
     program: str, user: str, manager: Manager
 ) -> tuple[InvokingUser, Mapping[str, str], InstalledService | None]:
     """Return the account of a service, the variables from which it inherits, and the service that it replaces."""
-    from pico.tools.service.install import NETWORK, InvokingUser, network_variables, read_service
+    from pico.installer.install import NETWORK, InvokingUser, network_variables, read_service
 
     caller = InvokingUser.find(os.environ)
     former = read_service(UNIT_NAMES[program], manager)
@@ -160,8 +160,8 @@ def _refuse_losses(former: InstalledService | None, command: ServiceCommand, env
 
 if sys.platform == "win32":
     from pico.base.windows_files import SERVICE, service_directory
-    from pico.tools.service import windows
-    from pico.tools.service.windows_host import serve
+    from pico.installer import windows
+    from pico.installer.windows_host import serve
 
     def _install_on_windows(arguments: Sequence[str], file: str) -> None:
         from pico.cli.tools.service_command import examine
@@ -257,7 +257,7 @@ def status(program: str | None, output: str) -> None:
     """
     import msgspec
 
-    from pico.tools.service.fleets import describe_unit, own_installation, status_lines
+    from pico.installer.fleets import describe_unit, own_installation, status_lines
 
     installations = [] if program else service_fleet.installations_meant()
     others: Sequence[Mapping[str, object]] = []
@@ -354,7 +354,7 @@ def uninstall(program: str | None) -> None:
       pico service uninstall
     """
     if not program and (chosen := service_fleet.choose("uninstall")) is not None:
-        from pico.tools.service.setup import remove
+        from pico.installer.setup import remove
 
         remove(chosen, lambda text: warn([text]))
         click.echo(
@@ -367,8 +367,8 @@ def uninstall(program: str | None) -> None:
         _explain_removal(os.environ, str(service_directory()))
         return
     unit, manager = _one_to_change(program)
-    from pico.tools.service.install import InvokingUser
-    from pico.tools.service.install import uninstall as uninstall_service
+    from pico.installer.install import InvokingUser
+    from pico.installer.install import uninstall as uninstall_service
 
     uninstall_service(unit, manager)
     click.echo(f"removed {manager.directory / unit}; the configuration and the state are kept")
@@ -381,7 +381,7 @@ def _explain_removal(environment: Mapping[str, str], *others: str) -> None:
 
     :param environment: the variables of the service's user.
     """
-    from pico.agent.connect.settings import identity_path
+    from pico.dialing.settings import identity_path
 
     if RUNTIME is None:
         return

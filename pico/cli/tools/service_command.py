@@ -20,8 +20,8 @@ from pico.config.directories import AGENT_FILE, configuration_directory
 from pico.config.keys import FILE_LEAVES
 from pico.config.kinds import Kind
 from pico.errors import ConfigError
+from pico.installer.units import ServiceCommand
 from pico.runtime.sources import gather
-from pico.tools.service.units import ServiceCommand
 
 _IN_FILE: Final = "put it into a configuration file that only you can read"
 _INSTEAD: Final = {"connect.token": "save it with pico login", "connect.invitation": "run pico join first"}
@@ -167,9 +167,9 @@ def _files_of(command: Sequence[str], environment: Mapping[str, str]) -> Iterato
 
 def _pinned_name(parsed: _Parsed, config: AgentConfig | None) -> Sequence[str]:
     """Return the default name of an unnamed endpoint, which would otherwise change with the working directory."""
-    from pico.agent.connect.identity import read_identity
-    from pico.agent.connect.settings import identity_path
     from pico.agent.endpoints.own_name import default_endpoint
+    from pico.dialing.identity import read_identity
+    from pico.dialing.settings import identity_path
     from pico.tunnel.endpoint import default_name
 
     if parsed.name == "http" and parsed.params["endpoint"] is not None and parsed.params["addr"] is None:

@@ -19,13 +19,13 @@ from pico.config.agent import AgentConfig
 from pico.config.targets import overlap, parse_target
 from pico.config.text import format_duration, parse_duration
 from pico.errors import ConfigError, PicoError
+from pico.installer.systemd import Manager, has_systemd
+from pico.installer.units import UNIT_NAMES
 from pico.runtime.terminal import printable
-from pico.tools.service.systemd import Manager, has_systemd
-from pico.tools.service.units import UNIT_NAMES
 
 if TYPE_CHECKING:
     from pico.agent.managed.owner import OwnerStatus
-    from pico.tools.service.fleets import FleetInstallation
+    from pico.installer.fleets import FleetInstallation
 
 #: Seconds for which a command waits until the agent has applied a change, and until a new agent has connected.
 _APPLY_TIMEOUT: Final = 5.0
@@ -34,7 +34,7 @@ _CONNECT_TIMEOUT: Final = 20.0
 
 def installations_meant() -> Sequence[FleetInstallation]:
     """Return the installation whose own command this is, or else all installations."""
-    from pico.tools.service.fleets import find_installations, own_installation
+    from pico.installer.fleets import find_installations, own_installation
 
     if (own := own_installation()) is not None:
         return [own]
@@ -47,7 +47,7 @@ def choose(words: str) -> FleetInstallation | None:
     :param words: the arguments of ``pico service``, for messages.
     :raises click.UsageError: there are several agents.
     """
-    from pico.tools.service.fleets import own_installation
+    from pico.installer.fleets import own_installation
 
     found = installations_meant()
     choices = [f"{each.command} service {words}" for each in found]
@@ -62,7 +62,7 @@ def choose(words: str) -> FleetInstallation | None:
 
 def _has_other_agent() -> bool:
     if sys.platform == "win32":
-        from pico.tools.service.windows import read_service
+        from pico.installer.windows import read_service
 
         return read_service() is not None
     return any(Manager(is_system).has(UNIT_NAMES["agent"]) for is_system in (False, True))
@@ -130,7 +130,7 @@ def allow(target: str, duration: str | None) -> None:
       sudo pico service allow 10.0.5.2:22 --for 2h
     """
     from pico.agent.managed.timed import MAX_DURATION
-    from pico.tools.service.fleets import local_time
+    from pico.installer.fleets import local_time
 
     try:
         seconds = 0.0 if duration is None else parse_duration(duration)
@@ -178,14 +178,14 @@ def prepare(replace: bool, **values: object) -> None:
     """Join with the invitation on standard input, and print the folder in which the program belongs."""
     from pico.config.keys import keys_of
     from pico.config.load import load
-    from pico.tools.service import setup
-    from pico.wire.fleet import MAX_SIZE, Invitation
+    from pico.installer import setup
+    from pico.wire.fleet import MAX_SIZE, InvitationText
 
     flags = settings_in(values)
     if unusable := flags.keys() - ({leaf.dotted for leaf in keys_of(AgentConfig).leaves} - {"ttl", "start_timeout"}):
         raise click.UsageError(f"a line cannot set {', '.join(sorted(unusable))}; remove that flag")
     try:
-        invitation = Invitation.parse(sys.stdin.buffer.read(4 * MAX_SIZE).decode("ascii", "ignore"))
+        invitation = InvitationText.parse(sys.stdin.buffer.read(4 * MAX_SIZE).decode("ascii", "ignore"))
     except ValueError as error:
         raise ConfigError(str(error)) from None
     config = load(AgentConfig, flags=flags).config
@@ -197,9 +197,9 @@ def prepare(replace: bool, **values: object) -> None:
 def activate(folder: str) -> None:
     """Start the service of an installation, and say whether it connects."""
     from pico.agent.managed.owner import read_approvals, read_settings
-    from pico.tools.service import setup
-    from pico.tools.service.fleets import find_installations, status_lines
-    from pico.tools.service.install import InvokingUser, start_at_boot
+    from pico.installer import setup
+    from pico.installer.fleets import find_installations, status_lines
+    from pico.installer.install import InvokingUser, start_at_boot
 
     installation = next((each for each in find_installations() if each.folder == Path(folder)), None)
     if installation is None:
@@ -226,11 +226,11 @@ def activate(folder: str) -> None:
 
 def _restart_shared_service(folder: str) -> None:
     """Finish the repair of a service that a line of 0.3.0 has installed."""
-    from pico.tools.service.systemd import is_root
+    from pico.installer.systemd import is_root
 
     describe: Callable[[], Mapping[str, object]]
     if sys.platform == "win32":
-        from pico.tools.service import windows
+        from pico.installer import windows
 
         windows.restart()
         describe = windows.describe
@@ -255,12 +255,12 @@ def run() -> None:
     Example:
       sudo pico service run
     """
-    from pico.tools.service.fleets import own_installation
-    from pico.tools.service.install import NETWORK
+    from pico.installer.fleets import own_installation
+    from pico.installer.install import NETWORK
 
     installation = own_installation() or _to_change("run")
     if sys.platform == "win32":
-        from pico.tools.service.windows_host import HostPlan, serve
+        from pico.installer.windows_host import HostPlan, serve
 
         plan = HostPlan(
             installation.agent_arguments, "", installation.environment(installation.record().environment), True

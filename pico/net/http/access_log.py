@@ -61,7 +61,7 @@ class HeaderFilter:
         return bool(self._blocked) and name not in self._blocked
 
 
-class Route(Value):
+class LoggedRoute(Value):
     """The access log fields that say who sent a request and where it was forwarded; see
     :class:`pico.base.log.records.AccessRecord`.
     """
@@ -109,7 +109,7 @@ class AccessLogger:
         """Whether a response with a status is logged."""
         return (self._error_level if status >= 500 else self._level) is not None
 
-    def write(self, exchange: Exchange, now: float, route_of: Callable[[Exchange], Route]) -> None:
+    def write(self, exchange: Exchange, now: float, route_of: Callable[[Exchange], LoggedRoute]) -> None:
         """Log an exchange that has ended. Call this only if :meth:`wants` returns true for its status.
 
         :param now: the current time, on the same clock as ``exchange.started``.
@@ -125,7 +125,7 @@ class AccessLogger:
         event[RECORD] = record
         self._publish(event)
 
-    def write_refused(self, route: Route, status: int, reason: str) -> None:
+    def write_refused(self, route: LoggedRoute, status: int, reason: str) -> None:
         """Log input that was rejected as not being a valid request. Call this only if :meth:`wants` returns true.
 
         Clients can cause such lines at almost no cost, so the log's repeat limit applies to them.
@@ -136,10 +136,10 @@ class AccessLogger:
         source = "{endpoint} {client}" if route.endpoint else "- {client}"
         event = self._event(status, f"- - {{status}} {source} ({{reason}})")
         event.update(status=status, reason=reason, client="-")
-        event.update({name: getattr(route, name) for name in Route.__match_args__ if getattr(route, name)})
+        event.update({name: getattr(route, name) for name in LoggedRoute.__match_args__ if getattr(route, name)})
         self._publish(event)
 
-    def record(self, exchange: Exchange, now: float, route: Route) -> AccessRecord:
+    def record(self, exchange: Exchange, now: float, route: LoggedRoute) -> AccessRecord:
         """Make the record of an exchange; see :meth:`write`."""
         response = exchange.response
         caller = exchange.caller
@@ -168,7 +168,7 @@ class AccessLogger:
             response_headers=self._headers(response.headers, self._response_headers) if response is not None else None,
         )
 
-    def text(self, exchange: Exchange, now: float, route: Route) -> str:
+    def text(self, exchange: Exchange, now: float, route: LoggedRoute) -> str:
         """Format the log line of an exchange directly, which takes half as long as building its record."""
         if self._any_headers:
             return str(self.record(exchange, now, route))
@@ -223,7 +223,7 @@ class _Ended:
     __slots__ = ("_exchange", "_logger", "_now", "_route_of")
 
     def __init__(
-        self, logger: AccessLogger, exchange: Exchange, now: float, route_of: Callable[[Exchange], Route]
+        self, logger: AccessLogger, exchange: Exchange, now: float, route_of: Callable[[Exchange], LoggedRoute]
     ) -> None:
         self._logger = logger
         self._exchange = exchange

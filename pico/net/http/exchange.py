@@ -1,8 +1,8 @@
 """One request on its way from a client to a backend, and its response on its way back.
 
 An exchange stands between a :class:`~pico.net.http.server.HTTPServerProtocol` and, once it is connected to a backend, a
-:class:`~pico.net.http.client.HTTPClientProtocol`. It owns neither transport. Its :class:`Gateway` decides where the
-request goes. Invariants:
+:class:`~pico.net.http.client.HTTPClientProtocol`. It owns neither transport. Its :class:`Intermediary` decides where
+the request goes. Invariants:
 
 - Bodies are streamed. Only the first ``retry_buffer`` bytes of a request body are copied, and kept until the response
   begins, so that the request can be sent again.
@@ -10,7 +10,7 @@ request goes. Invariants:
 - A request is retried only if no byte of a response arrived, its whole body is still here, and either its method is
   idempotent (RFC 9110 section 9.2.2) or the backend certainly did not process it.
 - A truncated response never looks complete.
-- An exchange ends exactly once, in :meth:`Exchange._end`, which calls :meth:`Gateway.finished`.
+- An exchange ends exactly once, in :meth:`Exchange._end`, which calls :meth:`Intermediary.finished`.
 """
 
 from __future__ import annotations
@@ -71,11 +71,11 @@ _ENDED: Final[Stage] = Stage.ENDED
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class Gateway(Application):
+class Intermediary(Application):
     """Decides where requests go, which headers they carry, and what the client receives when they fail.
 
-    A gateway that returns :attr:`Stage.PENDING` for an exchange sets a deadline on its server connection, and calls
-    :meth:`Exchange.resume` or :meth:`Exchange.fail` later.
+    An intermediary that returns :attr:`Stage.PENDING` for an exchange sets a deadline on its server connection, and
+    calls :meth:`Exchange.resume` or :meth:`Exchange.fail` later.
     """
 
     __slots__ = ()
@@ -107,18 +107,18 @@ class Gateway(Application):
         raise NotImplementedError
 
     def pending_received(self, exchange: Exchange) -> None:
-        """Handle the arrival of the whole body (:attr:`Exchange.held`) of a request whose routing this gateway has
+        """Handle the arrival of the whole body (:attr:`Exchange.held`) of a request whose routing this intermediary has
         postponed.
         """
 
     def pending_timed_out(self, exchange: Exchange) -> None:
-        """Handle the timeout of a request that this gateway has kept waiting, for an available backend or for an access
-        decision. The gateway must retry the request, fail it, or set a new deadline.
+        """Handle the timeout of a request that this intermediary has kept waiting, for an available backend or for an
+        access decision. The intermediary must retry the request, fail it, or set a new deadline.
         """
         raise NotImplementedError
 
     def pending_cancelled(self, exchange: Exchange) -> None:
-        """Forget a request that this gateway has kept waiting for a backend or an access decision, because it has
+        """Forget a request that this intermediary has kept waiting for a backend or an access decision, because it has
         ended.
         """
         raise NotImplementedError
@@ -156,35 +156,35 @@ class Gateway(Application):
 class Exchange(Requester):
     """Proxies one HTTP request to a backend, and its response back to the client.
 
-    :ivar endpoint: the endpoint, if the gateway routes by endpoint; otherwise its name is empty.
-    :ivar request_id: identifies the request in logs; set by the gateway, empty if there is none.
+    :ivar endpoint: the endpoint, if the intermediary routes by endpoint; otherwise its name is empty.
+    :ivar request_id: identifies the request in logs; set by the intermediary, empty if there is none.
     :ivar backend: the backend that the request was last sent to; ``None`` before the first attempt.
     :ivar connection: the connection over which the request was last sent, also after the exchange has ended.
-    :ivar attempt: what the gateway remembers about its decision to allow the request; ``None`` until it sets this.
-    :ivar caller: the client's verified identity; set by the gateway.
+    :ivar attempt: what the intermediary remembers about its decision to allow the request; ``None`` until it sets this.
+    :ivar caller: the client's verified identity; set by the intermediary.
     :ivar tried: the backends that failed.
     :ivar declined: the status with which a backend reported that it could not serve the request; otherwise 0.
     :ivar status: the status sent to the client; 0 until then, and 499 if the client disconnected first.
     :ivar failure: why there was no complete response from a backend.
     :ivar bytes_in: the bytes of the request body received from the client.
     :ivar bytes_out: the bytes of the response body sent to the client.
-    :ivar started: when the request head was complete, in seconds on the gateway's clock.
-    :ivar responded: when the response head arrived. Like ``ended``, it is 0 unless the gateway sets it.
-    :ivar response_timeout: seconds to wait for the response head; by default, the gateway's timeout.
+    :ivar started: when the request head was complete, in seconds on the intermediary's clock.
+    :ivar responded: when the response head arrived. Like ``ended``, it is 0 unless the intermediary sets it.
+    :ivar response_timeout: seconds to wait for the response head; by default, the intermediary's timeout.
     :ivar response: the head of the backend's response.
     :ivar grow: called with the buffered size when the body of a pending exchange exceeds ``retry_buffer``. It returns
         true to keep reading, or refuses the request. If it is ``None``, reading pauses until there is a backend.
-    :ivar encoder: changes the response body; the gateway may set it when it rewrites the response's head.
+    :ivar encoder: changes the response body; the intermediary may set it when it rewrites the response's head.
     :ivar excerpt: the beginning of the backend's response body, if the status is 400 or higher.
-    :ivar rule: the access rule that denied the request, for logs; set by the gateway.
+    :ivar rule: the access rule that denied the request, for logs; set by the intermediary.
     :ivar splice: joins the client (left) and the backend (right) after an upgrade.
     :ivar violation: the HTTP rule that the response broke, if it was rejected for that; otherwise empty.
     """
 
     __slots__ = (
         "_client",
-        "_gateway",
         "_held",
+        "_intermediary",
         "_quiet_at",
         "_request_ended",
         "_request_paused",
@@ -220,9 +220,9 @@ class Exchange(Requester):
         "violation",
     )
 
-    def __init__(self, gateway: Gateway, server: HTTPServerProtocol, head: RequestHead, now: float) -> None:
+    def __init__(self, intermediary: Intermediary, server: HTTPServerProtocol, head: RequestHead, now: float) -> None:
         self._client: HTTPClientProtocol | None = None
-        self._gateway = gateway
+        self._intermediary = intermediary
         #: The request body so far; ``None`` once the request can no longer be sent again.
         self._held: bytearray | None = bytearray()
         #: The value of ``bytes_in`` when the client was last found to be quiet.
@@ -250,7 +250,7 @@ class Exchange(Requester):
         self.request_id = b""
         self.responded = 0.0
         self.response: ResponseHead | None = None
-        self.response_timeout = gateway.response_timeout
+        self.response_timeout = intermediary.response_timeout
         self.rule = ""
         self.server = server
         self.splice: Splice | None = None
@@ -297,12 +297,12 @@ class Exchange(Requester):
 
         :return: the exchange, or ``None`` if it has already ended.
         """
-        limit = self._gateway.max_body
+        limit = self._intermediary.max_body
         head = self.head
         if limit and head.framing is _LENGTH and head.content_length > limit:
             self.client_failed(413, f"request body larger than {limit} bytes")
             return None
-        destination = self._gateway.route(self)
+        destination = self._intermediary.route(self)
         if isinstance(destination, Response):
             self.answer(destination)
             return None
@@ -316,25 +316,27 @@ class Exchange(Requester):
             self._send_to(destination, head.upgrade is not None or head.method not in IDEMPOTENT)
         return None if self.stage is _ENDED else self
 
-    # For the gateway, while the exchange is pending
+    # For the intermediary, while the exchange is pending
 
     def resume(self, backend: Backend) -> None:
-        """Send a request to ``backend``, after the gateway has kept it waiting for a backend or an access decision."""
+        """Send a request to ``backend``, after the intermediary has kept it waiting for a backend or an access
+        decision.
+        """
         self._send_to(backend, True)
         if self._client is not None:
             self._continue(self._client)
 
     def answer(self, response: Response) -> None:
-        """End the exchange with a response of the gateway."""
+        """End the exchange with a response of the intermediary."""
         if self.failure is None and response.status >= 400:
             self.failure = FailureKind.REFUSED
         self._respond(response)
 
     def read_body(self, grow: Callable[[int], bool]) -> bool:
-        """Buffer the whole request body, so that the gateway can inspect it before routing.
+        """Buffer the whole request body, so that the intermediary can inspect it before routing.
 
         :param grow: see :attr:`grow`.
-        :return: whether the body is already complete. If not, :meth:`Gateway.pending_received` is called later.
+        :return: whether the body is already complete. If not, :meth:`Intermediary.pending_received` is called later.
         """
         self.grow = grow
         if not self._request_ended:
@@ -346,29 +348,29 @@ class Exchange(Requester):
         return self._request_ended
 
     def set_deadline(self, seconds: float) -> None:
-        """Limit how long this request waits for a backend or an access decision: call :meth:`Gateway.pending_timed_out`
-        in ``seconds``.
+        """Limit how long this request waits for a backend or an access decision: call
+        :meth:`Intermediary.pending_timed_out` in ``seconds``.
         """
         self.server.set_deadline(seconds)
 
     def fail(self, kind: FailureKind) -> None:
-        """End the exchange with the gateway's response to a failure."""
+        """End the exchange with the intermediary's response to a failure."""
         self.failure = kind
-        self._respond(self._gateway.failure_response(self, kind))
+        self._respond(self._intermediary.failure_response(self, kind))
 
     # RequestHandler, for the server connection
 
     def body_received(self, data: bytes) -> None:
         """Send a piece of the request body, or hold it until there is a connection."""
         self.bytes_in += len(data)
-        gateway = self._gateway
-        if gateway.max_body and self.bytes_in > gateway.max_body:
-            self.client_failed(413, f"request body larger than {gateway.max_body} bytes")
+        intermediary = self._intermediary
+        if intermediary.max_body and self.bytes_in > intermediary.max_body:
+            self.client_failed(413, f"request body larger than {intermediary.max_body} bytes")
             return
         client = self._client
         if self._held is not None:
             self._held += data
-            if len(self._held) > gateway.retry_buffer:
+            if len(self._held) > intermediary.retry_buffer:
                 if client is not None:
                     self._held = None
                 elif self.grow is None:
@@ -377,8 +379,8 @@ class Exchange(Requester):
                     return
         if client is not None:
             client.send_data(data)
-            if gateway.read_timeout and self.stage is _WAITING:
-                self.server.set_deadline(gateway.read_timeout)
+            if intermediary.read_timeout and self.stage is _WAITING:
+                self.server.set_deadline(intermediary.read_timeout)
 
     def body_ended(self, trailers: Sequence[Header]) -> None:
         """Handle the end of the client's request body, by ending the request to the backend."""
@@ -390,7 +392,7 @@ class Exchange(Requester):
             if self.stage is _WAITING:
                 self.server.set_deadline(self.response_timeout)
         elif self.stage is _PENDING:
-            self._gateway.pending_received(self)
+            self._intermediary.pending_received(self)
 
     def flush_request(self) -> None:
         """Write the buffered request data to the backend."""
@@ -405,7 +407,7 @@ class Exchange(Requester):
             self._end()
             self.server.abort()
         else:
-            self._respond(self._gateway.refusal_response(self, status, reason))
+            self._respond(self._intermediary.refusal_response(self, status, reason))
 
     def client_lost(self) -> None:
         """End the exchange: the client has disconnected."""
@@ -430,7 +432,7 @@ class Exchange(Requester):
     def timed_out(self) -> None:
         """Handle the deadline that was set on the server connection, according to what the exchange waits for."""
         if self.stage is _PENDING:
-            self._gateway.pending_timed_out(self)
+            self._intermediary.pending_timed_out(self)
         elif self.stage is _RESPONDING:
             self.server.abort()
         elif self._request_ended or self._request_paused:
@@ -449,7 +451,7 @@ class Exchange(Requester):
         self._client = self.connection = client
         self.stage = _WAITING
         if self._rewritten is None:
-            self._rewritten = self._gateway.rewrite_request(self)
+            self._rewritten = self._intermediary.rewrite_request(self)
         target, lines = self._rewritten
         head = self.head
         if head.fields.logs_in or client.one_client:
@@ -465,13 +467,13 @@ class Exchange(Requester):
         client.send_request(self, head.method, target, lines, length=length)
         if self._held:
             client.send_data(bytes(self._held))
-            if len(self._held) > self._gateway.retry_buffer:
+            if len(self._held) > self._intermediary.retry_buffer:
                 self._held = None
         if self._request_ended:
             client.send_end(self._trailers)
             self.server.set_deadline(self.response_timeout)
         elif framing is not _NONE:
-            self.server.set_deadline(self._gateway.read_timeout)
+            self.server.set_deadline(self._intermediary.read_timeout)
         if not at_once:
             self._continue(client)
 
@@ -483,7 +485,7 @@ class Exchange(Requester):
 
     def response_head(self, head: ResponseHead) -> None:
         """Send the response head, or try another backend if this one declined the request."""
-        lines = self._gateway.rewrite_response(self, head)
+        lines = self._intermediary.rewrite_response(self, head)
         if head.informational:
             if isinstance(lines, list):
                 if head.status != 100:
@@ -551,7 +553,7 @@ class Exchange(Requester):
     def _complete(self, trailers: Sequence[Header]) -> None:
         self._end()
         if trailers and self.response is not None:
-            tags = self._gateway.passing_tags
+            tags = self._intermediary.passing_tags
             self.server.send_end(_passing(trailers, self.response.connection_options, tags))
         else:
             self.server.send_end()
@@ -581,10 +583,10 @@ class Exchange(Requester):
         safe = self.stage is _CONNECTING or (
             self.stage is _WAITING and self._held is not None and self.head.method in IDEMPOTENT
         )
-        if not safe or stalled is None or self.tried or self._gateway.max_attempts < 2:
+        if not safe or stalled is None or self.tried or self._intermediary.max_attempts < 2:
             return True
         self.tried.append(stalled)
-        target = self._gateway.reroute(self, stalled, FailureKind.TIMEOUT)
+        target = self._intermediary.reroute(self, stalled, FailureKind.TIMEOUT)
         if isinstance(target, Backend):
             self._drop_backend()
             self.resume(target)
@@ -609,7 +611,7 @@ class Exchange(Requester):
         self._request_paused = False
         if not self._request_ended:
             if self.stage is _WAITING:
-                self.server.set_deadline(self._gateway.read_timeout)
+                self.server.set_deadline(self._intermediary.read_timeout)
             self.server.resume_reading(Pause.EXCHANGE)
 
     def _send_to(self, backend: Backend, fresh: bool, private: HTTPClientProtocol | None = None) -> None:
@@ -634,14 +636,14 @@ class Exchange(Requester):
         """Refuse a request whose client has stopped sending its body.
 
         In a bidirectional stream, the client may be waiting for the service. So if the agent has set a response timeout
-        that is longer than the gateway's timeouts, the longer timeout applies.
+        that is longer than the intermediary's timeouts, the longer timeout applies.
         """
-        gateway = self._gateway
-        if self.response_timeout <= max(gateway.response_timeout, gateway.read_timeout):
+        intermediary = self._intermediary
+        if self.response_timeout <= max(intermediary.response_timeout, intermediary.read_timeout):
             self.client_failed(408, "request body not received in time")
         elif self._quiet_at != self.bytes_in:
             self._quiet_at = self.bytes_in
-            self.server.set_deadline(self.response_timeout - gateway.read_timeout)
+            self.server.set_deadline(self.response_timeout - intermediary.read_timeout)
         else:
             self._drop_backend()
             self.fail(FailureKind.TIMEOUT)
@@ -664,8 +666,8 @@ class Exchange(Requester):
                 target = failed
             else:
                 self.tried.append(failed)
-                if len(self.tried) < self._gateway.max_attempts:
-                    target = self._gateway.reroute(self, failed, kind)
+                if len(self.tried) < self._intermediary.max_attempts:
+                    target = self._intermediary.reroute(self, failed, kind)
         if target is None:
             self.fail(kind)
         elif target is _PENDING:
@@ -723,7 +725,7 @@ class Exchange(Requester):
             client.abort()
             client.backend.release(client)
         elif self.stage is _PENDING:
-            self._gateway.pending_cancelled(self)
+            self._intermediary.pending_cancelled(self)
         elif self.stage is _CONNECTING and self.backend is not None:
             self.backend.cancel(self)
 
@@ -734,7 +736,7 @@ class Exchange(Requester):
             if self.encoder is not None:
                 self.encoder.close()
                 self.encoder = None
-            self._gateway.finished(self)
+            self._intermediary.finished(self)
 
 
 def _passing(

@@ -31,7 +31,7 @@ from twisted.python.failure import Failure
 
 from pico.errors import ListenError, PicoError
 from pico.net.addresses import is_wildcard, outbound_host
-from pico.net.ports import listen_tcp, listen_udp
+from pico.net.listening import listen_tcp, listen_udp
 from pico.net.waiters import background
 from pico.node.acme.messages import encode
 

@@ -41,11 +41,7 @@ from pico.node.acme.peers import (
     Question,
     ranked,
 )
-from pico.node.acme.store import (
-    CertificateStore,
-    Issued,
-    read_issued,
-)
+from pico.node.acme.store import CertificateStore, Issued, read_issued
 
 _log = Logger(namespace="acme")
 

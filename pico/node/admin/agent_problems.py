@@ -12,8 +12,8 @@ from pico.node.admin.sessions import AGENTS
 from pico.node.fleet.api.summary import COPIED, FAILING, MISSED
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.presence import open_tunnels
-from pico.node.fleet.membership.ledger import DatabaseHealth, Ledger
-from pico.node.fleet.membership.records import full_name
+from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.model import DatabaseHealth, full_name
 
 #: The number of agents that are named for each kind of problem.
 _NAMED: Final = 3
@@ -46,9 +46,11 @@ def _offline(transaction: Transaction) -> list[Problem]:
     if not rows:
         return []
     ((count,),) = transaction.execute(f"SELECT count(*) {MISSED}")
-    names = ", ".join(full_name(*row[:2]) for row in rows[:_NAMED])
+    names = ", ".join(full_name(row.tenant, row.name) for row in rows[:_NAMED])
     unserved = frozenset(
-        full_name(row[0], endpoint) for row in rows for endpoint in transaction.decode(row[2], list[str], "an agent")
+        full_name(row.tenant, endpoint)
+        for row in rows
+        for endpoint in transaction.decode(row.serves, list[str], "an agent")
     )
     if count == 1:
         link = "Check its machine and its network, or see the list of agents", AGENTS
@@ -61,7 +63,7 @@ def _offline(transaction: Transaction) -> list[Problem]:
 
 
 def _failing(transaction: Transaction) -> list[Problem]:
-    rows = transaction.execute(f"SELECT agent, tenant, name, count(*) OVER () {FAILING} LIMIT {_NAMED}")
+    rows = transaction.execute(f"SELECT agent, tenant, name, count(*) OVER () AS total {FAILING} LIMIT {_NAMED}")
     found = []
     for agent, tenant, name, _ in rows:
         problems = {each.endpoint: each.problem for each in open_tunnels(transaction, agent) if each.problem}
@@ -69,7 +71,7 @@ def _failing(transaction: Transaction) -> list[Problem]:
         for endpoint, problem in sorted(problems.items())[:_NAMED]:
             what = f"the service {endpoint} of agent {full_name(tenant, name)} is down: {problem}"
             found.append(Problem(what, "start it", urgent=False, link=link, down=full_name(tenant, endpoint)))
-    if rows and (others := rows[0][3] - len(rows)):
+    if rows and (others := rows[0].total - len(rows)):
         what = f"{others:,} more agent{'s have' if others > 1 else ' has'} a failing service"
         link = "See the list of agents", f"{AGENTS}?state=failing"
         found.append(Problem(what, "'pico fleet list --state failing' lists them", urgent=False, link=link))
@@ -77,6 +79,7 @@ def _failing(transaction: Transaction) -> list[Problem]:
 
 
 def _copied(transaction: Transaction) -> list[Problem]:
-    names = (full_name(*row) for row in transaction.execute(f"SELECT tenant, name {COPIED} LIMIT {_NAMED}"))
+    rows = transaction.execute(f"SELECT tenant, name {COPIED} LIMIT {_NAMED}")
+    names = (full_name(row.tenant, row.name) for row in rows)
     advice = "let each copy join by itself"
     return [Problem(f"agent {name} is connected from several machines", advice, urgent=False) for name in names]

@@ -36,7 +36,7 @@ from pico.net.pages.site import PageRequest
 from pico.net.web_client import WebClient
 from pico.node.cluster.handshake import LinkError
 from pico.node.interfaces import INodeView, NodeStatus
-from pico.wire.link_handshake import Refusal
+from pico.wire.link_handshake import HandshakeFailure
 
 #: The query parameter that names the node which should respond.
 ARGUMENT = "forward"
@@ -165,7 +165,7 @@ class AdminForwarder:
         try:
             return await self._send(node, request, endpoint)
         except LinkError as error:
-            if error.refusal is not Refusal.PURPOSE:
+            if error.refusal is not HandshakeFailure.PURPOSE:
                 return _unreachable(node, str(error))
         return await self._send(node, request, None, tokens=())
 

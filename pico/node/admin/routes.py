@@ -19,7 +19,7 @@ class Needs(enum.Enum):
     OPERATE = "`operate`"
 
 
-class Route(NamedTuple):
+class AdminRoute(NamedTuple):
     """One route of the admin port.
 
     :ivar path: a final segment ``*`` stands for the ID of a node.
@@ -33,35 +33,45 @@ class Route(NamedTuple):
 
 
 ROUTES: Final = (
-    Route("GET", "/health", Needs.NOTHING, "200 while the process responds, for liveness probes"),
-    Route("GET", "/ready", Needs.NOTHING, "200 while the node accepts traffic; 503 while it starts or drains"),
-    Route("GET", "/metrics", Needs.TENANT, "[metrics](metrics.md)"),
-    Route("GET", "/status/cluster/nodes", Needs.STATUS, "all known nodes"),
-    Route("GET", "/status/cluster/nodes/*", Needs.STATUS, "one node and its endpoints; `local` is the node you ask"),
-    Route("GET", "/status/cluster/problems", Needs.STATUS, "the problems that need attention, each with the next step"),
-    Route("GET", "/status/gossip/nodes", Needs.STATUS, "the nodes as [gossip](#gossip) sees them"),
-    Route("GET", "/status/gossip/nodes/*", Needs.STATUS, "one node, with the entries that it publishes"),
-    Route("GET", "/status/upstream/endpoints", Needs.TENANT, "the number of tunnels of each endpoint at this node"),
-    Route("GET", "/status/upstream/tunnels", Needs.TENANT, "the [tunnels](#tunnels) of this node"),
-    Route("GET", "/status/proxy/endpoints", Needs.TENANT, "the agents' addresses for each endpoint"),
-    Route("GET", "/status/proxy/certificates", Needs.STATUS, "the automatic certificates, and why any are missing"),
-    Route("GET", "/status/proxy/ports", Needs.STATUS, "the ports of TCP and UDP endpoints"),
-    Route("GET", "/status/tokens", Needs.STATUS, "the tokens that this node has seen, and the revoked subjects"),
-    Route("GET", "/status/overview", Needs.TENANT, "the dashboard's data for this node"),
-    Route("GET", "/dashboard", Needs.TENANT, "[the dashboard](#dashboard)"),
-    Route("GET", "/dashboard/agents", Needs.TENANT),
-    Route("GET", "/dashboard/agent", Needs.TENANT),
-    Route("GET", "/dashboard/sign-in", Needs.NOTHING),
-    Route("GET", "/dashboard/events", Needs.TENANT),
-    Route("GET", "/dashboard/style.css", Needs.NOTHING),
-    Route("GET", "/dashboard/dashboard.js", Needs.NOTHING),
-    Route("GET", "/", Needs.NOTHING),
-    Route("POST", "/dashboard", Needs.NOTHING),
-    Route("POST", "/drain", Needs.OPERATE, "[drains the node](#draining-a-node)"),
-    Route("POST", "/undrain", Needs.OPERATE, "cancels the drain"),
-    Route("POST", "/tokens/revoke", Needs.OPERATE, "[revokes tokens](#revoking-tokens) on all nodes"),
-    Route("GET", "/tokens/match", Needs.OPERATE, "this node's clock, and the tokens that a revocation would match"),
-    Route("POST", "/debug/profile", Needs.OPERATE, "a [CPU profile](#debugging-a-node)"),
-    Route("POST", "/debug/objects", Needs.OPERATE, "the number of objects by type"),
-    Route("POST", "/debug/stacks", Needs.OPERATE, "the stacks of threads and coroutines"),
+    AdminRoute("GET", "/health", Needs.NOTHING, "200 while the process responds, for liveness probes"),
+    AdminRoute("GET", "/ready", Needs.NOTHING, "200 while the node accepts traffic; 503 while it starts or drains"),
+    AdminRoute("GET", "/metrics", Needs.TENANT, "[metrics](metrics.md)"),
+    AdminRoute("GET", "/status/cluster/nodes", Needs.STATUS, "all known nodes"),
+    AdminRoute(
+        "GET", "/status/cluster/nodes/*", Needs.STATUS, "one node and its endpoints; `local` is the node you ask"
+    ),
+    AdminRoute(
+        "GET", "/status/cluster/problems", Needs.STATUS, "the problems that need attention, each with the next step"
+    ),
+    AdminRoute("GET", "/status/gossip/nodes", Needs.STATUS, "the nodes as [gossip](#gossip) sees them"),
+    AdminRoute("GET", "/status/gossip/nodes/*", Needs.STATUS, "one node, with the entries that it publishes"),
+    AdminRoute(
+        "GET", "/status/upstream/endpoints", Needs.TENANT, "the number of tunnels of each endpoint at this node"
+    ),
+    AdminRoute("GET", "/status/upstream/tunnels", Needs.TENANT, "the [tunnels](#tunnels) of this node"),
+    AdminRoute("GET", "/status/proxy/endpoints", Needs.TENANT, "the agents' addresses for each endpoint"),
+    AdminRoute(
+        "GET", "/status/proxy/certificates", Needs.STATUS, "the automatic certificates, and why any are missing"
+    ),
+    AdminRoute("GET", "/status/proxy/ports", Needs.STATUS, "the ports of TCP and UDP endpoints"),
+    AdminRoute("GET", "/status/tokens", Needs.STATUS, "the tokens that this node has seen, and the revoked subjects"),
+    AdminRoute("GET", "/status/overview", Needs.TENANT, "the dashboard's data for this node"),
+    AdminRoute("GET", "/dashboard", Needs.TENANT, "[the dashboard](#dashboard)"),
+    AdminRoute("GET", "/dashboard/agents", Needs.TENANT),
+    AdminRoute("GET", "/dashboard/agent", Needs.TENANT),
+    AdminRoute("GET", "/dashboard/sign-in", Needs.NOTHING),
+    AdminRoute("GET", "/dashboard/events", Needs.TENANT),
+    AdminRoute("GET", "/dashboard/style.css", Needs.NOTHING),
+    AdminRoute("GET", "/dashboard/dashboard.js", Needs.NOTHING),
+    AdminRoute("GET", "/", Needs.NOTHING),
+    AdminRoute("POST", "/dashboard", Needs.NOTHING),
+    AdminRoute("POST", "/drain", Needs.OPERATE, "[drains the node](#draining-a-node)"),
+    AdminRoute("POST", "/undrain", Needs.OPERATE, "cancels the drain"),
+    AdminRoute("POST", "/tokens/revoke", Needs.OPERATE, "[revokes tokens](#revoking-tokens) on all nodes"),
+    AdminRoute(
+        "GET", "/tokens/match", Needs.OPERATE, "this node's clock, and the tokens that a revocation would match"
+    ),
+    AdminRoute("POST", "/debug/profile", Needs.OPERATE, "a [CPU profile](#debugging-a-node)"),
+    AdminRoute("POST", "/debug/objects", Needs.OPERATE, "the number of objects by type"),
+    AdminRoute("POST", "/debug/stacks", Needs.OPERATE, "the stacks of threads and coroutines"),
 )

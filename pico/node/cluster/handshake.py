@@ -27,13 +27,13 @@ from zope.interface import implementer
 
 from pico.errors import PicoError, RemoteProtocolError, describe_error
 from pico.net.addresses import format_host_port
+from pico.net.connecting import make_client_endpoint
 from pico.net.http.transport import IStreamTransport, hand_over
-from pico.net.ports import make_client_endpoint
 from pico.net.tls_endpoint import TLSEndpoint, TLSFailed, Trust
 from pico.net.transport import address_of
 from pico.net.waiters import SingleProtocolFactory
 from pico.wire.events import Failed
-from pico.wire.link_handshake import NONCE_SIZE, Event, Handshake, NodeInstance, Purpose, Refusal, Role, State
+from pico.wire.link_handshake import NONCE_SIZE, Event, Handshake, HandshakeFailure, NodeInstance, Purpose, Role, State
 
 _log = Logger(namespace="cluster")
 
@@ -44,7 +44,7 @@ class LinkError(PicoError):
     :ivar refusal: the reason, if the handshake failed.
     """
 
-    def __init__(self, reason: str, refusal: Refusal | None = None) -> None:
+    def __init__(self, reason: str, refusal: HandshakeFailure | None = None) -> None:
         super().__init__(reason)
         self.refusal = refusal
 
@@ -83,7 +83,11 @@ class HandshakeProtocol(Protocol):
     """
 
     def __init__(
-        self, core: Handshake, *, clock: IReactorTime, decide: Callable[[NodeInstance, Purpose], IProtocol | Refusal]
+        self,
+        core: Handshake,
+        *,
+        clock: IReactorTime,
+        decide: Callable[[NodeInstance, Purpose], IProtocol | HandshakeFailure],
     ) -> None:
         """:param decide: returns the next protocol for an authenticated node. On a server, it may return a refusal
         instead.
@@ -108,7 +112,7 @@ class HandshakeProtocol(Protocol):
         if events and reason.check(TLSError):
             # With TLS 1.3, a client learns only after its own handshake that its certificate was refused.
             why = f"it refuses the certificate of this node ({describe_error(reason.value)})"
-            self._close(RemoteProtocolError(Refusal.CLOSED, why))
+            self._close(RemoteProtocolError(HandshakeFailure.CLOSED, why))
         else:
             self._handle(events)
 
@@ -124,7 +128,7 @@ class HandshakeProtocol(Protocol):
             self._close(event.error)
             return
         protocol = self._decide(event.peer, event.purpose)
-        if isinstance(protocol, Refusal):
+        if isinstance(protocol, HandshakeFailure):
             self._core.refuse(protocol)
             self._close(None)
             return
@@ -242,7 +246,7 @@ class NodeDialer:
             return cast(NodeInstance, await handshake.done)
         except RemoteProtocolError as error:
             reason = f"handshake with the node at {address} failed: {error.reason}"
-            raise LinkError(reason, Refusal(error.code)) from None
+            raise LinkError(reason, HandshakeFailure(error.code)) from None
         except ConnectingCancelledError:
             raise CancelledError from None
         except ConnectTimeout:

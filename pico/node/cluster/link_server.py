@@ -29,7 +29,7 @@ from pico.tunnel.drain import SessionDrain
 from pico.tunnel.errors import describe_disconnect
 from pico.tunnel.session import TunnelSession, TunnelSettings
 from pico.tunnel.stream import TunnelStream
-from pico.wire.link_handshake import NodeInstance, Purpose, Refusal
+from pico.wire.link_handshake import HandshakeFailure, NodeInstance, Purpose
 from pico.wire.link_streams import Notice, NoticeType, Verdict, encode_notice
 from pico.wire.yamux.session import Role
 
@@ -48,7 +48,15 @@ QUIET = 10.0
 MAX_LINKS_PER_NODE = 4
 
 #: Refusals that point to a misconfiguration. Others may come from any client that connects to the port.
-_LOGGED = frozenset({Refusal.VERSION, Refusal.MODE, Refusal.PROOF, Refusal.SAME_ID, Refusal.WRONG_NODE})
+_LOGGED = frozenset(
+    {
+        HandshakeFailure.VERSION,
+        HandshakeFailure.MODE,
+        HandshakeFailure.PROOF,
+        HandshakeFailure.SAME_ID,
+        HandshakeFailure.WRONG_NODE,
+    }
+)
 
 
 @attrs.define
@@ -61,7 +69,7 @@ class LinkCounters:
     :ivar bytes_sent: the bytes sent to other nodes on streams that have ended.
     """
 
-    refused: dict[Refusal, int] = attrs.field(factory=lambda: dict.fromkeys(Refusal, 0))
+    refused: dict[HandshakeFailure, int] = attrs.field(factory=lambda: dict.fromkeys(HandshakeFailure, 0))
     answers: dict[Verdict, int] = attrs.field(factory=lambda: dict.fromkeys(Verdict, 0))
     bytes_received: int = 0
     bytes_sent: int = 0
@@ -185,7 +193,7 @@ class LinkServer:
         members: Members,
         settings: LinkSettings,
         deadlines: Deadlines,
-        accept: Mapping[Purpose, Callable[[NodeInstance], IProtocol | Refusal]] | None = None,
+        accept: Mapping[Purpose, Callable[[NodeInstance], IProtocol | HandshakeFailure]] | None = None,
     ) -> None:
         """:param accept: for each purpose other than a link, a function that returns the connection's protocol or a
         refusal. Connections for unlisted purposes are refused.
@@ -201,7 +209,7 @@ class LinkServer:
         self._links: dict[AcceptedLink, None] = {}
         self._update_timer: Deadline = deadlines.watch(self._update)
         self._update_scheduled = False
-        self._quiet_until: dict[Refusal, float] = {}
+        self._quiet_until: dict[HandshakeFailure, float] = {}
         self._draining = False
         self._drops_gone = False
         self.counters = LinkCounters()
@@ -238,7 +246,7 @@ class LinkServer:
         known = self._members.hosts()
         host = max(self._pending, key=lambda each: (each not in known, len(self._pending[each])))
         next(iter(self._pending[host])).done.cancel()
-        self.counters.refused[Refusal.OVERLOADED] += 1
+        self.counters.refused[HandshakeFailure.OVERLOADED] += 1
 
     def doStart(self) -> None:
         """Required by the interface."""
@@ -330,17 +338,17 @@ class LinkServer:
 
     # Handshakes
 
-    def _decide(self, peer: NodeInstance, purpose: Purpose) -> IProtocol | Refusal:
+    def _decide(self, peer: NodeInstance, purpose: Purpose) -> IProtocol | HandshakeFailure:
         if self._draining:
-            return Refusal.DRAINING
+            return HandshakeFailure.DRAINING
         if peer.generation < (self._members.generation(peer.id) or 0):
-            return Refusal.OLD_GENERATION
+            return HandshakeFailure.OLD_GENERATION
         if purpose is not Purpose.LINK:
             accept = self._accept.get(purpose)
-            return accept(peer) if accept is not None else Refusal.PURPOSE
+            return accept(peer) if accept is not None else HandshakeFailure.PURPOSE
         own = [link for link in self._links if link.peer.id == peer.id]
         if any(peer.generation < link.peer.generation for link in own):
-            return Refusal.OLD_GENERATION
+            return HandshakeFailure.OLD_GENERATION
         for link in own:
             if link.peer.generation < peer.generation:
                 link.session.abort()
@@ -352,16 +360,16 @@ class LinkServer:
             # links with the fewest streams, this closes the oldest.
             min(same, key=lambda link: len(link.relays)).session.abort()
         if len(self._links) >= self._settings.section.max_links:
-            return Refusal.OVERLOADED
+            return HandshakeFailure.OVERLOADED
         link = AcceptedLink(self, peer, self._deadlines, self._settings.tunnel)
         self._links[link] = None
         _log.info("link from node {node}", node=peer.id)
         return link.session
 
     def _refused(self, addr: IAddress | None, error: RemoteProtocolError) -> None:
-        refusal = Refusal(error.code)
+        refusal = HandshakeFailure(error.code)
         self.counters.refused[refusal] += 1
-        if refusal in (Refusal.MODE, Refusal.PROOF):
+        if refusal in (HandshakeFailure.MODE, HandshakeFailure.PROOF):
             log_refusal("gossip", host_of(addr) if addr is not None else "", "not a node of this cluster", error.reason)
         now = self._clock.seconds()
         if refusal in _LOGGED and now >= self._quiet_until.get(refusal, 0.0):

@@ -31,7 +31,7 @@ from pico.config.cluster import GOSSIP_PORT
 from pico.config.cluster import Cluster as ClusterConfig
 from pico.errors import ConfigError, PicoError
 from pico.net.addresses import format_host_port, is_wildcard, outbound_host, port_of
-from pico.net.ports import listen_udp
+from pico.net.listening import listen_udp
 from pico.net.turn import Turn
 from pico.net.waiters import Waiters, background
 from pico.node.cluster.handshake import LinkError, NodeDialer

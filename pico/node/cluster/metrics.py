@@ -20,12 +20,17 @@ from pico.node.cluster.remote import RemoteUpstreams
 from pico.node.facts import FactKey
 from pico.node.gossip.config import Counters
 from pico.node.gossip.messages import Record
-from pico.node.gossip.state import Peer, Status
+from pico.node.gossip.state import Peer, PeerStatus
 from pico.node.gossip.udp import Gossip
 from pico.node.gossip.versioned_map import INTERNAL
 from pico.node.interfaces import GossipKey, GossipStatus, IGossipView
 
-_STATUS = {Status.ALIVE: "active", Status.SUSPECT: "suspect", Status.UNREACHABLE: "unreachable", Status.LEFT: "left"}
+_STATUS = {
+    PeerStatus.ALIVE: "active",
+    PeerStatus.SUSPECT: "suspect",
+    PeerStatus.UNREACHABLE: "unreachable",
+    PeerStatus.LEFT: "left",
+}
 
 
 def list_peers(gossip: Gossip) -> Sequence[Peer]:

@@ -19,7 +19,8 @@ from twisted.internet.protocol import DatagramProtocol
 
 from pico.base.names import EndpointKey, NodeId
 from pico.net.addresses import port_of
-from pico.net.ports import is_address, listen_tcp, listen_udp
+from pico.net.listening import listen_tcp, listen_udp
+from pico.net.lookup import is_address
 from pico.node.cluster.member_table import LOCAL_HOST, Entry, MemberTable
 from pico.node.cluster.published import Served
 from pico.node.cluster.relay import LocalUpstreams

@@ -22,7 +22,7 @@ from pico.node.gossip.messages import Address
 from pico.node.gossip.push_pull import PushPullFailed, PushPullProtocol
 from pico.node.gossip.state import FarBehind, Peer, Unresponsive
 from pico.node.gossip.udp import Gossip
-from pico.wire.link_handshake import NodeInstance, Purpose, Refusal
+from pico.wire.link_handshake import HandshakeFailure, NodeInstance, Purpose
 
 _log = Logger(namespace="cluster")
 
@@ -43,8 +43,8 @@ _WARNING_INTERVAL = 60.0
 
 #: Hints for the handshake failures that occur when a seed is not a Pico node.
 _FOREIGN = {
-    Refusal.CLOSED: "Piko nodes do that, and they cannot form a cluster with Pico nodes",
-    Refusal.MALFORMED: "check that cluster.join names gossip ports (8003 by default)",
+    HandshakeFailure.CLOSED: "Piko nodes do that, and they cannot form a cluster with Pico nodes",
+    HandshakeFailure.MALFORMED: "check that cluster.join names gossip ports (8003 by default)",
 }
 
 
@@ -82,14 +82,14 @@ class PushPulls:
         seeds = self._other_seeds
         return bool(seeds) and not self._gossip.unresolved_seeds and self._unused.issuperset(seeds)
 
-    def accept(self, _: NodeInstance) -> PushPullProtocol | Refusal:
+    def accept(self, _: NodeInstance) -> PushPullProtocol | HandshakeFailure:
         """Return the protocol for a full gossip state exchange that another node starts over TCP, or a refusal if this
         node is shutting down or has too many.
         """
         if self._is_over:
-            return Refusal.DRAINING
+            return HandshakeFailure.DRAINING
         if len(self._incoming) >= MAX_INCOMING:
-            return Refusal.OVERLOADED
+            return HandshakeFailure.OVERLOADED
         self._gossip.member.counters.push_pulls_in += 1
         protocol = self._gossip.push_pull(TIMEOUT)
         self._incoming[protocol] = protocol.done
@@ -195,7 +195,7 @@ class PushPulls:
         try:
             await self._run(other.address, _instance(other))
         except LinkError as error:
-            if error.refusal is not Refusal.OVERLOADED:
+            if error.refusal is not HandshakeFailure.OVERLOADED:
                 return  # Otherwise it has responded, too.
         except PushPullFailed:
             return

@@ -20,15 +20,7 @@ from pico.node.tokens.audit import log_refusal
 from pico.tunnel.opening import AcceptedStream
 from pico.tunnel.stream import TunnelStream
 from pico.tunnel.stream_pool import StreamPool
-from pico.wire.link_streams import (
-    MAX_TUNNEL,
-    Kind,
-    Malformed,
-    NoticeType,
-    Preamble,
-    Verdict,
-    split_client,
-)
+from pico.wire.link_streams import MAX_TUNNEL, Kind, Malformed, NoticeType, Preamble, Verdict, split_client
 
 #: The maximum number of tunnels that are tried for one stream. The other node may then retry.
 ATTEMPTS: Final = 4

@@ -24,14 +24,7 @@ from pico.tunnel.session import TunnelSession
 from pico.tunnel.stream import TunnelStream
 from pico.tunnel.stream_pool import AVOID, StreamPool, StreamPoolSettings
 from pico.wire.http1.headers import HeaderCache
-from pico.wire.link_streams import (
-    MAX_FAILED,
-    Answer,
-    Caller,
-    Kind,
-    Preamble,
-    Verdict,
-)
+from pico.wire.link_streams import MAX_FAILED, Answer, Caller, Kind, Preamble, Verdict
 
 #: Nodes whose requests are counted separately. An ID that is generated anew at each start is counted as a new node.
 MAX_NODES: Final = 256

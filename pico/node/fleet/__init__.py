@@ -4,6 +4,6 @@ Three rules hold throughout the package. No request of a client uses the databas
 in the database. If a node cannot tell whether an agent is known, it responds with 503.
 
 Each of the packages ``database``, ``membership``, ``history``, ``remote``, ``releases`` and ``api`` may import those
-before it, as well as ``pico.node.tokens`` and what lies below it. ``docs/internals/fleet.md`` explains how they work
-together.
+before it, the API's types in ``model``, and ``pico.node.tokens`` and what lies below it. ``docs/internals/fleet.md``
+explains how they work together.
 """

@@ -19,7 +19,7 @@ import attrs
 from pico.node.gossip.config import Counters, GossipLimits, Timing, jitter
 from pico.node.gossip.messages import MAX_INCARNATION, Ack, DatagramBuilder, Nack, Ping, PingRequest, StateHash, Suspect
 from pico.node.gossip.sessions import GossipSession
-from pico.node.gossip.state import BecameReachable, BecameUnreachable, Left, MemberList, Peer, Status, Unresponsive
+from pico.node.gossip.state import BecameReachable, BecameUnreachable, Left, MemberList, Peer, PeerStatus, Unresponsive
 from pico.node.gossip.sync import OutgoingMessages, Synchronizer
 from pico.node.gossip.versioned_map import Change
 
@@ -106,22 +106,22 @@ class SuspicionTracker:
         if incarnation <= peer.incarnation or peer is self.peers.local:
             return
         peer.incarnation = incarnation
-        if peer.suspicions or peer.status is Status.LEFT:
+        if peer.suspicions or peer.status is PeerStatus.LEFT:
             return
         self._withdraw(peer, now)
-        if peer.status is Status.SUSPECT:
+        if peer.status is PeerStatus.SUSPECT:
             del self._suspicions[peer.token]
-            self.peers.set_status(peer, Status.ALIVE, now)
-        elif peer.status is Status.UNREACHABLE:
-            self.peers.set_status(peer, Status.ALIVE, now)
+            self.peers.set_status(peer, PeerStatus.ALIVE, now)
+        elif peer.status is PeerStatus.UNREACHABLE:
+            self.peers.set_status(peer, PeerStatus.ALIVE, now)
             self.peers.last_change = now
             self.peers.events.append(BecameReachable(peer))
 
     def left(self, peer: Peer, now: float) -> None:
         """Record that a member has left the cluster on purpose, and stop suspecting it of having failed."""
-        if peer.status is not Status.LEFT:
+        if peer.status is not PeerStatus.LEFT:
             self.removed(peer, now)
-            self.peers.set_status(peer, Status.LEFT, now)
+            self.peers.set_status(peer, PeerStatus.LEFT, now)
             self.peers.last_change = now
             self.peers.events.append(Left(peer))
 
@@ -141,14 +141,14 @@ class SuspicionTracker:
         :return: the suspected members to ping now.
         """
         # Members that are suspected themselves may not be there to confirm a suspicion.
-        possible = 1 + sum(peer.status is Status.ALIVE for peer in self.peers.up.values())
+        possible = 1 + sum(peer.status is PeerStatus.ALIVE for peer in self.peers.up.values())
         to_ping = []
         for suspicion in list(self._suspicions.values()):
             peer = suspicion.peer
             if now >= suspicion.started + suspicion_timeout(self.timing, peer.suspicions, possible):
                 self.counters.deaths += 1
                 del self._suspicions[peer.token]
-                self.peers.set_status(peer, Status.UNREACHABLE, now)
+                self.peers.set_status(peer, PeerStatus.UNREACHABLE, now)
                 self.peers.events.append(BecameUnreachable(peer))
             elif now >= suspicion.next_ping:
                 suspicion.next_ping = now + suspicion.interval
@@ -170,7 +170,7 @@ class SuspicionTracker:
     def refute(self, incarnation: int, now: float) -> None:
         """Refute a suspicion of the local member by publishing an incarnation higher than ``incarnation``."""
         local = self.peers.local
-        if local.incarnation <= incarnation < MAX_INCARNATION and local.status is Status.ALIVE:
+        if local.incarnation <= incarnation < MAX_INCARNATION and local.status is PeerStatus.ALIVE:
             self.counters.refutations += 1
             local.incarnation = incarnation + 1
             local.keys.put_internal(INCARNATION, _encode(local.incarnation))
@@ -180,7 +180,7 @@ class SuspicionTracker:
         """Publish that this member leaves."""
         local = self.peers.local
         local.keys.put_internal(LEFT, b"")
-        self.peers.set_status(local, Status.LEFT, now)
+        self.peers.set_status(local, PeerStatus.LEFT, now)
         self.peers.keys_changed(local, now)
 
     def _apply_suspicion(self, accuser: Peer, token: bytes, incarnation: int | None, now: float) -> None:
@@ -196,9 +196,9 @@ class SuspicionTracker:
             self._update(target, now)
 
     def _update(self, peer: Peer, now: float) -> None:
-        if peer.status is Status.ALIVE and peer.suspicions:
+        if peer.status is PeerStatus.ALIVE and peer.suspicions:
             self.counters.suspicions += 1
-            self.peers.set_status(peer, Status.SUSPECT, now)
+            self.peers.set_status(peer, PeerStatus.SUSPECT, now)
             interval = self.timing.interval
             if self.peers.local.token in peer.accusers:
                 self._suspicions[peer.token] = _Suspicion(peer, now, now, interval)
@@ -481,7 +481,7 @@ class FailureDetector:
     def _ping(self, peer: Peer, now: float, number: int = 0) -> int:
         number = number or self.next_number()
         builder = self._outbox.to_peer(peer, now)
-        if peer.status is not Status.ALIVE:
+        if peer.status is not PeerStatus.ALIVE:
             # Before the ping, so that the Ack contains the new incarnation.
             builder.add(Suspect(peer.incarnation))
         builder.add(Ping(number))
@@ -501,14 +501,14 @@ class FailureDetector:
             return
         self._ping(target, now, probe.number)
         self._try_stream(target, now)
-        others = [peer for peer in self._peers.up.values() if peer is not target and peer.status is Status.ALIVE]
+        others = [peer for peer in self._peers.up.values() if peer is not target and peer.status is PeerStatus.ALIVE]
         for other in self._rng.sample(others, min(self._timing.indirect_probes, len(others))):
             self._outbox.to_peer(other, now).add(PingRequest(probe.number, probe.token))
             probe.indirect += 1
 
     def _probe_unreachable(self, now: float) -> None:
         """Probe the unreachable members that have waited longest."""
-        unreachable = [peer for peer in self._peers.others() if peer.status is Status.UNREACHABLE]
+        unreachable = [peer for peer in self._peers.others() if peer.status is PeerStatus.UNREACHABLE]
         self._retried = {peer.token: self._retried.get(peer.token, 0.0) for peer in unreachable}
         for peer in sorted(unreachable, key=lambda peer: self._retried[peer.token])[: self._timing.indirect_probes]:
             self._retried[peer.token] = now

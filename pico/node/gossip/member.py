@@ -48,9 +48,9 @@ from pico.node.gossip.state import (
     LeaveCompleted,
     MemberList,
     Peer,
+    PeerStatus,
     Removed,
     Replaced,
-    Status,
 )
 from pico.node.gossip.versioned_map import INTERNAL
 
@@ -341,7 +341,7 @@ class Member:
             self._greet(session, peer, now)
         for message in received:
             self._handle(message, session, peer, now)
-        suspected = peer.status in (Status.SUSPECT, Status.UNREACHABLE)
+        suspected = peer.status in (PeerStatus.SUSPECT, PeerStatus.UNREACHABLE)
         if suspected and now - session.notified >= self._timing.tick:
             session.notified = now
             self._outbox.reply(session, now).add(Suspect(peer.incarnation))

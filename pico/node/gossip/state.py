@@ -22,7 +22,7 @@ from pico.node.gossip.messages import TOKEN_SIZE, Address, Digest, Intro
 from pico.node.gossip.versioned_map import Change, VersionedMap
 
 
-class Status(enum.Enum):
+class PeerStatus(enum.Enum):
     """The status of a member, as the local member sees it."""
 
     ALIVE = "alive"
@@ -69,7 +69,7 @@ class Peer:
         self.token = token
         self.generation, self.incarnation, self.id, self.address = intro
         self.keys = keys
-        self.status = Status.ALIVE
+        self.status = PeerStatus.ALIVE
         self.since = now
         self.changed = now
         self.last_received = 0.0
@@ -83,7 +83,7 @@ class Peer:
     @property
     def is_up(self) -> bool:
         """Whether the member is treated as alive, and is introduced to members that do not know it."""
-        return self.status in (Status.ALIVE, Status.SUSPECT)
+        return self.status in (PeerStatus.ALIVE, PeerStatus.SUSPECT)
 
     @property
     def suspicions(self) -> int:
@@ -345,7 +345,7 @@ class MemberList:
         self.last_change = now
         self.events.append(Joined(peer))
         if tombstone is not None and intro.incarnation <= tombstone.incarnation:
-            self.set_status(peer, Status.UNREACHABLE, now)
+            self.set_status(peer, PeerStatus.UNREACHABLE, now)
             self.events.append(BecameUnreachable(peer))
         return peer
 
@@ -356,7 +356,7 @@ class MemberList:
         peer = self._by_id.get(intro.id)
         if peer is None or peer.token == token or peer.replaces(token, intro):
             return None
-        if peer.status is Status.ALIVE and peer.address != intro.address:
+        if peer.status is PeerStatus.ALIVE and peer.address != intro.address:
             return peer
         return None
 
@@ -373,7 +373,7 @@ class MemberList:
         :param replaced_by: the generation (start number) of the newer process that has taken over its ID, if any.
         """
         self._drop(peer)
-        final = replaced_by is not None or peer.status is Status.LEFT
+        final = replaced_by is not None or peer.status is PeerStatus.LEFT
         self._bury(peer.token, peer.incarnation, now, final=final, replaced_by=replaced_by)
         self.events.append(Removed(peer))
 
@@ -444,7 +444,7 @@ class MemberList:
 
     # Changes, hashes and digests
 
-    def set_status(self, peer: Peer, status: Status, now: float) -> None:
+    def set_status(self, peer: Peer, status: PeerStatus, now: float) -> None:
         """Change the status of a member."""
         peer.status = status
         peer.since = now

@@ -17,7 +17,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from pico.net.addresses import format_host_port
-from pico.net.ports import is_address, look_up
+from pico.net.lookup import is_address, look_up
 from pico.net.turn import Turn
 from pico.net.waiters import Waiters, background
 from pico.node.gossip.member import Member

@@ -13,7 +13,7 @@ from twisted.python.failure import Failure
 
 from pico.access.authenticators.login import login_required
 from pico.access.gate_responses import cookies_in, make_answer, make_error, navigates, without_parameter
-from pico.access.page import PAGE_LINES, Link, account_page, link_page
+from pico.access.page import PAGE_LINES, PageLink, account_page, link_page
 from pico.access.sealed import Scope
 from pico.base.names import AGENT_COOKIE, LOGIN_PARAMETER, LOGOUT_PATH, NODE_COOKIES
 from pico.errors import PicoError
@@ -105,7 +105,7 @@ class LoginPages:
         if not navigates(head):
             return login_required(exchange)
         if head.method not in (b"GET", b"HEAD"):
-            links = [Link("Log in", "?" + LOGIN_PARAMETER.decode())]
+            links = [PageLink("Log in", "?" + LOGIN_PARAMETER.decode())]
             page = link_page(scope.host, "Log in to continue", "What you have just sent was not received.", links)
             return make_answer(exchange, 401, "login required", "", page)
         session = self._sessions.find(exchange, scope)
@@ -130,7 +130,7 @@ class LoginPages:
         login_state = LoginState(scope.tenant, scope.endpoint, url, "", 0, tuple(groups), again)
         step = self._flow.ask(login_state, _cookie(exchange, VISIT_COOKIE), self._time_of_day(), self._random_bytes)
         if len(url) > MAX_URL:
-            page = link_page(scope.host, "Log in to continue", URL_NOT_KEPT, [Link("Log in", step.location)])
+            page = link_page(scope.host, "Log in to continue", URL_NOT_KEPT, [PageLink("Log in", step.location)])
             return _page(401, page, step.cookies)
         return _redirect(step)
 
@@ -206,7 +206,7 @@ class LoginPages:
             return _redirect(Step(found.location, cookies))
         groups = f" and your groups {', '.join(found.groups)}" if found.groups else ""
         text = f"The owner of {found.host} will see your {'email address' if person.email else 'account ID'}{groups}."
-        links = [Link("Continue", found.yes), Link("Use another account", found.other, main=False)]
+        links = [PageLink("Continue", found.yes), PageLink("Use another account", found.other, main=False)]
         # The page names the host that has asked, not its own.
         page = link_page(found.host, f"Continue as {found.email}?", text, links)
         return _page(200, page, cookies)
@@ -222,7 +222,7 @@ class LoginPages:
         session, tenant = next((each for each in sessions if each[0] is not None), (None, ""))
         if session is not None and exchange.head.fields.value(b"sec-fetch-site") in (b"same-site", b"cross-site"):
             text = f"You are logged in as {session.person.label}."
-            return _page(200, link_page(host, f"Log out of {host}?", text, [Link("Log out", LOGOUT_PATH)]))
+            return _page(200, link_page(host, f"Log out of {host}?", text, [PageLink("Log out", LOGOUT_PATH)]))
         cookies = []
         if session is not None:
             self._sessions.end(session, tenant)
@@ -239,7 +239,7 @@ class LoginPages:
             url = self._flow.logout_url(session.person, self._time_of_day(), self._random_bytes)
             return _redirect(Step(url, cookies))
         text = f"On a shared device, log out of {self._accounts.name}, too."
-        page = link_page(host, "You are logged out", text, [Link("Log in again", "/", main=False)])
+        page = link_page(host, "You are logged out", text, [PageLink("Log in again", "/", main=False)])
         return _page(200, page, cookies)
 
     def _wait(
@@ -260,8 +260,8 @@ class LoginPages:
                 return make_error(exchange, 500, "login failed", "the log of the node has the reason")
             if refused.at_once and refused.again:
                 return _redirect(Step(refused.again))
-            links = [Link("Try again", refused.again)] if refused.again else []
-            links += [Link("Use another account", refused.other, main=not links)] if refused.other else []
+            links = [PageLink("Try again", refused.again)] if refused.again else []
+            links += [PageLink("Use another account", refused.other, main=not links)] if refused.other else []
             return _page(403, link_page(host, "You are not logged in", str(refused), links))
 
         def finish(_: None) -> None:

@@ -19,13 +19,7 @@ from math import inf
 
 import attrs
 
-from pico.base.systemd import (
-    fields_of,
-    notify,
-    parse_descriptors,
-    parse_supervision,
-    take_variables,
-)
+from pico.base.systemd import fields_of, notify, parse_descriptors, parse_supervision, take_variables
 from pico.node.parent import processes
 from pico.node.parent.messages import (
     AFTER_0_4,

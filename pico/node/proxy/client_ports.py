@@ -32,7 +32,7 @@ from pico.net.datagrams import DatagramStream
 from pico.net.http.client import FailureKind
 from pico.net.http.headers import RequestIds
 from pico.net.http.transport import IStreamTransport, hand_over
-from pico.net.ports import listen_tcp, listen_udp
+from pico.net.listening import listen_tcp, listen_udp
 from pico.net.proxied import LoadBalancers, ProxiedPort
 from pico.net.udp_port import MAX_SIZE, REASONS, UDPPort, UDPSession, UDPSettings, host_of
 from pico.node.proxy.attempt import AllowList, Attempt
@@ -241,7 +241,7 @@ class TCPPorts(PortList, ConnectedClients):
         """See also :class:`PortList`.
 
         :param ids: generates the IDs that identify connections in logs.
-        :param max_unsent: see :func:`pico.net.ports.limit_unsent`.
+        :param max_unsent: see :func:`pico.net.listening.limit_unsent`.
         :param balancers: the trusted load balancers, which send a PROXY protocol header.
         """
         PortList.__init__(self, rules, endpoints)

@@ -14,7 +14,7 @@ from typing import Final
 import attrs
 
 from pico.access.gate_responses import OWN_COOKIES, cookies_in, is_from_elsewhere, make_answer
-from pico.access.page import Link, link_page
+from pico.access.page import PageLink, link_page
 from pico.access.session_cookies import expired_cookie, read_ended, session_began, session_id, session_texts
 from pico.base.names import AGENT_COOKIE, ENDED_HEADER, LOGOUT_PATH, NODE_COOKIES
 from pico.net.http.exchange import Exchange
@@ -74,7 +74,7 @@ class Logouts(Middleware):
             return None
         exchange.rule = "logged out"
         host = name_of_host(exchange.head.host or b"")
-        again = Link("Continue", "")
+        again = PageLink("Continue", "")
         page = link_page(host, "You are logged out", "This request was not received.", [again])
         response = make_answer(exchange, 401, "logged out", "this session has ended; log in again", page)
         lines = [line for line in response.lines if not line.startswith(b"WWW-Authenticate:")]

@@ -2,7 +2,7 @@
 
 The proxy port calls its middleware in order, and has only the steps that the configuration needs, usually none. To add
 a step, subclass :class:`Middleware`, and create it in ``Clients._install_policy`` in
-:mod:`pico.node.server.clients`.
+:mod:`pico.node.server.proxy`.
 """
 
 from __future__ import annotations

@@ -172,7 +172,7 @@ class PendingRequests:
         """For one waiting period, let requests wait for any endpoint, because agents are about to connect."""
         self._lost.all_until = self._clock.seconds() + self._lost.wait
 
-    # Called by the gateway
+    # Called by the intermediary
 
     def add(self, exchange: Pending, refused: FailureKind | None = None) -> bool:
         """Hold an exchange if its endpoint recently lost its last upstream.

@@ -19,20 +19,13 @@ from zope.interface import classImplements
 
 from pico.access.shared_caches import private_lines
 from pico.base.log.text import without_mistyped_key
-from pico.base.names import (
-    CALLER_HEADER,
-    OWN_PATH,
-    READING_HEADER,
-    TIMEOUT_HEADER,
-    TUNNEL_PATHS,
-    EndpointKey,
-)
+from pico.base.names import CALLER_HEADER, OWN_PATH, READING_HEADER, TIMEOUT_HEADER, TUNNEL_PATHS, EndpointKey
 from pico.base.notifier import Notifier
 from pico.config.proxy import Proxy
 from pico.errors import RemoteProtocolError
-from pico.net.http.access_log import AccessLogger, Route
+from pico.net.http.access_log import AccessLogger, LoggedRoute
 from pico.net.http.client import Backend, FailureKind
-from pico.net.http.exchange import Exchange, Gateway, Stage
+from pico.net.http.exchange import Exchange, Intermediary, Stage
 from pico.net.http.head_memory import HeadMemory
 from pico.net.http.headers import REQUEST_ID_LINE, RequestIds, header_value, received_id
 from pico.net.http.responses import Response, error_response, page_response
@@ -105,8 +98,8 @@ class ProxySettings:
         return inf
 
 
-class ProxyPort(Gateway):
-    """The protocol factory of the proxy port, and the gateway that routes its exchanges.
+class ProxyPort(Intermediary):
+    """The protocol factory of the proxy port, and the intermediary that routes its exchanges.
 
     :ivar clients: the clients' connections.
     :ivar domains: maps hosts to endpoints. A reload replaces it.
@@ -269,7 +262,7 @@ class ProxyPort(Gateway):
     def request_malformed(self, server: HTTPServerProtocol, status: int, reason: str) -> Response:
         self._proxy_metrics.malformed(status)
         if self._access_log.wants(status):
-            self._access_log.write_refused(Route(server.peer_host, node=self._node_id), status, reason)
+            self._access_log.write_refused(LoggedRoute(server.peer_host, node=self._node_id), status, reason)
         return error_response(status, "malformed request" if status == 400 else reason, reason if status == 400 else "")
 
     def _stream_requested(self, server: HTTPServerProtocol, head: RequestHead) -> RequestHandler | None:
@@ -299,7 +292,7 @@ class ProxyPort(Gateway):
     def _client_of(self, exchange: Exchange) -> str:
         return self._settings.trusted.client_of(exchange.peer_host, exchange.head.headers)
 
-    # Gateway
+    # Intermediary
 
     def route(self, exchange: Exchange) -> Backend | Response | Literal[Stage.PENDING]:
         """Find the endpoint of a request, and return the upstream, unless the request is refused or has to wait."""
@@ -505,9 +498,9 @@ class ProxyPort(Gateway):
                 peer=route.tunnel,
             )
 
-    def _logged_route(self, exchange: Exchange) -> Route:
+    def _logged_route(self, exchange: Exchange) -> LoggedRoute:
         name = exchange.endpoint.name
-        return Route(
+        return LoggedRoute(
             client=self._client_of(exchange),
             endpoint=name if exchange.backend is not None else without_mistyped_key(name),
             # Every upstream has an address.

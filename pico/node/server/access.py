@@ -30,8 +30,9 @@ from pico.node.proxy.attempt import attempt_of
 from pico.node.proxy.domains import name_of_host
 from pico.node.proxy.port import ProxyPort
 from pico.node.proxy.tokens import identify
-from pico.node.server.base import Node
-from pico.node.server.tokens import PortVerifiers, cluster_keys
+from pico.node.server.own_keys import cluster_keys
+from pico.node.server.shared import Node
+from pico.node.server.verifiers import PortVerifiers
 from pico.node.tokens.authenticator import TokenHolders
 
 #: The authentication methods that a node's access rules can require.

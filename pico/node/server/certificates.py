@@ -29,8 +29,10 @@ from pico.node.acme.store import CertificateStore
 from pico.node.admin.overview import Certificate
 from pico.node.cluster.member_table import Status
 from pico.node.proxy.domains import Domains
-from pico.node.server.base import Node, Part, make_domains
-from pico.node.server.cluster import Cluster
+from pico.node.server.cluster import ClusterPart
+from pico.node.server.part import Part
+from pico.node.server.settings import make_domains
+from pico.node.server.shared import Node
 from pico.wire.link_handshake import Purpose
 
 #: The maximum number of certificates that the status lists.
@@ -120,7 +122,7 @@ class Certificates(Part):
 
     issued: AutomaticCertificates | None = None
 
-    def __init__(self, node: Node, cluster: Cluster, authorities: IAuthorities | None) -> None:
+    def __init__(self, node: Node, cluster: ClusterPart, authorities: IAuthorities | None) -> None:
         """:param authorities: the certificate authorities to use instead of the configured ones."""
         config = node.config
         self._domains = make_domains(config)

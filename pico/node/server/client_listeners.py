@@ -32,14 +32,15 @@ from pico.net.pages.site import PageRequest, Site
 from pico.node.cluster.published import NodeProperty
 from pico.node.proxy.domains import name_of_host
 from pico.node.proxy.port import ProxyPort
-from pico.node.server.agents import Agents
-from pico.node.server.base import Node, Part
 from pico.node.server.certificates import Certificates
-from pico.node.server.clients import Clients
-from pico.node.server.cluster import Cluster
+from pico.node.server.cluster import ClusterPart
 from pico.node.server.listener import PortListener, SharedPort, behind_balancers, make_listener
-from pico.node.server.raw_clients import RawClients
-from pico.node.server.tokens import PortVerifiers
+from pico.node.server.part import Part
+from pico.node.server.proxy import ProxyPart
+from pico.node.server.raw_ports import RawPortsPart
+from pico.node.server.shared import Node
+from pico.node.server.upstream import UpstreamPart
+from pico.node.server.verifiers import PortVerifiers
 
 if TYPE_CHECKING:
     from pico.net.http2.server import UnreadBodies
@@ -68,11 +69,11 @@ class ClientListeners(Part):
         self,
         node: Node,
         verifiers: PortVerifiers,
-        cluster: Cluster,
+        cluster: ClusterPart,
         certificates: Certificates,
-        agents: Agents,
-        clients: Clients,
-        raw: RawClients,
+        upstream: UpstreamPart,
+        proxy_part: ProxyPart,
+        raw: RawPortsPart,
         *,
         ssh: IProtocolFactory | None = None,
     ) -> None:
@@ -80,8 +81,8 @@ class ClientListeners(Part):
         self._node = node
         self._keys = verifiers.sources
         self._cluster = cluster
-        self._agents = agents.port
-        self._clients = clients
+        self._upstream = upstream.port
+        self._proxy_part = proxy_part
         self._raw = raw
         self.proxy = self._make_listener(certificates, ssh)
         self._issued = certificates.issued
@@ -90,10 +91,10 @@ class ClientListeners(Part):
     def _make_listener(self, certificates: Certificates, ssh: IProtocolFactory | None) -> PortListener:
         node = self._node
         config = self._node.config
-        port = self._clients.port
+        port = self._proxy_part.port
         shared: ProxyPort | SharedPort = port
         if config.domain:
-            shared = SharedPort(config.domain, port, self._agents, self._clients.pending.expect_agents)
+            shared = SharedPort(config.domain, port, self._upstream, self._proxy_part.pending.expect_agents)
         max_unsent = config.proxy.http.max_unsent_bytes
         http2 = HTTP2Clients(port, shared, deadlines=node.deadlines, tunnel_streams=config.upstream.max_streams)
         listener = make_listener(
@@ -130,8 +131,8 @@ class ClientListeners(Part):
 
     def _is_served(self, host: str) -> bool:
         """Whether clients can reach a host by HTTPS."""
-        if self._clients.port.domains:
-            return host == self._node.config.domain or self._clients.port.domains.owns(host)
+        if self._proxy_part.port.domains:
+            return host == self._node.config.domain or self._proxy_part.port.domains.owns(host)
         tls = self.proxy.tls
         return tls is not None and tls.certificates.find(host) is not None
 

@@ -37,12 +37,14 @@ from pico.node.cluster.remote import RemoteUpstreams
 from pico.node.facts import FactKey, Period
 from pico.node.parent.messages import Briefing
 from pico.node.parent.plan import START_TIMEOUT
-from pico.node.server.base import Node, Part, stream_pool_settings
 from pico.node.server.listener import PortListener
-from pico.node.server.tokens import cluster_keys
+from pico.node.server.own_keys import cluster_keys
+from pico.node.server.part import Part
+from pico.node.server.settings import stream_pool_settings
+from pico.node.server.shared import Node
 from pico.node.tokens.audit import log_refusal
 from pico.node.upstream.registry import Selector
-from pico.wire.link_handshake import NodeInstance, Purpose, Refusal
+from pico.wire.link_handshake import HandshakeFailure, NodeInstance, Purpose
 
 _log = Logger(namespace="server")
 
@@ -65,7 +67,7 @@ class StaticCluster:
     generation: int = 1
 
 
-class Cluster(Part):
+class ClusterPart(Part):
     """Discovers the other nodes, connects to them, and accepts their connections.
 
     :ivar others_changed: reports the changes that other nodes have announced.
@@ -116,7 +118,7 @@ class Cluster(Part):
         self.processes: Processes | None = None
         if briefing is not None and self.membership is not None:
             self.processes = Processes(self.membership.gossip, node.table)
-        self._acceptors: dict[Purpose, Callable[[NodeInstance], IProtocol | Refusal]] = {}
+        self._acceptors: dict[Purpose, Callable[[NodeInstance], IProtocol | HandshakeFailure]] = {}
         if self.membership is not None:
             self._acceptors[Purpose.PUSH_PULL] = self.membership.push_pulls.accept
         self._upstreams = NodeUpstreams(node.registry, self.remotes, node.table)

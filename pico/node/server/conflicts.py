@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from pico.access.auth_methods import LoginAuth, WebhookAuth
 from pico.base.names import EndpointKey, TenantId
+from pico.config.auth import Auth
 from pico.config.exposure import login_host
 from pico.config.server import ServerConfig
+from pico.errors import ConfigError
 from pico.node.proxy.access import find_rules, make_tables
+
+if TYPE_CHECKING:
+    pass  # other nodes do not need PyJWT
 
 
 def find_conflicts(config: ServerConfig) -> Iterator[str]:
@@ -44,3 +50,51 @@ def find_conflicts(config: ServerConfig) -> Iterator[str]:
                     yield f"{rule.origin}: {cause} refuses browsers and webhooks before this rule is checked; {advice}"
                 elif tenant and tenant not in with_hosts:
                     yield f"{rule.origin}: no host leads browsers and webhooks to {tenant!r}; give that tenant domains"
+
+
+def check_tokens(config: ServerConfig) -> None:
+    """Validate the token and tenant settings.
+
+    :raises ConfigError: no agent can serve a tenant's endpoints, or ``revoked_tokens`` is set but no port uses tokens.
+    """
+    check_tenants(config)
+    check_revoked_tokens(config)
+    check_staff(config)
+
+
+def check_staff(config: ServerConfig) -> None:
+    """Refuse rules for staff that cannot work, or that would protect nothing."""
+    for number, rule in enumerate(config.login.staff):
+        if rule.problem:
+            raise ConfigError(f"login.staff[{number}]: {rule.problem}")
+        if not config.login.issuer:
+            raise ConfigError("login.staff: needs login.issuer, where your people have their accounts")
+        if not (config.domain or any(auth.can_verify for auth in (config.upstream.auth, config.proxy.auth))):
+            raise ConfigError(
+                "login.staff: has no effect on a node that verifies no tokens; set domain or upstream.auth"
+            )
+
+
+def check_tenants(config: ServerConfig) -> None:
+    """Refuse a configuration with a tenant whose endpoints no agent can serve."""
+    for number, tenant in enumerate(config.tenants):
+        if not (tenant.auth.required or config.upstream.auth.required or config.domain):
+            raise ConfigError(
+                f"tenants[{number}].auth: has no key, so no agent can prove that it belongs to {tenant.id!r}; set one "
+                "here or in upstream.auth"
+            )
+
+
+def auth_sections(config: ServerConfig) -> Sequence[Auth]:
+    """Return the ``auth`` sections of all ports and tenants."""
+    return [config.upstream.auth, config.proxy.auth, config.admin.auth, *(tenant.auth for tenant in config.tenants)]
+
+
+def check_revoked_tokens(config: ServerConfig) -> None:
+    """Refuse a configuration that revokes tokens, but never verifies one."""
+    needed = config.domain or config.login.issuer or any(auth.can_verify for auth in auth_sections(config))
+    if config.revoked_tokens and not needed:
+        raise ConfigError(
+            "revoked_tokens: has no effect, because no port requires tokens; set a key, such as "
+            "upstream.auth.ecdsa_public_key_file"
+        )

@@ -21,8 +21,9 @@ from pico.node.cluster.member_table import EndpointChanges, Entry, Status
 from pico.node.cluster.published import MAX_PUBLISHED_FACTS
 from pico.node.facts import CATCH_ALL, FactKey, FactKind, Period
 from pico.node.fair_table import FairTable
-from pico.node.server.base import Node, Part
-from pico.node.server.cluster import Cluster
+from pico.node.server.cluster import ClusterPart
+from pico.node.server.part import Part
+from pico.node.server.shared import Node
 
 _log: Final = Logger(namespace="cluster")
 
@@ -50,7 +51,7 @@ _FULL: Final = {
 class SharedFacts(Part):
     """Synchronizes the records that all nodes must remember with the node's state files and with gossip."""
 
-    def __init__(self, node: Node, cluster: Cluster) -> None:
+    def __init__(self, node: Node, cluster: ClusterPart) -> None:
         """:raises pico.errors.PicoError: a file cannot be read, or the file of revocations is damaged."""
         self._node = node
         self._cluster = cluster

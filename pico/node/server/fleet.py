@@ -23,15 +23,15 @@ from pico.net.waiters import wait_until
 from pico.node.cluster.member_table import EndpointChanges
 from pico.node.cluster.published import NodeProperty
 from pico.node.facts import FactKey, FactKind
-from pico.node.fleet.api.inviting import Reach, Terms
-from pico.node.fleet.api.summary import PublicSettings
+from pico.node.fleet.api.inviting import Terms
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.events import record_membership
 from pico.node.fleet.history.presence import track_membership
 from pico.node.fleet.membership.joining import Destination, Joining
-from pico.node.fleet.membership.ledger import DatabaseHealth, Ledger
+from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import AgentRecord
-from pico.node.fleet.membership.tokens import MemberTokens
+from pico.node.fleet.membership.tokens import AgentTokens
+from pico.node.fleet.model import DatabaseHealth, PublicSettings, Reach
 from pico.node.fleet.releases.downloads import Downloads
 from pico.node.fleet.releases.rollouts import advance_all, forget_removed, note_report
 from pico.node.fleet.releases.store import ReleaseStore, check_location
@@ -39,10 +39,12 @@ from pico.node.fleet.remote.announcer import Announcer
 from pico.node.fleet.remote.check_in import check_in
 from pico.node.fleet.remote.instructions import close_expired
 from pico.node.proxy.access import find_rules, make_tables
-from pico.node.server.agents import Agents
-from pico.node.server.base import Node, Part
-from pico.node.server.cluster import Cluster
-from pico.node.server.tokens import PortVerifiers, cluster_keys
+from pico.node.server.cluster import ClusterPart
+from pico.node.server.own_keys import cluster_keys
+from pico.node.server.part import Part
+from pico.node.server.shared import Node
+from pico.node.server.upstream import UpstreamPart
+from pico.node.server.verifiers import PortVerifiers
 from pico.node.upstream.tunnel import TunnelUpstream
 from pico.wire.check_in import CHECK_IN, Instructions, Report
 from pico.wire.fleet import MAX_SIZE
@@ -66,7 +68,7 @@ class _AgentRoutes(Site):
         return super().request_received(server, head)
 
 
-class Fleet(Part):
+class FleetPart(Part):
     """Lets agents join and renew their tokens, and delivers their instructions.
 
     :ivar ledger: the way to the database.
@@ -78,14 +80,14 @@ class Fleet(Part):
         self,
         node: Node,
         verifiers: PortVerifiers,
-        cluster: Cluster,
-        agents: Agents,
-        tokens: MemberTokens,
+        cluster: ClusterPart,
+        upstream: UpstreamPart,
+        tokens: AgentTokens,
     ) -> None:
         """:raises pico.errors.PicoError: a setting cannot be used, or the state directory cannot be read."""
         self._config = config = node.config
         self._node = node
-        self._agents = agents
+        self._upstream = upstream
         self.tokens = tokens
         self._cluster = cluster
         try:
@@ -117,7 +119,7 @@ class Fleet(Part):
         self.releases = ReleaseStore(check_location(config.fleet.releases), config.state_dir, node.reactor, node.clock)
         self._downloads = Downloads(self.releases, ledger, tokens, node.clock, config.fleet.release_bandwidth)
         self.agent_routes = _AgentRoutes(self._joining, self._downloads, node.deadlines)
-        agents.port.open_tunnels.changed.subscribe(self._tunnel_changed)
+        upstream.port.open_tunnels.changed.subscribe(self._tunnel_changed)
         node.facts.changed.subscribe(self._facts_changed)
         cluster.others_changed.subscribe(self._others_changed)
         self.use_verifiers(verifiers)
@@ -154,12 +156,12 @@ class Fleet(Part):
 
     def _facts_changed(self, keys: Sequence[FactKey]) -> None:
         if any(key.kind is FactKind.RESTRICTED_AGENT for key in keys):
-            self._agents.port.open_tunnels.managed.check()
+            self._upstream.port.open_tunnels.managed.check()
 
     def _tunnel_changed(self, tunnel: TunnelUpstream) -> None:
-        if CHECK_IN in tunnel.capabilities and tunnel.agent.member_id:
+        if CHECK_IN in tunnel.capabilities and tunnel.agent.joined_id:
             change = self._announcer.remove if tunnel.session is None else self._announcer.add
-            change(tunnel.agent.member_id, tunnel.notify)
+            change(tunnel.agent.joined_id, tunnel.notify)
 
     def _others_changed(self, changes: EndpointChanges) -> None:
         if changes.nodes:
@@ -203,13 +205,13 @@ class Fleet(Part):
 
     def _own_url(self) -> str:
         config = self._config
-        bound = self._agents.listener.host
+        bound = self._upstream.listener.host
         if config.domain:
             return parse_node_url(f"https://{config.domain}:{parse_public_url(config.proxy.public_url).port}").text
         is_specific = not parse_address(config.upstream.bind_addr).is_everywhere
         if bound is None or not (config.upstream.advertise_addr or is_specific):
             return ""
-        return f"{'https' if config.upstream.tls.enabled else 'http'}://{self._agents.listener.advertised}"
+        return f"{'https' if config.upstream.tls.enabled else 'http'}://{self._upstream.listener.advertised}"
 
     # Part
 

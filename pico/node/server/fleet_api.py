@@ -13,11 +13,12 @@ from pico.node.fleet.api.routes import API
 from pico.node.fleet.api.services import Services
 from pico.node.fleet.api.summary import SummaryRoutes
 from pico.node.fleet.api.updating import Updating
-from pico.node.server.base import Node, Part
 from pico.node.server.facts import SharedFacts
-from pico.node.server.fleet import Fleet
-from pico.node.server.monitoring import Monitoring
-from pico.node.server.tokens import PortVerifiers
+from pico.node.server.fleet import FleetPart
+from pico.node.server.history import HistoryPart
+from pico.node.server.part import Part
+from pico.node.server.shared import Node
+from pico.node.server.verifiers import PortVerifiers
 
 
 class FleetAPI(Part):
@@ -28,10 +29,10 @@ class FleetAPI(Part):
     """
 
     def __init__(
-        self, node: Node, verifiers: PortVerifiers, facts: SharedFacts, fleet: Fleet, monitoring: Monitoring
+        self, node: Node, verifiers: PortVerifiers, facts: SharedFacts, fleet: FleetPart, history: HistoryPart
     ) -> None:
         ledger = fleet.ledger
-        flush = monitoring.flush
+        flush = history.flush
         self.callers = Callers(node.config.state_dir, verifiers.status, verifiers.fleet, node.time_of_day)
         routes = [
             *Inviting(ledger, fleet.tokens, fleet.terms_of, fleet.releases).routes,
@@ -41,7 +42,7 @@ class FleetAPI(Part):
             *AgentListing(ledger, flush).routes,
             *SummaryRoutes(ledger, flush, fleet.public_settings).routes,
             *Services(ledger, node.removals, flush, node.clock).routes,
-            *ReportRoutes(ledger, flush, monitoring.couriers, node.time_of_day).routes,
+            *ReportRoutes(ledger, flush, history.couriers, node.time_of_day).routes,
             *Connections(ledger, flush).routes,
         ]
         self.api = API(self.callers, routes)

@@ -20,7 +20,7 @@ from pico.net.addresses import advertised, format_host_port
 from pico.net.http.headers import header_value
 from pico.net.http.responses import Response
 from pico.net.http.server import Application, HTTPServerProtocol, RequestHandler
-from pico.net.ports import adopt_tcp, listen_tcp
+from pico.net.listening import adopt_tcp, listen_tcp
 from pico.net.proxied import ProxiedPort
 from pico.net.ssh_clients import PortWithSSH
 from pico.net.tls_on_demand import IssuedCertificates, OnDemandTLSPort
@@ -30,7 +30,7 @@ from pico.node.cluster.membership import GOSSIP_BIND_SETTING
 from pico.node.proxy.domains import name_of_host
 from pico.node.proxy.passthrough import Passthrough, PassthroughPort
 from pico.node.proxy.port import ProxyPort
-from pico.node.server.base import Node
+from pico.node.server.shared import Node
 from pico.node.tokens.audit import log_refusal
 from pico.node.upstream.port import UpstreamPort
 from pico.wire.fleet import AGENT_PATHS
@@ -61,7 +61,7 @@ class PortListener:
         """:param setting: the name of the setting that holds the address, for error messages.
         :param advertise: the address that others connect to; empty to derive it from the bound address.
         :param inherited: the name of the inherited sockets to use instead of binding, if any have this name.
-        :param max_unsent: see :func:`pico.net.ports.limit_unsent`.
+        :param max_unsent: see :func:`pico.net.listening.limit_unsent`.
         :param tls: the TLS factory, which is either ``factory`` itself or wrapped by it.
         :raises pico.errors.ConfigError: the address is not valid.
         """

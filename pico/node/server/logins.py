@@ -18,10 +18,11 @@ from pico.net.http.exchange import Exchange
 from pico.net.web_client import MAX_REDIRECTS, WebClient
 from pico.node.facts import FactKey, FactKind
 from pico.node.proxy.domains import name_of_host
-from pico.node.server.base import Node, Part
-from pico.node.server.clients import Clients
 from pico.node.server.fleet_api import FleetAPI
-from pico.node.server.tokens import PortVerifiers
+from pico.node.server.part import Part
+from pico.node.server.proxy import ProxyPart
+from pico.node.server.shared import Node
+from pico.node.server.verifiers import PortVerifiers
 
 if TYPE_CHECKING:
     # Other nodes do not need PyJWT.
@@ -99,8 +100,8 @@ class StaffSettings:
 class Logins(Part):
     """The part of a node that adds the login middleware to the proxy port."""
 
-    def __init__(self, node: Node, verifiers: PortVerifiers, clients: Clients, fleet: FleetAPI) -> None:
-        self._clients = clients
+    def __init__(self, node: Node, verifiers: PortVerifiers, proxy_part: ProxyPart, fleet: FleetAPI) -> None:
+        self._proxy_part = proxy_part
         self._api = fleet.api
         self._staff = verifiers.staff
         self._site: StaffSite | None = None
@@ -155,7 +156,7 @@ class Logins(Part):
         name = name_of_host(host)
         if self._site is not None and name == self._site.sign_in.host:
             return [self._site.sign_in.scope]
-        keys = self._clients.port.endpoints_of(name) if is_host(name) else ()
+        keys = self._proxy_part.port.endpoints_of(name) if is_host(name) else ()
         return [Scope(key.tenant, key.endpoint, name) for key in keys]
 
     # Ended sessions
@@ -179,7 +180,7 @@ class Logins(Part):
         from pico.node.staff.site import StaffSite
 
         time_of_day = self._node.time_of_day
-        answer = self._clients.port.decided
+        answer = self._proxy_part.port.decided
         sign_in = SignIn(url, self._staff, sealer, pages, sessions, time_of_day=time_of_day, random_bytes=os.urandom)
         if self._site is None:
             self._site = StaffSite(sign_in, self._api, client_of=self._client_of, answer=answer)
@@ -187,7 +188,7 @@ class Logins(Part):
         self._site.sign_in = sign_in
 
     def _client_of(self, exchange: Exchange) -> str:
-        return self._clients.port.errors.trusted.client_of(exchange.peer_host, exchange.head.headers)
+        return self._proxy_part.port.errors.trusted.client_of(exchange.peer_host, exchange.head.headers)
 
     # Part
 
@@ -198,14 +199,14 @@ class Logins(Part):
 
     def prepare(self, config: ServerConfig) -> Callable[[], None]:
         if not config.login.issuer:
-            return lambda: self._clients.use_login((), None)
+            return lambda: self._proxy_part.use_login((), None)
         from pico.access.authenticators.login import Accounts
         from pico.node.login.pages import LoginPages
         from pico.node.login.sessions import LoginSessions
         from pico.node.proxy.login import LoginMiddleware
 
         node = self._node
-        port = self._clients.port
+        port = self._proxy_part.port
         flow, accounts, sealer = self._make(config)
         address = login_address(config)
 
@@ -230,9 +231,9 @@ class Logins(Part):
                 random_bytes=os.urandom,
             )
             groups = self._staff.groups if self._staff is not None else ()
-            login = LoginMiddleware(address.host, pages, self._sessions, self._clients.authorizer.with_rules, groups)
+            login = LoginMiddleware(address.host, pages, self._sessions, self._proxy_part.authorizer.with_rules, groups)
             self._serve_staff(str(address), sealer, pages, self._sessions)
-            self._clients.use_login([login, *filter(None, [self._site])], Accounts(login.person_of, login.begin))
+            self._proxy_part.use_login([login, *filter(None, [self._site])], Accounts(login.person_of, login.begin))
             if self._shown != (accounts.name, flow.callback):
                 self._shown = accounts.name, flow.callback
                 _log.info(

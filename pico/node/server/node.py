@@ -1,21 +1,21 @@
 """Assembles a node from its parts, which are created in dependency order.
 
-- :class:`~.cluster.Cluster`: gossip and links, which tell what other nodes serve and how to reach them.
+- :class:`~.cluster.ClusterPart`: gossip and links, which tell what other nodes serve and how to reach them.
 - :class:`~.facts.SharedFacts`: the records that all nodes must remember, in files and in gossip.
 - :class:`~.certificates.Certificates`: automatic certificates for the ports below.
-- :class:`~.agents.Agents`: the upstream port, and the agents' tunnels.
-- :class:`~.fleet.Fleet`: invitations, the agents that have joined with one, and their database.
-- :class:`~.clients.Clients`: the routing of requests to endpoints, and the middleware that requests must pass.
-- :class:`~.monitoring.Monitoring`: which agents are online, their events, and the usage of endpoints.
+- :class:`~.upstream.UpstreamPart`: the upstream port, and the agents' tunnels.
+- :class:`~.fleet.FleetPart`: invitations, the agents that have joined with one, and their database.
+- :class:`~.proxy.ProxyPart`: the routing of requests to endpoints, and the middleware that requests must pass.
+- :class:`~.history.HistoryPart`: which agents are online, their events, and the usage of endpoints.
 - :class:`~.fleet_api.FleetAPI`: the routes with which operators, backends and staff manage the fleet.
 - :class:`~.logins.Logins`: the logins of visitors and staff, if an identity provider is configured.
-- :class:`~.raw_clients.RawClients`: the ports for TCP, UDP and TLS passthrough clients.
-- :class:`~.ssh.SSH`: tunnels that are opened with a plain SSH client.
+- :class:`~.raw_ports.RawPortsPart`: the ports for TCP, UDP and TLS passthrough clients.
+- :class:`~.ssh.SSHPart`: tunnels that are opened with a plain SSH client.
 - :class:`~.ClientListeners`: the ports for HTTP clients, and the decision when all client ports open.
-- :class:`~.operators.Operators`: the admin port, with status, metrics and drain.
+- :class:`~.admin.AdminPart`: the admin port, with status, metrics and drain.
 
 Each part is constructed from the configuration and from earlier parts. The node starts, reloads, drains and stops by
-calling the methods of :class:`pico.node.server.base.Part` on all parts. A part's ``prepare`` method shows which
+calling the methods of :class:`pico.node.server.part.Part` on all parts. A part's ``prepare`` method shows which
 settings a reload can change.
 """
 
@@ -41,27 +41,30 @@ from pico.errors import ConfigError
 from pico.net.tls_server import watch_tls
 from pico.node.acme.messages import IAuthorities
 from pico.node.admin.port import drain_actions
-from pico.node.fleet.membership.tokens import MemberTokens, WithMembers
+from pico.node.fleet.membership.tokens import AgentTokens, WithJoinedAgents
 from pico.node.interfaces import IVerifier
 from pico.node.parent.messages import Briefing
-from pico.node.server.agents import Agents
-from pico.node.server.base import Node, Part
+from pico.node.server.admin import AdminPart
 from pico.node.server.certificates import Certificates
 from pico.node.server.client_listeners import ClientListeners
-from pico.node.server.clients import Clients
-from pico.node.server.cluster import Cluster, StaticCluster
+from pico.node.server.cluster import ClusterPart, StaticCluster
+from pico.node.server.conflicts import check_tokens
 from pico.node.server.facts import SharedFacts
-from pico.node.server.fleet import Fleet
+from pico.node.server.fleet import FleetPart
 from pico.node.server.fleet_api import FleetAPI
+from pico.node.server.history import HistoryPart
 from pico.node.server.listener import check_ports
 from pico.node.server.logins import Logins, StaffSettings
-from pico.node.server.monitoring import Monitoring
-from pico.node.server.operators import Operators
+from pico.node.server.own_keys import SSH_HOST_KEY, with_own_keys, write_agent_command
+from pico.node.server.part import Part
 from pico.node.server.parts import Parts
-from pico.node.server.raw_clients import RawClients
+from pico.node.server.proxy import ProxyPart
+from pico.node.server.raw_ports import RawPortsPart
 from pico.node.server.reload import Reloader
 from pico.node.server.service import DrainManager, NodeService
-from pico.node.server.tokens import SSH_HOST_KEY, check_tokens, make_port_verifiers, with_own_keys, write_agent_command
+from pico.node.server.shared import Node
+from pico.node.server.upstream import UpstreamPart
+from pico.node.server.verifiers import make_port_verifiers
 
 #: The ports that can use inherited sockets, by the names of their sections in the configuration.
 PORTS = ("proxy", "upstream", "admin", "redirect")
@@ -157,7 +160,7 @@ def _assemble(
         from pico.node.server.ssh import SSHKeys  # it takes long to import
 
         ssh_keys = SSHKeys(node)
-    members = MemberTokens(
+    agent_tokens = AgentTokens(
         config.state_dir,
         node.removals,
         node.revocations,
@@ -173,68 +176,68 @@ def _assemble(
         issuers={},
         override=verifier,
         with_keys=ssh_keys.accept_beside if ssh_keys is not None else None,
-        with_members=partial(WithMembers, members),
+        with_joined=partial(WithJoinedAgents, agent_tokens),
         make_staff=StaffSettings(node).make_tokens,
         revocations=node.revocations,
         seen=node.seen_tokens,
     )
     verifiers = make_verifiers(config)
-    cluster = Cluster(node, static_cluster, briefing)
+    cluster = ClusterPart(node, static_cluster, briefing)
     facts = SharedFacts(node, cluster)
     certificates = Certificates(node, cluster, authorities)
     # The ports for agents and for clients need each other. The lambdas refer to parts that are created further down,
     # and none of them is called before a port is open.
-    agents: Agents = Agents(
+    upstream: UpstreamPart = UpstreamPart(
         node,
         verifiers,
         cluster,
         certificates.issued,
         fleet=lambda server, head: fleet.agent_routes.request_received(server, head),
-        access_lines=lambda key: clients.access_lines(key),
-        port_for=lambda tunnel: raw_clients.port_for(tunnel),
+        access_lines=lambda key: proxy_part.access_lines(key),
+        port_for=lambda tunnel: raw_ports.port_for(tunnel),
     )
-    fleet: Fleet = Fleet(node, verifiers, cluster, agents, members)
-    clients: Clients = Clients(
+    fleet: FleetPart = FleetPart(node, verifiers, cluster, upstream, agent_tokens)
+    proxy_part: ProxyPart = ProxyPart(
         node,
         verifiers,
         cluster,
-        agents,
-        port_refusal=lambda key, kind, client: raw_clients.port_refusal(key, kind, client),
+        upstream,
+        port_refusal=lambda key, kind, client: raw_ports.port_refusal(key, kind, client),
         has_certificate=lambda host: client_listeners.has_certificate(host),
     )
-    monitoring = Monitoring(node, fleet, certificates, agents, clients)
-    fleet_api = FleetAPI(node, verifiers, facts, fleet, monitoring)
-    logins = Logins(node, verifiers, clients, fleet_api)
-    raw_clients: RawClients = RawClients(node, cluster, agents, clients)
+    history = HistoryPart(node, fleet, certificates, upstream, proxy_part)
+    fleet_api = FleetAPI(node, verifiers, facts, fleet, history)
+    logins = Logins(node, verifiers, proxy_part, fleet_api)
+    raw_ports: RawPortsPart = RawPortsPart(node, cluster, upstream, proxy_part)
     ssh = Part()
     shared_ssh = None
     if ssh_keys is not None:
-        from pico.node.server.ssh import SSH
+        from pico.node.server.ssh import SSHPart
 
-        ssh = SSH(node, ssh_keys, verifiers, agents, clients.port.streams)
+        ssh = SSHPart(node, ssh_keys, verifiers, upstream, proxy_part.port.streams)
         shared_ssh = ssh.on_proxy_port
     client_listeners: ClientListeners = ClientListeners(
-        node, verifiers, cluster, certificates, agents, clients, raw_clients, ssh=shared_ssh
+        node, verifiers, cluster, certificates, upstream, proxy_part, raw_ports, ssh=shared_ssh
     )
-    drain_manager = DrainManager(node, [cluster, agents, clients, ssh], cluster.announce_drain)
+    drain_manager = DrainManager(node, [cluster, upstream, proxy_part, ssh], cluster.announce_drain)
     actions = drain_actions(node.view, drain_manager.drain, drain_manager.undrain)
-    operators = Operators(
-        node, verifiers, cluster, certificates, agents, clients, raw_clients, facts, fleet_api, monitoring, actions
+    admin = AdminPart(
+        node, verifiers, cluster, certificates, upstream, proxy_part, raw_ports, facts, fleet_api, history, actions
     )
     check_ports(config, node.inherited)
     parts = Parts(
-        operators,
+        admin,
         cluster,
         facts,
         fleet,
-        monitoring,
+        history,
         fleet_api,
-        agents,
+        upstream,
         certificates,
         logins,
-        clients,
+        proxy_part,
         client_listeners,
-        raw_clients,
+        raw_ports,
         ssh,
     )
     watch_tls(node.metrics, {name: listener.tls for name, listener in parts.listeners.items()})

@@ -8,20 +8,20 @@ import attrs
 
 from pico.node.proxy.client_connections import ClientConnections
 from pico.node.proxy.streams import ConnectedClients
-from pico.node.server.agents import Agents
-from pico.node.server.base import Part
+from pico.node.server.admin import AdminPart
 from pico.node.server.certificates import Certificates
 from pico.node.server.client_listeners import ClientListeners
-from pico.node.server.clients import Clients
-from pico.node.server.cluster import Cluster
+from pico.node.server.cluster import ClusterPart
 from pico.node.server.facts import SharedFacts
-from pico.node.server.fleet import Fleet
+from pico.node.server.fleet import FleetPart
 from pico.node.server.fleet_api import FleetAPI
+from pico.node.server.history import HistoryPart
 from pico.node.server.listener import PortListener
 from pico.node.server.logins import Logins
-from pico.node.server.monitoring import Monitoring
-from pico.node.server.operators import Operators
-from pico.node.server.raw_clients import RawClients
+from pico.node.server.part import Part
+from pico.node.server.proxy import ProxyPart
+from pico.node.server.raw_ports import RawPortsPart
+from pico.node.server.upstream import UpstreamPart
 
 
 @attrs.frozen
@@ -32,18 +32,18 @@ class Parts:
     The admin port comes first, so that operators can watch the startup. The client ports follow the parts they need.
     """
 
-    operators: Operators
-    cluster: Cluster
+    admin: AdminPart
+    cluster: ClusterPart
     facts: SharedFacts
-    fleet: Fleet
-    monitoring: Monitoring
+    fleet: FleetPart
+    history: HistoryPart
     fleet_api: FleetAPI
-    agents: Agents
+    upstream: UpstreamPart
     certificates: Certificates
     logins: Logins
-    clients: Clients
+    proxy: ProxyPart
     client_listeners: ClientListeners
-    raw_clients: RawClients
+    raw_ports: RawPortsPart
     ssh: Part
 
     def __iter__(self) -> Iterator[Part]:
@@ -54,8 +54,8 @@ class Parts:
         """The listeners of the four main ports, by the port names that logs and metrics use."""
         return {
             "proxy": self.client_listeners.proxy,
-            "upstream": self.agents.listener,
-            "admin": self.operators.listener,
+            "upstream": self.upstream.listener,
+            "admin": self.admin.listener,
             "gossip": self.cluster.listener,
         }
 
@@ -67,4 +67,4 @@ class Parts:
     @property
     def connected(self) -> Sequence[ClientConnections | ConnectedClients]:
         """The objects that track client connections, for every protocol except UDP."""
-        return [self.clients.port.clients, self.raw_clients.tcp, self.raw_clients.passthrough, *self.ssh.connected]
+        return [self.proxy.port.clients, self.raw_ports.tcp, self.raw_ports.passthrough, *self.ssh.connected]

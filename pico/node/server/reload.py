@@ -16,9 +16,11 @@ from pico.config.keys import keys_of
 from pico.config.server import FIXED, ServerConfig
 from pico.errors import NeedsRestart
 from pico.net.waiters import background
-from pico.node.server.base import Node
+from pico.node.server.conflicts import auth_sections, check_tokens
+from pico.node.server.own_keys import with_own_keys
 from pico.node.server.parts import Parts
-from pico.node.server.tokens import PortVerifiers, auth_sections, check_tokens, with_own_keys
+from pico.node.server.shared import Node
+from pico.node.server.verifiers import PortVerifiers
 
 if TYPE_CHECKING:
     from pico.node.tokens.key_set import KeySource  # other nodes do not need PyJWT
@@ -144,7 +146,7 @@ class Reloader:
         warnings = self._check_exposure(config)
         verifiers = self._prepare_verifiers(config)
         # The TCP and UDP ports are bound last, so that no other part can fail and leave them open.
-        parts = sorted(self._parts, key=lambda part: part is self._parts.raw_clients)
+        parts = sorted(self._parts, key=lambda part: part is self._parts.raw_ports)
         commits = [part.prepare(config) for part in parts]
 
         def use() -> None:

@@ -16,9 +16,10 @@ from pico.config.exposure import explain_closed_ports, open_client_ports, open_p
 from pico.errors import ListenError, PicoError
 from pico.net.waiters import Waiters, background
 from pico.node.cluster.membership import JoinFailed
-from pico.node.server.base import Node, Part
+from pico.node.server.part import Part
 from pico.node.server.parts import Parts
 from pico.node.server.reload import Reloader
+from pico.node.server.shared import Node
 
 _log = Logger(namespace="server")
 
@@ -130,11 +131,11 @@ class Shutdown:
 
     async def run(self) -> None:
         """Let requests in flight finish within the grace period, abort the rest, and close everything."""
-        agents = self._parts.agents
-        clients = self._parts.clients
+        upstream = self._parts.upstream
+        proxy_part = self._parts.proxy
         view = self._node.view
         was_open = view.open
-        _log.info("draining: {requests} in flight", requests=pluralize(agents.port.open_tunnels.in_flight, "request"))
+        _log.info("draining: {requests} in flight", requests=pluralize(upstream.port.open_tunnels.in_flight, "request"))
         self._drain_manager.stopping = True
         self._drain_manager.drain(retires=self._retires)
         delay = self._drain_manager.drained_at + self._drain_delay - self._node.clock.seconds()
@@ -144,10 +145,10 @@ class Shutdown:
             # Clients that connect after this process stops accepting wait for the next process: keep that short.
             await self._wait_for_agents(self._node.clock.seconds() + self._grace_period)
         view.open = False
-        await agents.listener.close()
+        await upstream.listener.close()
         await self._parts.client_listeners.close()
-        clients.port.clients.drain(self._grace_period)
-        clients.port.streams.leave()
+        proxy_part.port.clients.drain(self._grace_period)
+        proxy_part.port.streams.leave()
         self._parts.cluster.links.drop_gone()
         end = self._node.clock.seconds() + self._grace_period
         await self._wait_for_agents(end)
@@ -189,7 +190,7 @@ class Shutdown:
         """Wait until agents have replaced their tunnels, as long as there is another active node."""
         until = min(self._drain_manager.drained_at + _MIGRATION_TIMEOUT, end)
         moved = False
-        tunnels = self._parts.agents.port.open_tunnels
+        tunnels = self._parts.upstream.port.open_tunnels
         while not moved and not self._skips_waiting and self._node.view.has_active_others and self._left(until):
             moved = await self._wait(tunnels.when_moved, min(_CHECK_INTERVAL, self._left(until)))
 
@@ -198,7 +199,7 @@ class Shutdown:
         if self._node.view.has_active_others:
             last_call = end - min(_LAST_CALL, self._grace_period / 2)
             await self._wait_for_clients(last_call)
-            await self._wait(lambda: self._parts.agents.port.open_tunnels.end(self._left(last_call)), self._left(end))
+            await self._wait(lambda: self._parts.upstream.port.open_tunnels.end(self._left(last_call)), self._left(end))
 
     async def _leave_cluster(self, end: float) -> None:
         """Leave the cluster once other nodes have stopped sending requests to the tunnels that remain here."""
@@ -276,8 +277,8 @@ class NodeService(Service):
     ) -> None:
         self._node = node
         self._parts = parts
-        self.agents = parts.agents.port
-        self.private_uses = parts.clients.private_uses
+        self.agents = parts.upstream.port
+        self.private_uses = parts.proxy.private_uses
         self.membership = parts.cluster.membership
         self.view = node.view
         self.drain_manager = drain_manager
@@ -378,7 +379,7 @@ class NodeService(Service):
             _log.info("the node stays drained; 'pico undrain' lets it accept agents again")
             self.drain_manager.drain()
         self._parts.cluster.serve()
-        self._parts.clients.pending.expect_agents()
+        self._parts.proxy.pending.expect_agents()
 
     def retire(self) -> None:
         """Record that a new process has taken over the ports, so that the shutdown gives long requests hours to end."""

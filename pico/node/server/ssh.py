@@ -38,10 +38,12 @@ from pico.errors import ConfigError, describe_error
 from pico.net.http.headers import RequestIds
 from pico.node.interfaces import IVerifier
 from pico.node.proxy.streams import ConnectedClients, RawStreams
-from pico.node.server.agents import Agents, upstream_settings
-from pico.node.server.base import Node, Part
 from pico.node.server.listener import PortListener, behind_balancers
-from pico.node.server.tokens import SSH_HOST_KEY, AllowAll, PortVerifiers, cluster_keys
+from pico.node.server.own_keys import SSH_HOST_KEY, cluster_keys
+from pico.node.server.part import Part
+from pico.node.server.shared import Node
+from pico.node.server.upstream import UpstreamPart, upstream_settings
+from pico.node.server.verifiers import AllowAll, PortVerifiers
 from pico.node.ssh.agents import AgentMaker, OwnNodeEndpoint
 from pico.node.ssh.authorized_keys import AuthorizedKey
 from pico.node.ssh.direct import Connector
@@ -147,7 +149,7 @@ class SSHKeys:
         return AgentVerifier(self.authorized, agents)
 
 
-class SSH(Part):
+class SSHPart(Part):
     """Runs the SSH server, through which a plain SSH client can act as an agent, or connect to endpoints.
 
     :ivar on_proxy_port: the factory for SSH connections that arrive on the proxy port; ``None`` if SSH has a dedicated
@@ -155,7 +157,7 @@ class SSH(Part):
     """
 
     def __init__(
-        self, node: Node, ssh_keys: SSHKeys, verifiers: PortVerifiers, agents: Agents, streams: RawStreams
+        self, node: Node, ssh_keys: SSHKeys, verifiers: PortVerifiers, upstream: UpstreamPart, streams: RawStreams
     ) -> None:
         self._node = node
         self._host_key = ssh_keys.host_key
@@ -168,7 +170,7 @@ class SSH(Part):
         self._connector = Connector(streams, self._login, RequestIds(random.Random()), limit)
         key = Key(self._host_key)
         keys = [key, _ecdsa_key_for(key)] if key.type() == "Ed25519" else [key]
-        internal = _InternalPort(agents.port, self._stall_check_of)
+        internal = _InternalPort(upstream.port, self._stall_check_of)
         self._port = SSHServerFactory(
             keys,
             self._login,

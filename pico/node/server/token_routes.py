@@ -19,9 +19,9 @@ from pico.net.pages.site import PageRequest
 from pico.node.admin.forward import AdminForwarder
 from pico.node.facts import NEVER, Period
 from pico.node.interfaces import Identity, SeenToken
-from pico.node.server.base import Node
 from pico.node.server.facts import SharedFacts
-from pico.node.server.tokens import PortVerifiers
+from pico.node.server.shared import Node
+from pico.node.server.verifiers import PortVerifiers
 from pico.node.tokens.revocations import Subject, agree_on_time
 from pico.node.tokens.verify import LEEWAY
 

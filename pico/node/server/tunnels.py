@@ -8,7 +8,7 @@ from zope.interface import implementer
 
 from pico.base.names import EndpointKey, TenantId
 from pico.node.interfaces import ITunnels, TunnelStatus
-from pico.node.server.base import Node
+from pico.node.server.shared import Node
 from pico.node.upstream.open_tunnels import OpenTunnels
 
 

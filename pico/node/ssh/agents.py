@@ -23,14 +23,16 @@ from zope.interface import implementer
 
 from pico.access.store import AccessStore, store_in
 from pico.agent.assembly import make_agent
-from pico.agent.connect.dialer import LocalNode
 from pico.agent.endpoints.endpoint_set import LocalService
 from pico.agent.events import AgentConnected, AgentEvent, AgentRefused
 from pico.agent.options import DialOptions, Observers, Runtime
 from pico.agent.service import AgentService
-from pico.config.agent import AgentConfig, Connect, ListenerConfig
+from pico.config.agent import AgentConfig
+from pico.config.connect import Connect
+from pico.config.listener import ListenerConfig
+from pico.dialing.dialer import LocalNode
 from pico.net.deadlines import Deadlines
-from pico.net.ports import adopt
+from pico.net.listening import adopt
 from pico.net.waiters import Waiters
 from pico.node.ssh.channel import Channel
 from pico.node.ssh.connection import ChannelRefused, Connection

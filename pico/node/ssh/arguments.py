@@ -18,8 +18,8 @@ import attrs
 from msgspec.structs import replace
 
 from pico.config.access import given_rules, simple_rules
-from pico.config.agent import ListenerConfig
 from pico.config.faults import InvalidConfig, did_you_mean
+from pico.config.listener import ListenerConfig
 from pico.config.load import load
 from pico.config.sections import AccessLog
 from pico.config.text import quoted

@@ -26,7 +26,6 @@ from twisted.internet.interfaces import IAddress
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from pico.agent.connect.core import PROTECTED
 from pico.agent.events import (
     AccessRequested,
     AgentConnected,
@@ -41,6 +40,7 @@ from pico.base.names import TCP
 from pico.config.addresses import PROXY_PORT
 from pico.config.kinds import parse_endpoint
 from pico.config.text import quoted
+from pico.dialing.core import PROTECTED
 from pico.errors import ConfigError
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.waiters import background

@@ -27,10 +27,10 @@ from twisted.internet.interfaces import IReactorTime
 from zope.interface import implementer
 
 from pico.access.authenticators.password_check import Attempts
-from pico.agent.connect.settings import MAX_CONFIG, read_text
 from pico.base.names import DEFAULT_TENANT, TenantId, authorization_of, tenant_header, tenant_header_value
 from pico.config.addresses import is_local
 from pico.config.exposure import SSHAccess
+from pico.dialing.settings import MAX_CONFIG, read_text
 from pico.errors import ConfigError, RemoteProtocolError, RequestError, TenantNotCovered, TokenExpired
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.ssh.authorized_keys import AuthorizedKey, parse_keys

@@ -15,7 +15,7 @@ from urllib.parse import urlencode, urlsplit
 
 import msgspec
 
-from pico.access.page import PAGE_LINES, Link, link_page
+from pico.access.page import PAGE_LINES, PageLink, link_page
 from pico.access.sealed import NONCE_SIZE, Scope, Sealer
 from pico.base.names import DEFAULT_TENANT
 from pico.config.text import format_duration
@@ -106,7 +106,7 @@ class SignIn:
         except RequestError as error:
             log_refusal("proxy", client, error.reason, error.detail, sender=error.sender)
             text = f"{error.detail[0].upper()}{error.detail[1:]}."
-            link = Link("Sign in again", f"{ROOT}{SIGN_IN}")
+            link = PageLink("Sign in again", f"{ROOT}{SIGN_IN}")
             return Response(403, link_page(self.host, "You have no access", text, [link]), (*_LINES, _FORGET))
         return None
 
@@ -115,7 +115,7 @@ class SignIn:
         if session := self._sessions.find(exchange, self.scope):
             self._sessions.end(session, DEFAULT_TENANT)
         text = "On a shared device, also log out at your identity provider."
-        page = link_page(self.host, "You are signed out", text, [Link("Sign in again", CONSOLE, main=False)])
+        page = link_page(self.host, "You are signed out", text, [PageLink("Sign in again", CONSOLE, main=False)])
         return Response(200, page, (*_LINES, _FORGET))
 
     def begin(self, exchange: Exchange, arguments: Mapping[str, str]) -> Response:
@@ -133,7 +133,7 @@ class SignIn:
         query = _query_of(arguments)
         session = self._sessions.find(exchange, self.scope)
         if session is None or self._time_of_day() >= session.began + CODE_LIFETIME:
-            link = Link("Try again", f"{ROOT}{SIGN_IN}?{query}")
+            link = PageLink("Try again", f"{ROOT}{SIGN_IN}?{query}")
             return Response(403, link_page(self.host, "You are not signed in", "This took too long.", [link]), _LINES)
 
         def reply(**result: str) -> str:
@@ -155,9 +155,9 @@ class SignIn:
             f"terminal shows the code {confirmation_code(challenge)}."
         )
         links = [
-            Link("Sign in", reply(code=code)),
-            Link("Use another account", f"{ROOT}{SIGN_IN}?{query}&again=1", main=False),
-            Link("Cancel", reply(error="you have cancelled signing in"), main=False),
+            PageLink("Sign in", reply(code=code)),
+            PageLink("Use another account", f"{ROOT}{SIGN_IN}?{query}&again=1", main=False),
+            PageLink("Cancel", reply(error="you have cancelled signing in"), main=False),
         ]
         return Response(200, link_page(self.host, f"Sign in the command line as {claims.sub}?", text, links), _LINES)
 

@@ -142,13 +142,13 @@ class AuthorizedConnections(Generic[_Connection]):
         :return: the new identity, if it authorizes the connection.
         """
         key, former = self._connections.get(connection, (None, None))
-        if key is None or former is None or former.member is None:
+        if key is None or former is None or former.joined is None:
             return None
         try:
             found = self._verify(connection, attrs.evolve(former, authorization=authorization))
         except RequestError:
             return None
-        if found.member is None or found.subject != former.subject:
+        if found.joined is None or found.subject != former.subject:
             return None
         if (key.endpoint and not found.may_use(key.endpoint)) or (former.ports and not found.ports):
             self._on_revoked(connection, "endpoint not permitted")
@@ -239,7 +239,7 @@ class AuthorizedConnections(Generic[_Connection]):
             if found.tenant == key.tenant and (not key.endpoint or found.may_use(key.endpoint)):
                 if self._renewing.pop(connection, None) is not None:
                     self._on_outdated(connection, False)
-                if found.member is not None and found.member.has_former_key:
+                if found.joined is not None and found.joined.has_former_key:
                     self._ask_to_renew(connection)
                 return True
             reason = "endpoint not permitted"

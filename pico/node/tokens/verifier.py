@@ -24,7 +24,7 @@ from pico.node.tokens.key_set import MAX_KEY_SET, FixedKeys, KeySource, Publishe
 from pico.node.tokens.keys import MIN_SECRET, Key, public_keys, secret_key
 from pico.node.tokens.revocations import Revocations
 from pico.node.tokens.seen import SeenTokens
-from pico.node.tokens.verify import SHARED_RIGHTS, Policy, Right, Token, UnknownKey, verify_token
+from pico.node.tokens.verify import SHARED_RIGHTS, Right, Token, TokenPolicy, UnknownKey, verify_token
 
 #: The maximum number of verified tokens that are cached.
 MAX_REMEMBERED = 4096
@@ -69,7 +69,7 @@ class TokenVerifier:
     def __init__(
         self,
         source: KeySource,
-        policy: Policy,
+        policy: TokenPolicy,
         right: Right,
         *,
         clock: IReactorTime,
@@ -291,7 +291,7 @@ def make_verifiers(
         raise ConfigError(f"{section}: has no key, so it cannot verify tokens; set one, or remove the section")
     else:
         source = _fixed_keys(auth, section)
-    policy = Policy(
+    policy = TokenPolicy(
         auth.audience, auth.issuer, auth.allow_unscoped_tokens, frozenset(revoked), tenant, revocations or Revocations()
     )
     return [

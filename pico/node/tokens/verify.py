@@ -105,7 +105,7 @@ class Token:
 
 
 @attrs.frozen
-class Policy:
+class TokenPolicy:
     """The requirements that a port imposes on tokens.
 
     :ivar audience: the required ``aud`` claim; empty to accept any audience.
@@ -159,7 +159,7 @@ class _Claims(msgspec.Struct, frozen=True):
     piko: _PikoGrant = _PikoGrant()
 
 
-def verify_token(token: bytes, keys: Sequence[Key], policy: Policy, now: float) -> Token:
+def verify_token(token: bytes, keys: Sequence[Key], policy: TokenPolicy, now: float) -> Token:
     """Verify a token's signature and claims, and return what the token grants.
 
     :param now: the current time in seconds since the epoch.
@@ -183,7 +183,7 @@ def verify_token(token: bytes, keys: Sequence[Key], policy: Policy, now: float) 
     return found
 
 
-def _token_of(claims: _Claims, policy: Policy) -> Token:
+def _token_of(claims: _Claims, policy: TokenPolicy) -> Token:
     names = claims.pico.endpoints
     if names is None:
         # In Piko, an empty list is the same as none.
@@ -284,7 +284,7 @@ def _check_time(claims: _Claims, now: float) -> None:
             )
 
 
-def _check_origin(claims: _Claims, policy: Policy) -> None:
+def _check_origin(claims: _Claims, policy: TokenPolicy) -> None:
     audiences = [claims.aud] if isinstance(claims.aud, str) else claims.aud or []
     if policy.audience and _without_root(policy.audience) not in map(_without_root, audiences):
         raise RemoteProtocolError(
@@ -294,7 +294,7 @@ def _check_origin(claims: _Claims, policy: Policy) -> None:
         raise RemoteProtocolError(401, "invalid token", f"iss must be {policy.issuer!r}; get a token from this issuer")
 
 
-def _check_revocation(token: Token, policy: Policy) -> None:
+def _check_revocation(token: Token, policy: TokenPolicy) -> None:
     if token.subject and token.subject in policy.revoked:
         advice = "revoked_tokens of the node lists its subject, so get a token with another subject"
         raise TokenRevoked(401, "invalid token", f"its jti or sub is revoked; {advice}")
@@ -310,7 +310,7 @@ def _without_root(url: str) -> str:
     return url[:-1] if _ROOT.fullmatch(url) else url
 
 
-def _check_tenant(tenant: str | list[str] | _AllTenants, policy: Policy) -> None:
+def _check_tenant(tenant: str | list[str] | _AllTenants, policy: TokenPolicy) -> None:
     if not isinstance(tenant, str):
         if policy.tenant is not None:
             raise RemoteProtocolError(401, "invalid token", "it is for several tenants; sign it with a key of the port")

@@ -71,17 +71,17 @@ class ConnectingAgent:
     replica: str = ""
 
     @property
-    def member_id(self) -> str:
+    def joined_id(self) -> str:
         """The agent's ID in the fleet; empty if it has not joined."""
-        if self.identity is not None and self.identity.member is not None:
+        if self.identity is not None and self.identity.joined is not None:
             return self.identity.subject
         return ""
 
     @property
     def is_private(self) -> bool:
         """Whether the agent's token or its handshake makes the endpoint private."""
-        member = self.identity.member if self.identity is not None else None
-        return member is not None and (member.private or PRIVATE in self.capabilities)
+        joined = self.identity.joined if self.identity is not None else None
+        return joined is not None and (joined.private or PRIVATE in self.capabilities)
 
     @property
     def has_rules(self) -> bool:
@@ -128,7 +128,7 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
     :raises RemoteProtocolError: the agent asks for something that needs a token of the fleet.
     """
     offered = offered_by(head)
-    if identity.member is None and offered & {PRIVATE, CHECK_IN}:
+    if identity.joined is None and offered & {PRIVATE, CHECK_IN}:
         raise RemoteProtocolError(400, "not joined", "only an agent that has joined the fleet can be managed")
     sticky_id = header_value(head.headers, REPLICA_HEADER) if STICKY in offered else b""
     version = header_value(head.headers, b"x-pico-version")[:MAX_VERSION].decode("latin-1")
@@ -153,7 +153,7 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
 
 def may_get_port(identity: Identity, capabilities: Container[str]) -> bool:
     """Return whether an agent's token entitles it to public ports. No client of such a port could have a token."""
-    return identity.ports and not (PRIVATE in capabilities or (identity.member is not None and identity.member.private))
+    return identity.ports and not (PRIVATE in capabilities or (identity.joined is not None and identity.joined.private))
 
 
 def keepalive_for(head: RequestHead, usual: float, longest: float) -> float:
@@ -210,14 +210,14 @@ class TenantTunnels:
     def add(self, key: EndpointKey, agent: ConnectingAgent) -> None:
         self._totals[key.tenant] += self._cost(key, agent)
         self._tunnels.setdefault(key.tenant, Counter())[key.endpoint] += 1
-        if key.tenant and agent.member_id:
-            self._versions.setdefault((agent.member_id, key), []).append(agent.version)
+        if key.tenant and agent.joined_id:
+            self._versions.setdefault((agent.joined_id, key), []).append(agent.version)
 
     def remove(self, key: EndpointKey, agent: ConnectingAgent) -> None:
-        if versions := self._versions.get((agent.member_id, key)):
+        if versions := self._versions.get((agent.joined_id, key)):
             versions.remove(agent.version)
             if not versions:
-                del self._versions[agent.member_id, key]
+                del self._versions[agent.joined_id, key]
         endpoints = self._tunnels[key.tenant]
         endpoints[key.endpoint] -= 1
         self._totals[key.tenant] -= self._cost(key, agent)
@@ -239,7 +239,7 @@ class TenantTunnels:
 
     def _cost(self, key: EndpointKey, agent: ConnectingAgent) -> int:
         """Return by how much another tunnel of an agent raises its tenant's count."""
-        versions = self._versions.get((agent.member_id, key))
+        versions = self._versions.get((agent.joined_id, key))
         return _counted([*versions, agent.version]) - _counted(versions) if versions else 1
 
 

@@ -71,6 +71,6 @@ class ManagedTunnels:
         """Look for services that were closed."""
         for tunnel, (timer, since) in list(self._tunnels.items()):
             key = tunnel.key
-            if since and since < self._closing_of(key.tenant, tunnel.agent.member_id, key.endpoint):
+            if since and since < self._closing_of(key.tenant, tunnel.agent.joined_id, key.endpoint):
                 self._tunnels[tunnel] = timer, 0
                 timer.set(_CLOSING_DELAY)

@@ -19,11 +19,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from pico.base.metrics import Metrics
-from pico.base.names import (
-    GO_AWAY,
-    EndpointKey,
-    TenantId,
-)
+from pico.base.names import GO_AWAY, EndpointKey, TenantId
 from pico.base.notifier import Notifier
 from pico.config.server import AdminMetrics
 from pico.net.deadlines import Deadline, Deadlines
@@ -32,11 +28,7 @@ from pico.net.waiters import wait_until
 from pico.node.interfaces import Identity, ITunnels, IVerifier, TunnelStatus
 from pico.node.tokens.audit import log_disconnection
 from pico.node.tokens.authorized_connections import AuthorizedConnections
-from pico.node.upstream.admission import (
-    ConnectingAgent,
-    TenantTunnels,
-    may_get_port,
-)
+from pico.node.upstream.admission import ConnectingAgent, TenantTunnels, may_get_port
 from pico.node.upstream.agent_notices import AgentNotices
 from pico.node.upstream.managed import ManagedTunnels
 from pico.node.upstream.metrics import TunnelTraffic
@@ -161,7 +153,7 @@ class OpenTunnels:
             self._register(upstream, is_internal=is_internal)
         else:
             self._controls.add(upstream)
-            self._control_counts[upstream.agent.member_id] += 1
+            self._control_counts[upstream.agent.joined_id] += 1
         self.changed.notify(upstream)
 
     def agent_leaves(self, upstream: TunnelUpstream) -> None:
@@ -174,9 +166,9 @@ class OpenTunnels:
         """Forget a tunnel whose session has ended."""
         if upstream in self._controls:
             self._controls.remove(upstream)
-            self._control_counts[upstream.agent.member_id] -= 1
-            if not self._control_counts[upstream.agent.member_id]:
-                del self._control_counts[upstream.agent.member_id]
+            self._control_counts[upstream.agent.joined_id] -= 1
+            if not self._control_counts[upstream.agent.joined_id]:
+                del self._control_counts[upstream.agent.joined_id]
         else:
             self.traffic.closed(upstream, reason)
             self._unregister(upstream)
@@ -228,9 +220,9 @@ class OpenTunnels:
     def count_with_controls(self) -> int:
         return len(self._upstreams) + len(self._controls)
 
-    def controls_of(self, member_id: str) -> int:
+    def controls_of(self, joined_id: str) -> int:
         """Return the number of a joined agent's control tunnels."""
-        return self._control_counts[member_id]
+        return self._control_counts[joined_id]
 
     # Draining
 

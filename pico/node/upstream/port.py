@@ -322,11 +322,11 @@ class UpstreamPort(Application):
         """
         if endpoint and identity.may_use(endpoint):
             return endpoint
-        has_room = identity.member is not None and self.open_tunnels.controls_of(identity.subject) < MAX_CONTROLS
-        if not endpoint and not has_room and identity.member is not None:
+        has_room = identity.joined is not None and self.open_tunnels.controls_of(identity.subject) < MAX_CONTROLS
+        if not endpoint and not has_room and identity.joined is not None:
             raise RemoteProtocolError(429, "too many control tunnels", "", identity)
         if endpoint:
-            if identity.member is None:
+            if identity.joined is None:
                 advice = "get a token for it"
             else:
                 advice = "an operator can add it with pico fleet change"

@@ -79,7 +79,7 @@ class Privacy:
         registered = [*self._registry.tunnels(key), *self._registry.without_rules(key)]
         tunnels = [*registered, *more]
         elsewhere = self._table.privacy(key)
-        agents = {*(each.agent.member_id for each in self._tunnels.get(key, ())), *elsewhere} - {"", BY_OTHERS}
+        agents = {*(each.agent.joined_id for each in self._tunnels.get(key, ())), *elsewhere} - {"", BY_OTHERS}
         if agents:
             self._holds[key] = None
             evicted = self._known.add(key, min(agents))
@@ -106,7 +106,7 @@ class Privacy:
         until = self._holds.get(key)
         if until is None:
             until = self._holds[key] = now + HOLD
-        if any(each.was_private or each.agent.member_id == self._known.note_of(key) for each in tunnels):
+        if any(each.was_private or each.agent.joined_id == self._known.note_of(key) for each in tunnels):
             return True
         if all(each.replica.startswith(STANDBY_MARK) for each in tunnels):
             return False

@@ -454,7 +454,7 @@ class Selector:
 def _privacy_mark(tunnel: TunnelUpstream) -> str:
     """Return a tunnel's value for :attr:`Served.private`."""
     if tunnel.agent.is_private:
-        return tunnel.agent.member_id
+        return tunnel.agent.joined_id
     return BY_OTHERS if tunnel.private else ""
 
 

@@ -7,8 +7,8 @@ from pico.node.upstream.tunnel import TunnelUpstream
 
 
 def _name_of(upstream: TunnelUpstream, identity: Identity | None) -> str:
-    if identity is not None and identity.member is not None:
-        return identity.member.name
+    if identity is not None and identity.joined is not None:
+        return identity.joined.name
     # The agent of an SSH client runs within this node, and would name the node's machine.
     return upstream.agent.host if upstream.stall_check is None else ""
 

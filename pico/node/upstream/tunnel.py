@@ -152,8 +152,8 @@ class TunnelUpstream(StreamPool):
 
     def agent_of(self, tunnel: int = 0) -> str:
         identity = self.agent.identity
-        if identity is not None and identity.member:
-            return f"{identity.subject} {identity.member.name}"
+        if identity is not None and identity.joined:
+            return f"{identity.subject} {identity.joined.name}"
         return ""
 
     def _retire_streams(self) -> None:

@@ -29,7 +29,7 @@ from pico.testing import MemoryGroup, PropagationMeasurement
 from pico.tools.bench.bodies import transfer
 from pico.tools.bench.figures import Load, Samples, parse_wrk
 from pico.tools.bench.processes import Processes, cpu_seconds, find_program, resident_bytes
-from pico.tools.bench.programs import HERE, Bench, Route, command_of, start_node, start_origin, start_routes
+from pico.tools.bench.programs import HERE, Bench, MeasuredRoute, command_of, start_node, start_origin, start_routes
 
 #: The name of this installation's column.
 PICO: Final = "Pico"
@@ -89,7 +89,7 @@ def measure_tunnels(bench: Bench) -> None:
             tunnel.close()
 
 
-def measure_load(bench: Bench, routes: Sequence[Route], connections: int, label: str = "", *flags: str) -> None:
+def measure_load(bench: Bench, routes: Sequence[MeasuredRoute], connections: int, label: str = "", *flags: str) -> None:
     """Send small requests."""
     at = f"{connections} connections" if connections > 1 else "1 connection"
     for route in bench.in_turn(routes):
@@ -100,7 +100,7 @@ def measure_load(bench: Bench, routes: Sequence[Route], connections: int, label:
         bench.add(f"{label}CPU per request, {at}, µs", route.name, load.cpu * 1e6 / load.requests)
 
 
-def measure_transfers(bench: Bench, routes: Sequence[Route], label: str = "") -> None:
+def measure_transfers(bench: Bench, routes: Sequence[MeasuredRoute], label: str = "") -> None:
     """Transfer large bodies: one at a time, and eight at once."""
     for up, direction in ((False, "down"), (True, "up")):
         for at_once in (1, 8):
@@ -110,7 +110,7 @@ def measure_transfers(bench: Bench, routes: Sequence[Route], label: str = "") ->
                 bench.add(f"{label}{bench.size} MiB {direction}, {at_once} at once, GB/s", route.name, rate)
 
 
-def wrk(bench: Bench, route: Route, connections: int, *flags: str, seconds: int = 0) -> Load:
+def wrk(bench: Bench, route: MeasuredRoute, connections: int, *flags: str, seconds: int = 0) -> Load:
     """Send small requests from a single thread, because the client shares the machine with what it measures.
 
     If the machine is too busy to complete any, repeat the sample and take longer.

@@ -43,7 +43,7 @@ listeners:
 
 
 @attrs.frozen
-class Route:
+class MeasuredRoute:
     """A route to the origin.
 
     :ivar name: the column of its figures.
@@ -102,10 +102,10 @@ class Bench:
     tunnels: int
     origin: int = 0
     sink: int = 0
-    one: list[Route] = attrs.field(factory=list)
-    two: list[Route] = attrs.field(factory=list)
-    tls: list[Route] = attrs.field(factory=list)
-    variants: list[Route] = attrs.field(factory=list)
+    one: list[MeasuredRoute] = attrs.field(factory=list)
+    two: list[MeasuredRoute] = attrs.field(factory=list)
+    tls: list[MeasuredRoute] = attrs.field(factory=list)
+    variants: list[MeasuredRoute] = attrs.field(factory=list)
     round: int = 0
     samples: Samples = attrs.field(factory=dict)
 
@@ -124,7 +124,7 @@ def command_of(program: str) -> Sequence[str]:
     return [program] if program else [sys.executable, "-P", "-m", "pico"]
 
 
-def start_origin(bench: Bench) -> Route:
+def start_origin(bench: Bench) -> MeasuredRoute:
     """Start the origin and the service for uploads, and return the route through the nginx that is next to them."""
     bench.sink = free_port()
     bench.testbed.start("sink", [sys.executable, "-m", "pico.tools.bench.bodies", str(bench.sink)])
@@ -133,7 +133,7 @@ def start_origin(bench: Bench) -> Route:
     return start_nginx(bench, "second", RELAY, following=bench.origin, sink=bench.sink)
 
 
-def start_routes(bench: Bench, second: Route, measurements: Collection[str]) -> None:
+def start_routes(bench: Bench, second: MeasuredRoute, measurements: Collection[str]) -> None:
     """Start the routes without TLS that the measurements need.
 
     :param second: the result of :func:`start_origin`.
@@ -141,16 +141,16 @@ def start_routes(bench: Bench, second: Route, measurements: Collection[str]) -> 
     if {"requests", "bodies", "variants", "nodes"}.isdisjoint(measurements):
         return
     first = start_nginx(bench, "first", RELAY, following=second.port, sink=second.port)
-    bench.one = [Route(NGINX, first.port, [*first.hops, *second.hops])]
+    bench.one = [MeasuredRoute(NGINX, first.port, [*first.hops, *second.hops])]
     bench.two = list(bench.one)
     for name, program in bench.builds.items():
         node = start_node(bench, command_of(program))
         agent = start_agent(bench, program, node)
-        bench.one.append(Route(name, node.proxy, [node.program, agent]))
+        bench.one.append(MeasuredRoute(name, node.proxy, [node.program, agent]))
         if "nodes" in measurements:
             other = start_node(bench, command_of(program), f"--cluster.join=127.0.0.1:{node.gossip}")
             wait_for(other.proxy)
-            bench.two.append(Route(name, other.proxy, [other.program, node.program, agent]))
+            bench.two.append(MeasuredRoute(name, other.proxy, [other.program, node.program, agent]))
     if "variants" in measurements:
         start_variants(bench)
 
@@ -165,10 +165,12 @@ def start_variants(bench: Bench) -> None:
     ):
         node = start_node(bench, command, access_log=access_log)
         agent = start_agent(bench, program, node, access_log=access_log)
-        bench.variants.append(Route(name, node.proxy, [node.program, agent]))
+        bench.variants.append(MeasuredRoute(name, node.proxy, [node.program, agent]))
 
 
-def start_nginx(bench: Bench, name: str, locations: str, *, following: int = 1, sink: int = 1, tls: str = "") -> Route:
+def start_nginx(
+    bench: Bench, name: str, locations: str, *, following: int = 1, sink: int = 1, tls: str = ""
+) -> MeasuredRoute:
     """Start an nginx with a single worker.
 
     :param following: the port to forward requests to.
@@ -183,7 +185,7 @@ def start_nginx(bench: Bench, name: str, locations: str, *, following: int = 1, 
         name, [find_program("nginx", "nginx-light"), "-p", f"{directory}/", "-c", "nginx.conf"]
     )
     wait_for(port, tls=bool(tls))
-    return Route(name, port, [program])
+    return MeasuredRoute(name, port, [program])
 
 
 def start_node(bench: Bench, command: Sequence[str], *flags: str, access_log: bool = False) -> Node:

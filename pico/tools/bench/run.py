@@ -14,7 +14,7 @@ from twisted.internet.task import LoopingCall, deferLater
 from pico import __version__
 from pico.client import Dialer, DialSettings, NodeURL, parse_node_url
 from pico.errors import ConfigError
-from pico.net.ports import make_client_endpoint
+from pico.net.connecting import make_client_endpoint
 from pico.net.tls_endpoint import TLSEndpoint
 from pico.net.turn import Turn
 from pico.tools.bench.load import BenchError, RequestFailed, RequestLoad, Requests, UpstreamLoad

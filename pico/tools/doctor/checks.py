@@ -17,12 +17,7 @@ from pico.net.process import max_open_files
 from pico.tools.doctor.database import checks_of_database
 from pico.tools.doctor.finding import Check, Finding, Level, ok, warn
 from pico.tools.doctor.identity import IdentityChecks
-from pico.tools.doctor.machine import (
-    check_supervisor,
-    files_of_node,
-    judge_clock,
-    judge_congestion_control,
-)
+from pico.tools.doctor.machine import check_supervisor, files_of_node, judge_clock, judge_congestion_control
 from pico.tools.doctor.open_files import OpenFiles, files_of_agent, judge_open_files
 from pico.tools.doctor.ports import (
     CertificateFile,

@@ -17,12 +17,11 @@ from pico.config.addresses import parse_address
 from pico.config.fleet import DatabaseAddress, parse_database
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError
-from pico.node.fleet.api.callers import OPERATOR_KEY, operator_token
-from pico.node.fleet.api.management import DatabaseStatus
-from pico.node.fleet.api.routes import Problem
 from pico.node.fleet.database.connection import make_connection
 from pico.node.fleet.database.transaction import DatabaseUnavailable, Mode, NoRecords
 from pico.node.fleet.membership.records import select_agents
+from pico.node.fleet.model import DatabaseStatus, Problem
+from pico.node.fleet.operator_key import OPERATOR_KEY, operator_token
 from pico.tools.doctor.finding import Check, Finding, fail, ok
 
 _SUBJECT = "database"

@@ -9,11 +9,11 @@ from typing import Any, Final
 
 import msgspec
 
+from pico.installer.fleets import FleetInstallation, plain, run_pico, status_lines
+from pico.installer.install import read_service
+from pico.installer.systemd import Manager, find_account, is_root
+from pico.installer.units import UNIT_NAMES, InstalledService
 from pico.tools.doctor.finding import Finding, Level, fail, ok
-from pico.tools.service.fleets import FleetInstallation, plain, run_pico, status_lines
-from pico.tools.service.install import read_service
-from pico.tools.service.systemd import Manager, find_account, is_root
-from pico.tools.service.units import UNIT_NAMES, InstalledService
 
 #: What the beginning of a line of the status means.
 _ADVICE: Final = {

@@ -17,7 +17,7 @@ from twisted.internet.selectreactor import SelectReactor
 from twisted.python.failure import Failure
 
 from pico import __version__
-from pico.agent.connect.node_client import DialSettings, NodeClient
+from pico.dialing.node_client import DialSettings, NodeClient
 from pico.net.attempts import AddressOrder
 from pico.net.http.headers import header_value
 from pico.tools.doctor.finding import Finding, fail, ok, warn

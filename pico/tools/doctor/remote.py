@@ -12,12 +12,13 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from urllib.parse import quote
 
-from pico.agent.connect.dialer import PATHS
-from pico.agent.connect.node_client import DialSettings
 from pico.agent.local.unix import unix_socket
 from pico.config.addresses import ServiceAddress, parse_node_url, parse_service_of
-from pico.config.agent import Connect, ListenerConfig
+from pico.config.connect import Connect
+from pico.config.listener import ListenerConfig
 from pico.config.sections import ClientTLS
+from pico.dialing.dialer import PATHS
+from pico.dialing.node_client import DialSettings
 from pico.errors import ConfigError
 from pico.net.addresses import format_host_port
 from pico.net.attempts import check_segment_size, limit_segments

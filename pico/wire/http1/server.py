@@ -14,14 +14,7 @@ from pico.errors import LocalProtocolError, RemoteProtocolError
 from pico.wire.events import Failed
 from pico.wire.http1.events import DEFAULT_LIMITS, END, LENGTH, NO_BODY, Data, Event, HTTP1Limits, RequestHead
 from pico.wire.http1.headers import HeaderCache
-from pico.wire.http1.parser import (
-    REASONS,
-    ChunkedReader,
-    HeadBuffer,
-    encode_chunk,
-    encode_last_chunk,
-    parse_request,
-)
+from pico.wire.http1.parser import REASONS, ChunkedReader, HeadBuffer, encode_chunk, encode_last_chunk, parse_request
 
 
 class Reading(enum.Enum):

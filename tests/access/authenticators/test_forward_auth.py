@@ -4,7 +4,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.access.authenticators.forward_auth import MAX_ANSWER, MAX_ASKED, TIMEOUT
 from pico.config.access import AccessRule
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from tests.agent.access.test_rules import NEW_NODE, OLD_NODE
 from tests.agent.support import OK, SERVICE_PORT, AgentNetwork, request
 from tests.log_events import keep_log_events

@@ -10,7 +10,7 @@ from pico.access.authenticators.webhook_schemes import MAX_AGE, SCHEMES, Deliver
 from pico.access.rules import make_rule
 from pico.config.access import AccessRule
 from tests.access.support import FORM, START, Door, GateCase, status
-from tests.net.http2.support import HTTP2Gateway
+from tests.net.http2.support import HTTP2Intermediary
 
 RULES = [
     AccessRule(webhook=name, secret=("c2VjcmV0", "bmV3"), path=(f"/{name}",), origin=f"a.yaml:{line}")
@@ -18,7 +18,7 @@ RULES = [
 ]
 
 
-class HTTP2Door(Door, HTTP2Gateway):
+class HTTP2Door(Door, HTTP2Intermediary):
     """A gate whose visitors use HTTP/2."""
 
 

@@ -6,11 +6,11 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.access.sealed import SESSION, Grant, Scope, Sealer
+from pico.access.sealed import SESSION, Scope, SealedAccess, Sealer
 from pico.access.store import AccessStore
 from pico.base.names import AGENT_COOKIE, DEFAULT_TENANT, EndpointKey
 from pico.config.access import AccessRule
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.errors import ConfigError
 from pico.wire.link_streams import Kind, Preamble, encode_preamble
 from tests.agent.support import OK, SERVICE_PORT, AgentNetwork, request
@@ -107,7 +107,7 @@ class PasswordTests(RulesCase):
         for _ in range(2):
             self.make(PASSWORD, state=state)
             sealer = Sealer(AccessStore(Path(state) / "access").secret)
-            grant = Grant(0, 2**40)
+            grant = SealedAccess(0, 2**40)
             sealed = sealer.seal(SESSION, grant, Scope("", "e", "e.test"), "otter", b"n" * 12).encode()
             own = AGENT_COOKIE.encode() + b"=" + sealed
             for sent, passed in (

@@ -11,9 +11,9 @@ from twisted.internet.task import Clock
 from twisted.protocols.tls import TLSMemoryBIOProtocol
 from twisted.python.failure import Failure
 
-from pico.agent.connect.dialer import Dialer, Tunnel
-from pico.agent.connect.node_client import DialSettings
 from pico.config.addresses import parse_node_url
+from pico.dialing.dialer import Dialer, Tunnel
+from pico.dialing.node_client import DialSettings
 from pico.net.turn import Turn
 from pico.net.websocket import WebSocketTransport
 from pico.testing import MemoryHost, MemoryNetwork, MemoryTransport, RecordingProtocol

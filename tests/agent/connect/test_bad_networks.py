@@ -7,10 +7,10 @@ from operator import methodcaller
 from twisted.internet.address import IPv4Address
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.core import TunnelPlan, refusal_delays
 from pico.aio.dialer import DialSettings
 from pico.aio.endpoint import Listener
 from pico.config.addresses import parse_node_url
+from pico.dialing.core import TunnelPlan, refusal_delays
 from pico.net.attempts import AddressOrder
 from pico.testing import MemoryNetwork
 from pico.tunnel.handshake import DialError

@@ -6,15 +6,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.core import (
+from pico.dialing.core import (
     MAX_NOTICES,
     MAX_SEARCH_INTERVAL,
     NoticeFilter,
     Placement,
     Serving,
-    State,
     TokenPlan,
     TunnelPlan,
+    TunnelState,
 )
 from pico.wire.backoff import Backoff, ReconnectPolicy
 from tests.agent.connect.test_token import NOW, token
@@ -177,7 +177,7 @@ class Run:
                 self.now += float(seconds)
                 return self.handle(" ".join(rest))
         wants = plan.state.name.lower()
-        if plan.state is not State.CONNECTED:
+        if plan.state is not TunnelState.CONNECTED:
             wants += f" {self.wait:g}" * (plan.deadline is not None) + _SERVING[plan.serving]
         if isinstance(told, Placement) and told is not Placement.DISTINCT:
             wants += f", {told.name.lower()}"
@@ -219,17 +219,17 @@ class TunnelPlanTests(SynchronousTestCase):
         for choice in choices:
             plan = run.plan
             events = ["token", "stop", "start"]
-            if plan.state is State.WAITING:
+            if plan.state is TunnelState.WAITING:
                 events.append("timer")
-            if plan.state is State.DIALLING:
+            if plan.state is TunnelState.DIALLING:
                 events += ["at a", "at shared", "refused 503"]
             if plan.serving is not Serving.NOTHING:
                 events += ["goaway", "lost"]
             run.handle(events[choice % len(events)])
-            self.assertEqual(plan.deadline is not None, plan.state is State.WAITING)
-            if plan.state is State.CONNECTED:
+            self.assertEqual(plan.deadline is not None, plan.state is TunnelState.WAITING)
+            if plan.state is TunnelState.CONNECTED:
                 self.assertIs(plan.serving, Serving.TUNNEL)
-            if plan.state is State.STOPPED:
+            if plan.state is TunnelState.STOPPED:
                 self.assertIs(plan.serving, Serving.NOTHING)
 
 

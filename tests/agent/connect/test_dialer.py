@@ -1,4 +1,4 @@
-"""Tests for :mod:`pico.agent.connect.dialer`."""
+"""Tests for :mod:`pico.dialing.dialer`."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from twisted.internet.task import Clock
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.core import SLOW_NODE_TIMEOUT
-from pico.agent.connect.dialer import ATTEMPT_DELAY, RoundRobinDialer, Tunnel, TunnelUser
-from pico.agent.connect.node_client import DialSettings, NodeClient
-from pico.agent.connect.token import RenewingToken
 from pico.config.addresses import parse_node_url
+from pico.dialing.core import SLOW_NODE_TIMEOUT
+from pico.dialing.dialer import ATTEMPT_DELAY, RoundRobinDialer, Tunnel, TunnelUser
+from pico.dialing.node_client import DialSettings, NodeClient
+from pico.dialing.token import RenewingToken
 from pico.errors import ConfigError
 from pico.net.websocket import WebSocketTransport
 from pico.testing import MemoryNetwork

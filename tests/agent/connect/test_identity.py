@@ -9,18 +9,18 @@ from pathlib import Path
 import msgspec
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.identity import Identity
-from pico.agent.connect.settings import PRIVATE_PATHS, SYSTEM_IDENTITY, identity_of_another_user, identity_path
 from pico.config.agent import AgentConfig
+from pico.dialing.identity import Identity
+from pico.dialing.settings import PRIVATE_PATHS, SYSTEM_IDENTITY, identity_of_another_user, identity_path
 from pico.errors import ConfigError
 from pico.runtime.sources import gather
-from pico.wire.fleet import Invitation
+from pico.wire.fleet import InvitationText
 from tests.base.faulty_disk import FaultyDisk
 
 FLEET, FORMER, OTHER = "https://fleet.example.com", "https://former.example.com", "https://other.example.com"
 
 IDENTITY = Identity(id="i", name="n", key=bytes(32), database="d", url=FLEET, other_urls=(FORMER,), ca=(b"ca",))
-INVITATION = Invitation("https://invited.example.com", "d", "secret").format()
+INVITATION = InvitationText("https://invited.example.com", "d", "secret").format()
 
 
 class IdentityTests(SynchronousTestCase):

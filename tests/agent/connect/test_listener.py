@@ -1,4 +1,4 @@
-"""Tests for :mod:`pico.agent.connect.listener`: an endpoint with several tunnels."""
+"""Tests for :mod:`pico.dialing.listener`: an endpoint with several tunnels."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ import random
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.dialer import Tunnel
-from pico.agent.connect.listener import Listener
-from pico.agent.connect.token import RenewingToken
 from pico.base.names import NO_REQUESTS
+from pico.dialing.dialer import Tunnel
+from pico.dialing.listener import Listener
+from pico.dialing.token import RenewingToken
 from pico.net.http.headers import header_value
 from pico.testing import MemoryNetwork
 from pico.tunnel.stream import TunnelStream

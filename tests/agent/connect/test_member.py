@@ -9,13 +9,13 @@ import msgspec
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.identity import Identity
-from pico.agent.connect.member import Member
-from pico.config.agent import Connect
+from pico.config.connect import Connect
+from pico.dialing.identity import Identity
+from pico.dialing.joined_agent import JoinedAgent
 from pico.tunnel.handshake import DialError
-from pico.wire.fleet import CHALLENGE_PATH, Grant, Invitation, Proof
+from pico.wire.fleet import CHALLENGE_PATH, InvitationText, IssuedToken, Proof
 
-INVITATION = Invitation("https://fleet.example.com", "database", "secret").format()
+INVITATION = InvitationText("https://fleet.example.com", "database", "secret").format()
 
 
 class Fleet:
@@ -41,7 +41,7 @@ class Fleet:
             self.keys.append(key)
         if self.fault == "lost":
             raise DialError("it did not respond in time")
-        return msgspec.json.encode(Grant(id=key, tenant="", name="n", endpoints=[], token="t", renew_after=60))
+        return msgspec.json.encode(IssuedToken(id=key, tenant="", name="n", endpoints=[], token="t", renew_after=60))
 
 
 class JoiningTests(SynchronousTestCase):
@@ -52,7 +52,7 @@ class JoiningTests(SynchronousTestCase):
     def join(self, fleet, disk, fault=""):
         fleet.fault = fault
         connect = Connect(invitation=INVITATION, identity=str(disk / "identity.json"), follows_fleet=True)
-        member = Member(connect, fleet.send, lambda: 0.0)
+        member = JoinedAgent(connect, fleet.send, lambda: 0.0)
         self.successResultOf(Deferred.fromCoroutine(member.refresh()))
         return member.identity.id
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.post import MAX_RESPONSE, Answered, Post
 from pico.config.addresses import parse_node_url
+from pico.dialing.post import MAX_RESPONSE, Answered, Post
 from pico.tunnel.handshake import Refused
 from tests.tunnel.test_handshake import OTHER
 

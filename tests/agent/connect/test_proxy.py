@@ -6,12 +6,12 @@ from twisted.internet.protocol import Factory, Protocol, ServerFactory
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.dialer import Tunnel
 from pico.config.addresses import parse_node_url
+from pico.dialing.dialer import Tunnel
 from pico.errors import ConfigError
+from pico.net.connecting import make_client_endpoint
 from pico.net.find_proxy import ProxyResponseReader, find_proxy, parse_proxy
 from pico.net.http.transport import hand_over
-from pico.net.ports import make_client_endpoint
 from pico.net.proxy import ProxyEndpoint, ProxyError
 from pico.net.splice import Splice
 from pico.net.waiters import SingleProtocolFactory

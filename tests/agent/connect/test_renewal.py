@@ -6,7 +6,7 @@ from itertools import pairwise
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.core import RenewalPlan
+from pico.dialing.core import RenewalPlan
 
 DAY = 86_400.0
 AFTER_REFUSAL = 900.0

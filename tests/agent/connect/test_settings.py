@@ -1,4 +1,4 @@
-"""Tests for :mod:`pico.agent.connect.settings`."""
+"""Tests for :mod:`pico.dialing.settings`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.settings import read_token_file
+from pico.dialing.settings import read_token_file
 from pico.errors import PicoError
 
 

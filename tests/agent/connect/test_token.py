@@ -1,4 +1,4 @@
-"""Tests for :mod:`pico.agent.connect.token`."""
+"""Tests for :mod:`pico.dialing.token`."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock, deferLater
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.core import TOKEN_TIMEOUT
-from pico.agent.connect.settings import TokenCommand
-from pico.agent.connect.token import RenewingToken, make_token
-from pico.config.agent import Connect
+from pico.config.connect import Connect
+from pico.dialing.core import TOKEN_TIMEOUT
+from pico.dialing.settings import TokenCommand
+from pico.dialing.token import RenewingToken, make_token
 from pico.errors import ConfigError, PicoError
 from tests.log_events import keep_log_events
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.docker.plan import HOLD, Container, EngineLocation, ExposurePlan
-from pico.config.agent import HealthConfig
 from pico.config.docker import DockerConfig
+from pico.config.listener import HealthConfig
 
 
 def container(name="a", labels=None, **changes):

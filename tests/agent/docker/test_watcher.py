@@ -17,7 +17,7 @@ from pico.agent.docker.machine import AgentMachine, CheckedImages, own_container
 from pico.agent.docker.watcher import POLL_INTERVAL, ContainerWatcher
 from pico.config.agent import AgentConfig
 from pico.config.docker import DockerConfig
-from pico.net.ports import make_client_endpoint
+from pico.net.connecting import make_client_endpoint
 from tests.agent.support import LISTENER, AgentNetwork
 
 

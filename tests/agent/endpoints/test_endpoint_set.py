@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.agent.endpoints.endpoint_set import MAX_RETIRED, ListenerChanges
 from pico.base.names import DEFAULT_TENANT, EndpointKey
 from pico.config.access import AccessRule
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.errors import ConfigError
 from pico.wire.link_streams import Kind, Preamble, encode_preamble
 from tests.agent.access.test_rules import NEW_NODE

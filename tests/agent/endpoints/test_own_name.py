@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.identity import Identity
 from pico.agent.endpoints.own_name import with_own_name
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
+from pico.dialing.identity import Identity
 
 
 class OwnNameTests(SynchronousTestCase):

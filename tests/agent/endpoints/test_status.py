@@ -6,9 +6,9 @@ import attrs
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.dialer import Tunnel
 from pico.agent.endpoints.status import MAX_ERROR, EndpointStatus
 from pico.agent.events import AgentConnected, AgentEvent, AgentLost, AgentRefused
+from pico.dialing.dialer import Tunnel
 from pico.tunnel.handshake import ProxyAddress
 from pico.tunnel.session import TunnelSession
 

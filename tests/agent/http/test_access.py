@@ -17,12 +17,12 @@ from pico.net.http.headers import REQUEST_ID_LINE
 from pico.tunnel.stream import TunnelStream
 from pico.wire.http1.headers import HeaderCache
 from tests.log_events import keep_log_events
-from tests.net.http.support import MemoryGateway, Peer
+from tests.net.http.support import MemoryIntermediary, Peer
 
 
 class Stream:
-    def __init__(self, gateway: MemoryGateway) -> None:
-        self._gateway = gateway
+    def __init__(self, intermediary: MemoryIntermediary) -> None:
+        self._gateway = intermediary
         self.node = Peer()
 
     def attach(self, protocol: IProtocol) -> None:
@@ -35,9 +35,9 @@ class Stream:
 class AccessLogTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.log = keep_log_events(self)
-        self.gateway = MemoryGateway()
-        self.gateway.cache = HeaderCache(header_rule, skip_first=REQUEST_ID_LINE)
-        self.service = self.gateway.services[0]
+        self.intermediary = MemoryIntermediary()
+        self.intermediary.cache = HeaderCache(header_rule, skip_first=REQUEST_ID_LINE)
+        self.service = self.intermediary.services[0]
         self.node = self._serve()
 
     def _serve(self, enabled: bool = True) -> Peer:
@@ -45,21 +45,21 @@ class AccessLogTests(SynchronousTestCase):
             ListenerSettings(endpoint="e", service="http://localhost:4000"),
             backend=self.service,
             access_log=AccessLogger(AccessLog(disable=not enabled), Log(), "proxy.http.access"),
-            cache=self.gateway.cache,
-            deadlines=self.gateway.deadlines,
+            cache=self.intermediary.cache,
+            deadlines=self.intermediary.deadlines,
             on_served=None,
         )
-        stream = Stream(self.gateway)
+        stream = Stream(self.intermediary)
         listener.serve(cast(TunnelStream, cast(object, stream)))
         return stream.node
 
     def _ask(self, *lines: bytes, target: bytes = b"/") -> None:
-        self.gateway.say(self.node, b"\r\n".join([b"GET " + target + b" HTTP/1.1", *lines, b"Host: h", b"", b""]))
+        self.intermediary.say(self.node, b"\r\n".join([b"GET " + target + b" HTTP/1.1", *lines, b"Host: h", b"", b""]))
 
     def _answer(self) -> list[bytes]:
         peer = self.service.peers[-1]
         lines = peer.take().split(b"\r\n")
-        self.gateway.say(peer, b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+        self.intermediary.say(peer, b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
         return lines
 
     def test_request_id_reaches_the_service_and_the_log(self) -> None:
@@ -91,7 +91,7 @@ class AccessLogTests(SynchronousTestCase):
 
     def test_access_log_names_client_tunnel_and_service(self) -> None:
         self._ask(b"X-Request-Id: r1", b"X-Forwarded-For: 203.0.113.7, 10.0.0.1", target=b"/x?token=s3cr3t")
-        self.gateway.clock.advance(0.5)
+        self.intermediary.clock.advance(0.5)
         self._answer()
         (record,) = self.log.records()
         self.assertEqual((record.client, record.tunnel), ("203.0.113.7, 10.0.0.1", "198.51.100.9:8001"))
@@ -106,7 +106,7 @@ class AccessLogTests(SynchronousTestCase):
         self.assertEqual(self.log.events, [])
 
     def test_malformed_request_is_logged(self) -> None:
-        self.gateway.say(self.node, b"s3cr3t\r\n\r\n")
+        self.intermediary.say(self.node, b"s3cr3t\r\n\r\n")
         self.assertEqual(self.log.messages("proxy.http.access"), ["info: - - 400 e - (malformed request line)"])
         self.assertEqual(self.log.events[0]["tunnel"], "198.51.100.9:8001")
 
@@ -121,7 +121,7 @@ class AccessLogTests(SynchronousTestCase):
             self.node = self._serve()
             for _ in range(2):
                 self._ask()
-                self.gateway.say(
+                self.intermediary.say(
                     self.service.peers[-1], b"HTTP/1.1 %b\r\nContent-Length: %d\r\n\r\n%b" % (status, len(body), body)
                 )
             hints = [line for line in self.log.messages("proxy.http") if "--rewrite-host" in line]
@@ -144,10 +144,10 @@ class AccessLogTests(SynchronousTestCase):
             self._ask()
             self.service.down = None
             self._ask()
-            self.gateway.say(self.service.peers[-1], b"nonsense\r\n\r\n")
+            self.intermediary.say(self.service.peers[-1], b"nonsense\r\n\r\n")
             self._ask()
             self.node.transport.abortConnection()
-            self.gateway.pump()
+            self.intermediary.pump()
             self.assertEqual(
                 self.log.messages("proxy.http"),
                 [

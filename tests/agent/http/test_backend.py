@@ -14,9 +14,9 @@ from zope.interface import implementer
 from pico.agent.http.backend import MANY_WORKERS, WORKER_WAIT, ServiceBackend
 from pico.agent.http.headers import header_rule
 from pico.base.names import DEFAULT_TENANT, EndpointKey
+from pico.net.connecting import make_client_endpoint
 from pico.net.deadlines import Deadlines
 from pico.net.http.client import FRESH, FailureKind, HTTPClientProtocol
-from pico.net.ports import make_client_endpoint
 from pico.testing import MemoryNetwork, MemoryPipe
 from pico.wire.http1.events import HTTP1Limits, RequestHead
 from pico.wire.http1.headers import Header, HeaderCache

@@ -11,12 +11,12 @@ from typing import Any
 import h11
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.access.sealed import SESSION, Grant, Scope, Sealer
+from pico.access.sealed import SESSION, Scope, SealedAccess, Sealer
 from pico.access.store import AccessStore
 from pico.agent.http.compression import MAX_RESPONSES, Compression
 from pico.base.names import AGENT_COOKIE
 from pico.config.access import AccessRule
-from pico.config.agent import HeaderChanges, Headers, ListenerConfig, RouteConfig
+from pico.config.listener import HeaderChanges, Headers, ListenerConfig, RouteConfig
 from pico.errors import ConfigError
 from pico.net.deadlines import Deadlines
 from tests.agent.access.test_rules import NEW_NODE
@@ -153,7 +153,7 @@ class SelectionTests(CompressionCase):
         state = self.mktemp()
         self.make(state, access=(AccessRule(password="otter", origin="a.yaml:1"),))
         sealer = Sealer(AccessStore(Path(state) / "access").secret)
-        sealed = sealer.seal(SESSION, Grant(0, 2**40), Scope("", "e", "e.test"), "otter", b"n" * 12)
+        sealed = sealer.seal(SESSION, SealedAccess(0, 2**40), Scope("", "e", "e.test"), "otter", b"n" * 12)
         lines = GZIP, f"Cookie: {AGENT_COOKIE}={sealed}".encode(), b"X-Forwarded-Proto: https"
         found = self.fetch(response(SCRIPT), *lines)
         self.assertEqual((found.compressed, found.headers[b"cache-control"]), (True, b"private"))

@@ -15,7 +15,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import implementer
 
 from pico.agent.http.backend import CLOSE_WAIT, MAX_WAITING
-from pico.config.agent import Connect, HTTPClient, ListenerConfig, ServiceTLS
+from pico.config.connect import Connect
+from pico.config.listener import HTTPClient, ListenerConfig, ServiceTLS
 from pico.errors import ConfigError
 from pico.net.http.client import FRESH
 from tests.agent.support import OK, AgentNetwork, Service, request

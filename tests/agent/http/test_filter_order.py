@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.access import AccessRule
-from pico.config.agent import HeaderChanges, Headers, ListenerConfig, Redirect, RequestLimit
+from pico.config.listener import HeaderChanges, Headers, ListenerConfig, Redirect, RequestLimit
 from pico.errors import ConfigError
 from tests.agent.access.test_rules import NEW_NODE, OLD_NODE
 from tests.agent.support import OK, SERVICE_PORT, AgentNetwork, request

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.http.filters import CORS, HeaderEdits, Redirects, make_filters, redirect_warnings
-from pico.config.agent import HeaderChanges, Headers, ListenerConfig, Redirect
+from pico.config.listener import HeaderChanges, Headers, ListenerConfig, Redirect
 from tests.heads import request_head
 
 APP = b"https://app.example.com"

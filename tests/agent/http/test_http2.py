@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.config.agent import HTTPClient, ListenerConfig, ServiceTLS
+from pico.config.listener import HTTPClient, ListenerConfig, ServiceTLS
 from pico.testing import HalfCloseRecordingProtocol
 from pico.wire.http2.events import ErrorCode
 from tests.agent.http.http2_service import Call, HTTP2Service

@@ -10,12 +10,12 @@ from pico.agent.events import RequestServed
 from pico.agent.http.backend import ServiceBackend
 from pico.agent.http.headers import header_rule
 from pico.agent.http.listener import AgentListener, ListenerSettings
-from pico.config.agent import HTTPClient, ListenerConfig
+from pico.config.listener import HTTPClient, ListenerConfig
 from pico.config.sections import AccessLog, Log
+from pico.net.connecting import make_client_endpoint
 from pico.net.deadlines import Deadlines
 from pico.net.http.access_log import AccessLogger
 from pico.net.http.client import FRESH
-from pico.net.ports import make_client_endpoint
 from pico.net.tls_endpoint import TLSEndpoint
 from pico.testing import HalfCloseRecordingProtocol, MemoryNetwork, MemoryPipe
 from pico.wire.http1.events import HTTP1Limits

@@ -8,8 +8,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.http.route_rules import route_warnings, with_index_rules
 from pico.config.access import AccessRule
-from pico.config.agent import AgentConfig, ListenerConfig, RouteConfig, parse_route
+from pico.config.agent import AgentConfig
 from pico.config.faults import InvalidConfig
+from pico.config.listener import ListenerConfig, RouteConfig, parse_route
 from pico.config.load import load
 
 EVERYONE = AccessRule(allow=("everyone",))

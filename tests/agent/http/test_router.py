@@ -6,11 +6,12 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.assembly import make_agent
-from pico.agent.connect.dialer import LocalNode
 from pico.agent.http.headers import with_prefix
 from pico.agent.options import DialOptions, Runtime
 from pico.config.access import AccessRule
-from pico.config.agent import AgentConfig, HeaderChanges, Headers, HealthConfig, RouteConfig
+from pico.config.agent import AgentConfig
+from pico.config.listener import HeaderChanges, Headers, HealthConfig, RouteConfig
+from pico.dialing.dialer import LocalNode
 from pico.errors import ConfigError
 from pico.node.ssh.arguments import parse_arguments
 from pico.testing import MemoryNetwork

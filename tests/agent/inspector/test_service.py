@@ -11,8 +11,9 @@ from pico.agent.inspector.bodies import MAX_DECOMPRESSED
 from pico.agent.inspector.masking import MASK
 from pico.agent.inspector.messages import FrameReader
 from pico.config.access import AccessRule
-from pico.config.agent import Inspect, ListenerConfig, RouteConfig
-from pico.net.ports import make_client_endpoint
+from pico.config.agent import Inspect
+from pico.config.listener import ListenerConfig, RouteConfig
+from pico.net.connecting import make_client_endpoint
 from pico.net.waiters import SingleProtocolFactory
 from pico.testing import RecordingProtocol
 from pico.wire.websocket.connection import FIN, TEXT, make_header

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.agent.apps.worker import Worker
 from pico.agent.http.backend import ServiceBackend
 from pico.agent.http.listener import LIMITS
-from pico.agent.local.application import Application
+from pico.agent.local.application import LocalApplication
 from pico.net.deadlines import Deadlines
 from pico.net.http1.client import HTTP1ClientProtocol
 from pico.net.waiters import SingleProtocolFactory
@@ -63,7 +63,7 @@ class ApplicationTests(SynchronousTestCase):
         self.reactor = _Reactor()
         self.first = _Program()
         self.statuses: list[int] = []
-        self.application = Application("main:app", self.first, reactor=self.reactor, on_end=self.statuses.append)
+        self.application = LocalApplication("main:app", self.first, reactor=self.reactor, on_end=self.statuses.append)
 
     def connect(self) -> HTTP1ClientProtocol:
         deadlines, cache = Deadlines(Clock()), HeaderCache()

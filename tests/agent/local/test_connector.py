@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.local.connector import ServiceConnector
 from pico.config.addresses import parse_service
-from pico.config.agent import ListenerConfig, ServiceTLS
+from pico.config.listener import ListenerConfig, ServiceTLS
 from pico.net.tls_advice import handshake_advice, trust_advice
 from pico.testing import MemoryNetwork
 

@@ -9,8 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.events import ServiceChecked
 from pico.agent.local.health import FAILURES, TIMEOUT, Health, HealthCheck, probe
-from pico.config.agent import HeaderChanges, Headers, HealthConfig, ListenerConfig
 from pico.config.kinds import Kind
+from pico.config.listener import HeaderChanges, Headers, HealthConfig, ListenerConfig
 from pico.errors import ConfigError
 from pico.net.deadlines import Deadlines
 from pico.testing import MemoryNetwork

@@ -4,7 +4,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.events import AgentConnected
 from pico.agent.local.loop_check import LoopCheck
-from pico.config.agent import AgentConfig, ListenerConfig
+from pico.config.agent import AgentConfig
+from pico.config.listener import ListenerConfig
 from pico.tunnel.handshake import ProxyAddress
 from tests.node.server.support import Network, Service
 

@@ -10,14 +10,14 @@ from twisted.internet.protocol import Protocol, ServerFactory
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.assembly import make_agent
-from pico.agent.connect.identity import Identity
 from pico.agent.options import DialOptions, Runtime
 from pico.config.agent import AgentConfig
+from pico.dialing.identity import Identity
 from pico.net.http.headers import header_value
 from pico.runtime.sources import gather
 from pico.testing import MemoryNetwork, RecordingProtocol
 from pico.wire.check_in import CheckRequest, Instructions, ManagedService
-from pico.wire.fleet import CHALLENGE_PATH, Grant, Proof
+from pico.wire.fleet import CHALLENGE_PATH, IssuedToken, Proof
 from pico.wire.link_streams import EndpointKey, Kind, Preamble, encode_preamble
 from pico.wire.releases import RELEASES_PATH
 from tests.agent.connect.support import PORT, Node, _Connection
@@ -71,7 +71,9 @@ class PlayedNode(Node):
         now = START + self._clock.seconds()
         instructions = self.instructions and msgspec.structs.replace(self.instructions, now=now)
         names = {"id": self.agent, "tenant": "", "name": "a", "token": f"token{len(self.reports)}"}
-        return 200, msgspec.json.encode(Grant(**names, endpoints=["*"], renew_after=DAY, instructions=instructions))
+        return 200, msgspec.json.encode(
+            IssuedToken(**names, endpoints=["*"], renew_after=DAY, instructions=instructions)
+        )
 
     def download(self, request):
         """Return the response to a request for a file of a release."""

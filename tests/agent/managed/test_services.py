@@ -10,7 +10,8 @@ from twisted.internet.protocol import DatagramProtocol, Protocol, ServerFactory
 from pico.agent.assembly import make_agent, prepare_targets
 from pico.agent.options import Runtime
 from pico.base.names import NO_REQUESTS
-from pico.config.agent import AgentConfig, parse_listener
+from pico.config.agent import AgentConfig
+from pico.config.listener import parse_listener
 from pico.errors import ConfigError
 from pico.net.http.headers import header_value
 from pico.testing import RecordingProtocol

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.events import ConnectionServed
 from pico.base.names import DEFAULT_TENANT, EndpointKey
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.net.addresses import format_address
 from pico.testing import HalfCloseRecordingProtocol, MemoryTransport
 from pico.wire.link_streams import Answer, Kind, Preamble, Verdict, encode_answer, encode_preamble

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.agent.events import AgentRefused
 from pico.agent.raw.udp import KEPT, LAST_REPLIES
 from pico.base.names import DEFAULT_TENANT, MAX_PASSED, EndpointKey
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.testing import HalfCloseRecordingProtocol
 from pico.wire.link_streams import Answer, Kind, Preamble, Verdict, encode_answer, encode_datagram, encode_preamble
 from tests.agent.support import AgentNetwork

@@ -16,11 +16,11 @@ from twisted.internet.defer import maybeDeferred
 from twisted.internet.protocol import DatagramProtocol
 from twisted.internet.task import deferLater
 
-from pico.agent.connect.machine import system_name
 from pico.agent.update.contract import ATTEMPT_FILE, RETIRED, SERVING, TRIAL, TURNED_AWAY_FILE, LauncherBriefing
 from pico.agent.update.download import Downloader
 from pico.agent.update.updater import Tools, UpdateLimits, Updater
 from pico.base.standalone import PACKAGES
+from pico.dialing.machine import system_name
 from pico.wire.check_in import UpdateRequest
 from pico.wire.link_streams import Kind
 from pico.wire.releases import MANIFEST, ReleaseKey, archive_name

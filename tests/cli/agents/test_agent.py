@@ -6,8 +6,8 @@ import click
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.cli.agents.agent import http
-from pico.config.agent import ListenerConfig
 from pico.config.keys import keys_of
+from pico.config.listener import ListenerConfig
 from pico.runtime.agent import changing_token_file
 from tests.cli.invoking import invoke
 

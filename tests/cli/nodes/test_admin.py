@@ -5,7 +5,8 @@ from threading import Thread
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.cli.nodes.admin import describe_result, fetch, parse_admin_url, route
+from pico.cli.admin_client import fetch, parse_admin_url, route
+from pico.cli.nodes.control import describe_result
 from pico.errors import PicoError
 from pico.runtime.terminal import printable
 

@@ -6,7 +6,7 @@ import attrs
 import yaml
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.cli.nodes.admin import Reply
+from pico.cli.admin_client import Reply
 from pico.cli.nodes.status_forms import (
     ERRORS,
     GOSSIP_NODE,

@@ -9,7 +9,7 @@ from rich.console import Console
 from rich.live import Live
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.cli.nodes.admin import Reply
+from pico.cli.admin_client import Reply
 from pico.cli.nodes.status_forms import NODES, TUNNELS, UPSTREAM_ENDPOINTS, Form, Table
 from pico.cli.nodes.status_watch import Documents, LiveTable, Sample, fitting, table_text, watch
 from pico.errors import PicoError

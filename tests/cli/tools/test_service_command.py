@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.cli.main import pico
 from pico.cli.tools.service_command import examine
-from pico.tools.service.units import ServicePlan, render
+from pico.installer.units import ServicePlan, render
 
 
 class ExamineTests(SynchronousTestCase):

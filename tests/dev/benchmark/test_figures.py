@@ -2,15 +2,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.tools.bench.figures import (
-    Load,
-    make_table,
-    parse_h2load,
-    parse_redis_benchmark,
-    parse_wrk,
-    ratios,
-    show,
-)
+from pico.tools.bench.figures import Load, make_table, parse_h2load, parse_redis_benchmark, parse_wrk, ratios, show
 
 WRK = """\
 Running 2s test @ http://127.0.0.1:9001/

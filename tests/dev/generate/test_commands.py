@@ -4,8 +4,8 @@ import click
 from twisted.trial.unittest import SynchronousTestCase
 
 from dev.generate.commands import page
-from pico.config.agent import ListenerConfig
 from pico.config.keys import PROGRAMS, keys_of
+from pico.config.listener import ListenerConfig
 from tests.cli.invoking import commands
 
 

@@ -1,4 +1,4 @@
-"""A gateway between clients and services that the test plays, over in-memory pipes."""
+"""An intermediary between clients and services that the test plays, over in-memory pipes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from zope.interface import implementer
 
 from pico.net.deadlines import Deadlines
 from pico.net.http.client import Backend, FailureKind, HTTPClientProtocol, Pool, Requester
-from pico.net.http.exchange import Exchange, Gateway, Stage
+from pico.net.http.exchange import Exchange, Intermediary, Stage
 from pico.net.http.responses import Response, error_response
 from pico.net.http.server import HTTPServerProtocol, RequestHandler, ServerSettings
 from pico.net.http1.client import HTTP1ClientProtocol
@@ -66,8 +66,8 @@ class Service(Backend):
     :ivar slow: whether the test completes connections by calling :meth:`connect`.
     """
 
-    def __init__(self, gateway: MemoryGateway, name: str) -> None:
-        self.gateway = gateway
+    def __init__(self, intermediary: MemoryIntermediary, name: str) -> None:
+        self.intermediary = intermediary
         self.name = name
         self.down: FailureKind | None = None
         self.slow = False
@@ -75,7 +75,7 @@ class Service(Backend):
         self.peers: list[Peer] = []
         self.acquired = 0
         self.released = 0
-        self.pool = Pool(size=4, idle_timeout=60, deadlines=gateway.deadlines)
+        self.pool = Pool(size=4, idle_timeout=60, deadlines=intermediary.deadlines)
 
     def acquire(self, exchange: Requester, fresh: bool) -> None:
         if self.down is not None:
@@ -101,10 +101,10 @@ class Service(Backend):
         self._connect(self.waiting.pop(0))
 
     def _connect(self, exchange: Requester) -> None:
-        client = HTTP1ClientProtocol(self, cache=self.gateway.cache, limits=HTTP1Limits())
+        client = HTTP1ClientProtocol(self, cache=self.intermediary.cache, limits=HTTP1Limits())
         peer = Peer()
         self.peers.append(peer)
-        self.gateway.connect(client, peer)
+        self.intermediary.connect(client, peer)
         exchange.connected(client)
 
     def cancel(self, exchange: Requester) -> None:
@@ -123,8 +123,8 @@ class Service(Backend):
         self.pool.discard(client)
 
 
-class MemoryGateway(Gateway):
-    """A gateway, its clients and its services, on one clock."""
+class MemoryIntermediary(Intermediary):
+    """An intermediary, its clients and its services, on one clock."""
 
     def __init__(self, services: int = 1, settings: ServerSettings | None = None) -> None:
         self.response_timeout = 30.0
@@ -186,7 +186,7 @@ class MemoryGateway(Gateway):
     def request_malformed(self, server: HTTPServerProtocol, status: int, reason: str) -> Response:
         return error_response(status, reason)
 
-    # Gateway
+    # Intermediary
 
     def route(self, exchange: Exchange) -> Backend | Response | Literal[Stage.PENDING]:
         if exchange.head.path == b"/pending":
@@ -237,25 +237,25 @@ class ExchangeTestCase(SynchronousTestCase):
     settings: ServerSettings | None = None
 
     def setUp(self) -> None:
-        self.gateway = MemoryGateway(self.services, self.settings)
+        self.intermediary = MemoryIntermediary(self.services, self.settings)
 
     def tearDown(self) -> None:
         """Disconnect all clients, after which no connection or timer may be left."""
-        for server in self.gateway.servers:
+        for server in self.intermediary.servers:
             if server.phase.name not in ("CLOSED", "SWITCHED"):
                 server.abort()
-        self.gateway.pump()
-        for service in self.gateway.services:
+        self.intermediary.pump()
+        for service in self.intermediary.services:
             self.assertEqual(service.acquired, service.released)
             service.pool.stop()
-        self.gateway.pump()
-        self.assertEqual(self.gateway.clock.getDelayedCalls(), [])
+        self.intermediary.pump()
+        self.assertEqual(self.intermediary.clock.getDelayedCalls(), [])
 
     def peer(self, service: int = 0, connection: int = -1) -> Peer:
-        return self.gateway.services[service].peers[connection]
+        return self.intermediary.services[service].peers[connection]
 
     def fetch(self, client: Peer, data: bytes = GET, response: bytes = OK, service: int = 0) -> bytes:
         """Send a request, let the service respond, and return what the client received."""
-        self.gateway.say(client, data)
-        self.gateway.say(self.peer(service), response)
+        self.intermediary.say(client, data)
+        self.intermediary.say(self.peer(service), response)
         return client.take()

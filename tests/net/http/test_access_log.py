@@ -9,9 +9,9 @@ from pico.base.log.records import AccessRecord
 from pico.base.log.text import MASK
 from pico.base.names import EndpointKey, TenantId
 from pico.config.sections import AccessLog, HeaderLists, Log
-from pico.net.http.access_log import MAX_HEADERS, MAX_PATH, MAX_VALUE, AccessLogger, HeaderFilter, Route
+from pico.net.http.access_log import MAX_HEADERS, MAX_PATH, MAX_VALUE, AccessLogger, HeaderFilter, LoggedRoute
 from tests.log_events import LogEvents
-from tests.net.http.support import MemoryGateway, request
+from tests.net.http.support import MemoryIntermediary, request
 
 #: Settings, and the levels of the lines for a 200 and a 502.
 LEVELS = [
@@ -30,17 +30,17 @@ LEVELS = [
 class AccessLoggerTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.log = LogEvents()
-        self.gateway = MemoryGateway()
+        self.intermediary = MemoryIntermediary()
 
     def _request(self, *lines: bytes, response: bytes = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok") -> None:
-        self.gateway.say(self.gateway.client(), request(*lines))
-        if self.gateway.services[0].peers:
-            self.gateway.say(self.gateway.services[0].peers[-1], response)
+        self.intermediary.say(self.intermediary.client(), request(*lines))
+        if self.intermediary.services[0].peers:
+            self.intermediary.say(self.intermediary.services[0].peers[-1], response)
 
     def _record(self, config: AccessLog = AccessLog()) -> AccessRecord:  # noqa: B008
         logger = AccessLogger(config, Log(), "a", self.log)
-        exchange = self.gateway.finished_exchanges[-1]
-        logger.write(exchange, exchange.started + 0.25, lambda _: Route("c", "e", "t", "s", "n"))
+        exchange = self.intermediary.finished_exchanges[-1]
+        logger.write(exchange, exchange.started + 0.25, lambda _: LoggedRoute("c", "e", "t", "s", "n"))
         return self.log.records()[-1]
 
     def test_headers_are_selected_by_an_allow_list_or_a_block_list(self) -> None:
@@ -56,7 +56,7 @@ class AccessLoggerTests(SynchronousTestCase):
 
     def test_level_depends_on_settings_and_failures_are_at_least_warnings(self) -> None:
         self._request(b"GET / HTTP/1.1")
-        exchange = self.gateway.finished_exchanges[-1]
+        exchange = self.intermediary.finished_exchanges[-1]
         for config, log, usual, failed in LEVELS:
             logger = AccessLogger(config, log, "a", self.log)
             self.assertEqual(logger.on, usual is not None or failed is not None, (config, log))
@@ -64,8 +64,8 @@ class AccessLoggerTests(SynchronousTestCase):
                 self.assertEqual(logger.wants(status), level is not None, (config, log, status))
                 if level is not None:
                     exchange.status = status
-                    logger.write(exchange, 0.0, lambda _: Route(""))
-                    logger.write_refused(Route("c"), status, "too odd")
+                    logger.write(exchange, 0.0, lambda _: LoggedRoute(""))
+                    logger.write_refused(LoggedRoute("c"), status, "too odd")
                     self.assertEqual([event["log_level"].name for event in self.log.events], [level] * 2)
                     self.log.events.clear()
 
@@ -78,7 +78,7 @@ class AccessLoggerTests(SynchronousTestCase):
 
     def test_refused_data_has_a_line_in_the_same_columns_without_a_record(self) -> None:
         logger = AccessLogger(AccessLog(), Log(), "a", self.log)
-        for route in (Route("c", node="n"), Route("", "e", "t", "s")):
+        for route in (LoggedRoute("c", node="n"), LoggedRoute("", "e", "t", "s")):
             logger.write_refused(route, 400, "too odd")
         self.assertEqual(self.log.messages("a"), ["info: - - 400 - c (too odd)", "info: - - 400 e - (too odd)"])
         fields = {name: self.log.events[0].get(name) for name in ("client", "node", "status", "reason")}
@@ -87,7 +87,7 @@ class AccessLoggerTests(SynchronousTestCase):
 
     def test_record_has_all_that_is_known_of_a_request(self) -> None:
         self._request(b"GET /x?y=1 HTTP/1.1")
-        exchange = self.gateway.finished_exchanges[-1]
+        exchange = self.intermediary.finished_exchanges[-1]
         exchange.request_id = b"r1"
         exchange.bytes_in = 7
         exchange.responded = exchange.started + 0.125
@@ -114,7 +114,7 @@ class AccessLoggerTests(SynchronousTestCase):
 
     def test_record_names_the_tenant(self) -> None:
         self._request(b"GET / HTTP/1.1")
-        self.gateway.finished_exchanges[-1].endpoint = EndpointKey(TenantId("acme"), "e")
+        self.intermediary.finished_exchanges[-1].endpoint = EndpointKey(TenantId("acme"), "e")
         self.assertEqual(self._record().tenant, "acme")
 
     def test_record_says_how_a_request_ended(self) -> None:
@@ -124,17 +124,17 @@ class AccessLoggerTests(SynchronousTestCase):
         self._request(b"GET / HTTP/1.1", response=b"nonsense\r\n\r\n")
         record = self._record()
         self.assertEqual((record.status, record.ended), (502, "malformed response"))
-        client = self.gateway.client()
-        self.gateway.say(client, request(b"GET / HTTP/1.1"))
+        client = self.intermediary.client()
+        self.intermediary.say(client, request(b"GET / HTTP/1.1"))
         client.transport.abortConnection()
-        self.gateway.pump()
+        self.intermediary.pump()
         record = self._record()
         self.assertEqual((record.status, record.ended), (499, "client gone"))
 
     def test_record_counts_retries(self) -> None:
-        self.gateway = MemoryGateway(2)
+        self.intermediary = MemoryIntermediary(2)
         self._request(b"GET / HTTP/1.1", response=b"HTTP/1.1 502 Bad Gateway\r\nX-Down: 1\r\nContent-Length: 0\r\n\r\n")
-        self.gateway.say(self.gateway.services[1].peers[-1], b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+        self.intermediary.say(self.intermediary.services[1].peers[-1], b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
         record = self._record()
         self.assertEqual((record.status, record.ended, record.retries), (200, "complete", 1))
 

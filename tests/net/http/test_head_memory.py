@@ -12,7 +12,7 @@ from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http2.events import ErrorCode, HTTP2Settings
 from pico.wire.http2.frames import CONTINUATION, HEADERS
 from tests.net.http.support import OK, Peer
-from tests.net.http2.support import HTTP2Gateway, frame
+from tests.net.http2.support import HTTP2Intermediary, frame
 
 LARGEST, LIMIT = 50_000, 200_000
 
@@ -35,11 +35,11 @@ class PortTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.memory = HeadMemory(LIMIT)
         settings = ServerSettings(limits=HTTP1Limits(header_bytes=LARGEST), head_memory=self.memory)
-        self.gateway = HTTP2Gateway(settings=settings, http2=HTTP2Settings(max_header_bytes=LARGEST))
+        self.intermediary = HTTP2Intermediary(settings=settings, http2=HTTP2Settings(max_header_bytes=LARGEST))
 
     def begin(self, size: int, end: bytes = b"") -> Peer:
-        client = self.gateway.client()
-        self.gateway.say(client, b"GET / HTTP/1.1\r\nHost: h\r\nCookie: " + b"a" * size + end)
+        client = self.intermediary.client()
+        self.intermediary.say(client, b"GET / HTTP/1.1\r\nHost: h\r\nCookie: " + b"a" * size + end)
         return client
 
     def test_large_unfinished_heads_are_refused_while_a_small_head_goes_on(self) -> None:
@@ -47,30 +47,30 @@ class PortTests(SynchronousTestCase):
         large = [self.begin(45_000) for _ in range(10)]
         self.assertLessEqual(self.memory.total, LIMIT)
         self.assertEqual(sum(client.take().startswith(b"HTTP/1.1 503") for client in large), 6)
-        self.gateway.say(small, b"\r\n\r\n")
-        self.gateway.say(self.gateway.services[0].peers[-1], OK)
+        self.intermediary.say(small, b"\r\n\r\n")
+        self.intermediary.say(self.intermediary.services[0].peers[-1], OK)
         self.assertEqual(small.take(), OK)
-        self.gateway.advance(20)
+        self.intermediary.advance(20)
         self.assertEqual(self.memory.total, 0)
 
     def test_large_complete_head_counts_until_its_response_has_ended(self) -> None:
         clients = [self.begin(45_000, b"\r\n\r\n") for _ in range(10)]
         self.assertEqual(sum(client.over for client in clients), 6)
-        for service in self.gateway.services[0].peers:
+        for service in self.intermediary.services[0].peers:
             if not service.over:
-                self.gateway.say(service, OK)
+                self.intermediary.say(service, OK)
         self.assertEqual(([client.take() for client in clients].count(OK), self.memory.total), (4, 0))
 
     def test_unfinished_header_sections_of_http2_count_too(self) -> None:
-        clients = [self.gateway.http2_client() for _ in range(10)]
+        clients = [self.intermediary.http2_client() for _ in range(10)]
         for client in clients:
             for kind in (HEADERS, CONTINUATION, CONTINUATION):
                 client.transport.write(frame(kind, 0, 1, b"a" * 15_000))
-                self.gateway.pump()
+                self.intermediary.pump()
         self.assertLessEqual(self.memory.total, LIMIT)
         codes = [code for client in clients for code, _ in client.goodbyes]
         self.assertEqual(codes, [ErrorCode.ENHANCE_YOUR_CALM] * 6)
         for client in clients:
             client.transport.abortConnection()
-        self.gateway.pump()
+        self.intermediary.pump()
         self.assertEqual(self.memory.total, 0)

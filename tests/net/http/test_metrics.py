@@ -10,14 +10,14 @@ from pico.net.http.access_log import RequestMetricFamilies, RequestMetrics
 from pico.net.http.client import FailureKind
 from pico.net.http.exchange import Exchange
 from tests.heads import request_head
-from tests.net.http.support import MemoryGateway
+from tests.net.http.support import MemoryIntermediary
 
 
 class RequestMetricsTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.metrics = Metrics()
-        self.gateway = MemoryGateway()
-        self.gateway.client()
+        self.intermediary = MemoryIntermediary()
+        self.intermediary.client()
 
     def finish(
         self,
@@ -31,7 +31,7 @@ class RequestMetricsTests(SynchronousTestCase):
         failure: FailureKind | None = None,
     ) -> None:
         head = request_head(method + b" / HTTP/1.1\r\nHost: e\r\n\r\n")
-        exchange = Exchange(self.gateway, self.gateway.servers[0], head, 10.0)
+        exchange = Exchange(self.intermediary, self.intermediary.servers[0], head, 10.0)
         exchange.status = status
         exchange.bytes_in = bytes_in
         exchange.bytes_out = bytes_out

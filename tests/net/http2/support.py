@@ -1,4 +1,4 @@
-"""Clients that speak HTTP/2 to the gateway of :mod:`tests.net.http.support`."""
+"""Clients that speak HTTP/2 to the intermediary of :mod:`tests.net.http.support`."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http1.headers import Header, HeaderCache
 from pico.wire.http2.events import HTTP2Settings
 from tests.net.http.requester import QuietRequester
-from tests.net.http.support import MemoryGateway
+from tests.net.http.support import MemoryIntermediary
 from tests.wire.http2.oracle import StateMachine
 from tests.wire.http2.oracle import frame as frame
 
@@ -180,8 +180,8 @@ class _Owner:
         pass
 
 
-class HTTP2Gateway(MemoryGateway):
-    """A gateway whose clients use HTTP/2.
+class HTTP2Intermediary(MemoryIntermediary):
+    """A intermediary whose clients use HTTP/2.
 
     :ivar idle: connections without a request in progress.
     """

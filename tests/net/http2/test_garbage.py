@@ -7,7 +7,7 @@ import gc
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.http.support import Peer
-from tests.net.http2.support import HEAD, HTTP2Gateway, Request, frame
+from tests.net.http2.support import HEAD, HTTP2Intermediary, Request, frame
 
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4)
 
@@ -19,7 +19,7 @@ _OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n"
 
 class GarbageTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.gateway = HTTP2Gateway()
+        self.intermediary = HTTP2Intermediary()
         # Only what is made from now on counts. To search all objects of the other tests would take seconds.
         gc.freeze()
         self.addCleanup(gc.unfreeze)
@@ -28,16 +28,16 @@ class GarbageTests(SynchronousTestCase):
 
     def assert_no_garbage(self, case: str) -> None:
         """Close all connections, and count what only the garbage collector finds."""
-        self.gateway.pump()
-        for peer in self.gateway.services[0].peers:
+        self.intermediary.pump()
+        for peer in self.intermediary.services[0].peers:
             peer.transport.loseConnection()
-        self.gateway.pump()
-        for pipe in self.gateway.pipes:
+        self.intermediary.pump()
+        for pipe in self.intermediary.pipes:
             # Unlike real transports, these keep their protocol.
             self.assertTrue(pipe.closed, case)
             pipe.left.protocol = pipe.right.protocol = Peer()
-        self.gateway.services[0].peers.clear()
-        self.gateway.finished_exchanges.clear()
+        self.intermediary.services[0].peers.clear()
+        self.intermediary.finished_exchanges.clear()
         self.assertEqual(gc.collect(), 0, case)
 
     def test_server_connections_leave_no_garbage(self) -> None:
@@ -53,23 +53,23 @@ class GarbageTests(SynchronousTestCase):
         ]
         for case, request, response, more in table:
             client = Peer()
-            self.gateway.connect(client, self.gateway.http2_server())
-            self.gateway.say(client, _PREFACE + request)
-            for peer in self.gateway.services[0].peers:
+            self.intermediary.connect(client, self.intermediary.http2_server())
+            self.intermediary.say(client, _PREFACE + request)
+            for peer in self.intermediary.services[0].peers:
                 peer.transport.write(response)
-            self.gateway.pump()
-            self.gateway.say(client, more)
+            self.intermediary.pump()
+            self.intermediary.say(client, more)
             client.transport.loseConnection()
             self.assert_no_garbage(case)
 
     def test_client_connections_leave_no_garbage(self) -> None:
         for response in (_OK + b"ok", _OK):
-            client = self.gateway.requester()
-            self.gateway.connect(client, self.gateway.http2_server())
-            self.gateway.pump()
-            Request().connected(client.open(self.gateway.services[0]))
-            self.gateway.pump()
-            self.gateway.say(self.gateway.services[0].peers[0], response)
+            client = self.intermediary.requester()
+            self.intermediary.connect(client, self.intermediary.http2_server())
+            self.intermediary.pump()
+            Request().connected(client.open(self.intermediary.services[0]))
+            self.intermediary.pump()
+            self.intermediary.say(self.intermediary.services[0].peers[0], response)
             client.abort()
             del client
             self.assert_no_garbage(repr(response))

@@ -12,7 +12,7 @@ from twisted.web.server import Site
 
 from pico.config.server import ACME
 from pico.errors import ConfigError
-from pico.net.ports import listen_tcp
+from pico.net.listening import listen_tcp
 from pico.node.acme.account import AccountFiles
 from pico.node.acme.authority import Authorities, make_authorities
 from pico.node.acme.messages import CertificateFiles, Challenge, Fault, OrderFailed

@@ -15,7 +15,8 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.errors import ListenError, PicoError
-from pico.net.ports import listen_tcp, make_client_endpoint
+from pico.net.connecting import make_client_endpoint
+from pico.net.listening import listen_tcp
 from pico.node.acme.dns import ChallengeServer, listen
 from pico.testing import MemoryNetwork
 from tests.log_events import keep_log_events

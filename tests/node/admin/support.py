@@ -12,16 +12,8 @@ from twisted.web.server import Site
 from zope.interface import implementer
 
 from pico.base.names import DEFAULT_TENANT, EndpointKey, NodeId, TenantId
-from pico.net.ports import make_client_endpoint
-from pico.node.interfaces import (
-    GossipKey,
-    GossipStatus,
-    IGossipView,
-    INodeView,
-    ITunnels,
-    NodeStatus,
-    TunnelStatus,
-)
+from pico.net.connecting import make_client_endpoint
+from pico.node.interfaces import GossipKey, GossipStatus, IGossipView, INodeView, ITunnels, NodeStatus, TunnelStatus
 from pico.testing import MemoryNetwork, RecordingProtocol
 
 

@@ -13,7 +13,7 @@ from pico.net.pages.site import PageRequest
 from pico.node.admin.forward import AdminForwarder
 from pico.node.admin.port import AdminAccess, drain_actions, make_admin_site, parse_networks
 from pico.node.interfaces import Identity, NodeStatus
-from pico.node.server.tokens import AllowAll
+from pico.node.server.verifiers import AllowAll
 from pico.testing import MemoryNetwork
 from tests.log_events import keep_log_events
 from tests.node.admin.support import FakeNode, Response, fetch, serve

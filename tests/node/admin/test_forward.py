@@ -20,7 +20,7 @@ from pico.node.admin.port import make_admin_site
 from pico.node.cluster.handshake import LinkError
 from pico.node.interfaces import NodeStatus
 from pico.testing import MemoryNetwork
-from pico.wire.link_handshake import Refusal
+from pico.wire.link_handshake import HandshakeFailure
 from tests.agent.support import Service as RawService
 from tests.node.admin.support import FakeNode, Request, Response, fetch, serve
 from tests.node.server.support import Service
@@ -31,7 +31,7 @@ from tests.node.server.support import Service
 class Refusing:
     """The authenticated connection to a node that refuses it."""
 
-    refusal: Refusal
+    refusal: HandshakeFailure
     node: NodeId
 
     def connect(self, protocolFactory: IProtocolFactory) -> Deferred[IProtocol]:  # noqa: N803 - Twisted's name
@@ -164,7 +164,7 @@ class ForwardTests(SynchronousTestCase):
         self.network.host("n2").listenTCP(9, service)
         self.publish("n2", "n2:9")
         node, host = self.nodes["n1"], self.network.host("n1")
-        for name, refusal, status in (("n4", Refusal.DRAINING, 502), ("n5", Refusal.PURPOSE, 200)):
+        for name, refusal, status in (("n4", HandshakeFailure.DRAINING, 502), ("n5", HandshakeFailure.PURPOSE, 200)):
             forward = AdminForwarder(node, host, host, endpoint_of=partial(Refusing, refusal), plain=False)
             serve(self.network, make_admin_site(node, node, node, Metrics(), clock=host, forward=forward), name)
             response = fetch(self.network, "/health?forward=n2", "GET", "Authorization: Bearer a", host=name)

@@ -8,8 +8,9 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.base.names import DEFAULT_TENANT, EndpointKey, NodeId
+from pico.net.connecting import make_client_endpoint
 from pico.net.deadlines import Deadlines
-from pico.net.ports import listen_tcp, make_client_endpoint
+from pico.net.listening import listen_tcp
 from pico.net.tls_endpoint import Trust
 from pico.net.turn import Turn
 from pico.net.waiters import SingleProtocolFactory
@@ -26,7 +27,7 @@ from pico.tunnel.session import TunnelSession, TunnelSettings
 from pico.tunnel.stream import TunnelStream
 from pico.tunnel.stream_pool import StreamPoolSettings
 from pico.wire.http1.headers import HeaderCache
-from pico.wire.link_handshake import NodeInstance, Purpose, Refusal
+from pico.wire.link_handshake import HandshakeFailure, NodeInstance, Purpose
 from pico.wire.link_streams import (
     ANSWER_SIZE,
     Answer,
@@ -168,7 +169,7 @@ class LinkFixture:
         settings: LinkSettings | None = None,
         *,
         keys: tuple[bytes, ...] = (SECRET,),
-        exchange: IProtocol | Refusal | None = None,
+        exchange: IProtocol | HandshakeFailure | None = None,
     ) -> None:
         self.network = MemoryNetwork()
         self.clock = self.network.clock

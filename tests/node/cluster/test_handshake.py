@@ -6,11 +6,11 @@ from twisted.internet.defer import CancelledError
 from twisted.internet.protocol import Factory
 
 from pico.base.names import NodeId
-from pico.net.ports import listen_tcp
+from pico.net.listening import listen_tcp
 from pico.net.waiters import SingleProtocolFactory
 from pico.node.cluster.handshake import Credentials, LinkError, NodeDialer
 from pico.testing import RecordingProtocol
-from pico.wire.link_handshake import Handshake, NodeInstance, Purpose, Refusal, Role
+from pico.wire.link_handshake import Handshake, HandshakeFailure, NodeInstance, Purpose, Role
 from tests.node.cluster.support import PORT, SECRET, LinkFixtureTestCase, Raw
 
 
@@ -71,7 +71,7 @@ class DialTests(LinkFixtureTestCase):
         self.assertIsNone(dialler.error)
         self.fixture.network.advance(0.2)
         assert dialler.error is not None
-        self.assertIs(dialler.error.refusal, Refusal.TIMEOUT)
+        self.assertIs(dialler.error.refusal, HandshakeFailure.TIMEOUT)
         self.fixture.network.cut(self.fixture.host, self.fixture.network.host("a"))
         dialler = self.fixture.dial()
         self.fixture.network.advance(3.1)
@@ -90,7 +90,7 @@ class DialTests(LinkFixtureTestCase):
         made[0].transport.loseConnection()
         self.fixture.network.pump()
         assert dialler.error is not None
-        self.assertIs(dialler.error.refusal, Refusal.CLOSED)
+        self.assertIs(dialler.error.refusal, HandshakeFailure.CLOSED)
 
     def test_cancelled_dial_leaves_nothing_behind(self) -> None:
         self.listen_silently()

@@ -11,7 +11,7 @@ from pico.base.names import NodeId
 from pico.config.cluster import Links
 from pico.errors import TunnelBusy, TunnelError
 from pico.net.deadlines import Deadlines
-from pico.net.ports import listen_tcp
+from pico.net.listening import listen_tcp
 from pico.node.cluster.handshake import Credentials, NodeDialer
 from pico.node.cluster.link_client import Link, LinkSettings
 from pico.node.cluster.link_server import MAX_LINKS_PER_NODE

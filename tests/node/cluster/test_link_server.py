@@ -10,7 +10,7 @@ from pico.node.cluster.link_client import LinkSettings
 from pico.node.cluster.link_server import MAX_LINKS_PER_NODE
 from pico.testing import RecordingProtocol
 from pico.tunnel.session import TunnelSettings
-from pico.wire.link_handshake import Handshake, NodeInstance, Purpose, Refusal, Role
+from pico.wire.link_handshake import Handshake, HandshakeFailure, NodeInstance, Purpose, Role
 from pico.wire.link_streams import Answer, Preamble, Verdict, encode_preamble
 from pico.wire.yamux.stream import YamuxLimits
 from tests.node.cluster.support import SECRET, E, LinkFixture, LinkFixtureTestCase
@@ -19,9 +19,9 @@ from tests.node.cluster.support import SECRET, E, LinkFixture, LinkFixtureTestCa
 class PortTests(LinkFixtureTestCase):
     def test_node_with_other_keys_is_refused_counted_and_logged_once(self) -> None:
         for keys, dialled_with, refusal in [
-            ((SECRET,), (b"other",), Refusal.PROOF),
-            ((SECRET,), (), Refusal.MODE),
-            ((), (SECRET,), Refusal.MODE),
+            ((SECRET,), (b"other",), HandshakeFailure.PROOF),
+            ((SECRET,), (), HandshakeFailure.MODE),
+            ((), (SECRET,), HandshakeFailure.MODE),
         ]:
             fixture = LinkFixture(keys=keys)
             with capturedLogs() as events:
@@ -52,14 +52,14 @@ class PortTests(LinkFixtureTestCase):
         again = self.fixture.connect()
         self.fixture.say(again, first + second)
         self.assertEqual(self.fixture.port.links, 1)
-        self.assertEqual(self.fixture.port.counters.refused[Refusal.PROOF], 1)
+        self.assertEqual(self.fixture.port.counters.refused[HandshakeFailure.PROOF], 1)
         self.assertIsNotNone(again.lost)
 
     def test_reflected_handshake_is_refused(self) -> None:
         one, other = self.fixture.connect(), self.fixture.connect()
         self.fixture.say(one, self.hello().data_to_send())
         self.fixture.say(other, one.received)
-        self.assertEqual((self.fixture.port.links, self.fixture.port.counters.refused[Refusal.ITSELF]), (0, 1))
+        self.assertEqual((self.fixture.port.links, self.fixture.port.counters.refused[HandshakeFailure.ITSELF]), (0, 1))
         self.assertIsNotNone(other.lost)
 
     def test_handshake_times_out_after_two_seconds(self) -> None:
@@ -69,7 +69,7 @@ class PortTests(LinkFixtureTestCase):
         self.assertEqual((raw.lost, half.lost), (None, None))
         self.fixture.network.advance(0.2)
         self.assertIsNotNone(raw.lost and half.lost)
-        self.assertEqual(self.fixture.port.counters.refused[Refusal.TIMEOUT], 2)
+        self.assertEqual(self.fixture.port.counters.refused[HandshakeFailure.TIMEOUT], 2)
 
     def test_address_with_the_most_handshakes_loses_one_if_there_are_too_many(self) -> None:
         fixture = self.fixture = LinkFixture(LinkSettings(Links(max_handshakes=4)))
@@ -80,7 +80,7 @@ class PortTests(LinkFixtureTestCase):
         for _ in range(4):
             self.assertIsNone(fixture.connect("node").lost)
         self.assertEqual([raw.lost is None for raw in raws], [False] * 4)
-        self.assertEqual(fixture.port.counters.refused[Refusal.OVERLOADED], 4)
+        self.assertEqual(fixture.port.counters.refused[HandshakeFailure.OVERLOADED], 4)
 
     def test_new_link_replaces_the_oldest_of_a_node_that_has_too_many(self) -> None:
         diallers = [self.fixture.dial("a") for _ in range(MAX_LINKS_PER_NODE + 2)]
@@ -103,7 +103,7 @@ class PortTests(LinkFixtureTestCase):
         self.assertEqual(refused, [False, False, False, True])
         for dialler in diallers:
             if dialler.error is not None:
-                self.assertIs(dialler.error.refusal, Refusal.OVERLOADED)
+                self.assertIs(dialler.error.refusal, HandshakeFailure.OVERLOADED)
         diallers[0].session.close()
         fixture.network.pump()
         self.assertIsNone(fixture.dial("d").error)
@@ -126,14 +126,14 @@ class PortTests(LinkFixtureTestCase):
         told = self.fixture.dial("c", 2)
         for dialler in (late, told):
             assert dialler.error is not None
-            self.assertIs(dialler.error.refusal, Refusal.OLD_GENERATION)
+            self.assertIs(dialler.error.refusal, HandshakeFailure.OLD_GENERATION)
         self.assertIsNone(self.fixture.dial("c", 3).error)
 
     def test_push_pull_connection_is_handed_over_or_refused(self) -> None:
         dialler = self.fixture.dial(purpose=Purpose.PUSH_PULL)
         assert dialler.error is not None
-        self.assertIs(dialler.error.refusal, Refusal.PURPOSE)
-        for protocol in (RecordingProtocol(), Refusal.OVERLOADED):
+        self.assertIs(dialler.error.refusal, HandshakeFailure.PURPOSE)
+        for protocol in (RecordingProtocol(), HandshakeFailure.OVERLOADED):
             self.fixture.end()
             self.fixture = LinkFixture(exchange=protocol)
             dialler = self.fixture.dial(purpose=Purpose.PUSH_PULL)
@@ -179,7 +179,7 @@ class PortTests(LinkFixtureTestCase):
         begun.protocol.stream.loseConnection()
         pending.receive_data(raw.received)
         self.fixture.say(raw, pending.data_to_send())
-        self.assertEqual(raw.received[-1], Refusal.DRAINING)
+        self.assertEqual(raw.received[-1], HandshakeFailure.DRAINING)
         self.fixture.network.advance(3)
         self.assertEqual((len(busy.closed), len(idle.closed)), (0, 1))
         agent.offered[0].stream.write(b"response")

@@ -20,7 +20,7 @@ from pico.node.cluster.member_table import MemberTable
 from pico.node.cluster.membership import Membership
 from pico.node.cluster.published import NodeProperty, Served
 from pico.testing import MemoryNetwork
-from pico.wire.link_handshake import NodeInstance, Refusal
+from pico.wire.link_handshake import HandshakeFailure, NodeInstance
 
 PORT = 8003
 
@@ -149,7 +149,7 @@ class PublishTests(MembershipTestCase):
     def test_closed_membership_ignores_calls(self) -> None:
         self.successResultOf(self.membership.close())
         self.membership.publish_served(EndpointKey(DEFAULT_TENANT, "e"), Served(1, 0))
-        self.assertIs(self.membership.push_pulls.accept(NodeInstance(NodeId("x"), 1)), Refusal.DRAINING)
+        self.assertIs(self.membership.push_pulls.accept(NodeInstance(NodeId("x"), 1)), HandshakeFailure.DRAINING)
         self.successResultOf(self.membership.leave())
         self.successResultOf(self.membership.close())
         self.network.pump()

@@ -7,14 +7,14 @@ from twisted.internet.protocol import Factory, ServerFactory
 from twisted.logger import capturedLogs, formatEvent
 
 from pico.base.names import DEFAULT_TENANT, EndpointKey, NodeId
-from pico.net.ports import make_client_endpoint
+from pico.net.connecting import make_client_endpoint
 from pico.node.cluster.membership import Membership
 from pico.node.cluster.published import Served
 from pico.node.cluster.push_pulls import MAX_INCOMING, TIMEOUT
 from pico.node.gossip.config import GossipLimits
 from pico.node.gossip.push_pull import PushPullProtocol
 from pico.testing import RecordingProtocol
-from pico.wire.link_handshake import NodeInstance, Refusal
+from pico.wire.link_handshake import HandshakeFailure, NodeInstance
 from tests.node.cluster.test_membership import PORT, MembershipTestCase
 
 
@@ -28,7 +28,7 @@ class _PushPullFactory(ServerFactory):
 
     def buildProtocol(self, addr: IAddress | None) -> PushPullProtocol | None:
         protocol = self._membership.push_pulls.accept(NodeInstance(NodeId("x"), 1))
-        return None if isinstance(protocol, Refusal) else protocol
+        return None if isinstance(protocol, HandshakeFailure) else protocol
 
 
 class PushPullTests(MembershipTestCase):

@@ -11,7 +11,9 @@ from twisted.internet.protocol import Protocol, ServerFactory
 from pico.agent.assembly import make_agent
 from pico.agent.options import Observers, Runtime
 from pico.config import notify
-from pico.config.agent import AgentConfig, Connect, ListenerConfig
+from pico.config.agent import AgentConfig
+from pico.config.connect import Connect
+from pico.config.listener import ListenerConfig
 from tests.node.fleet.support import Fleet, FleetTestCase, admin_token, json_of
 from tests.node.server.clusters import KEY
 from tests.node.server.machines import Process

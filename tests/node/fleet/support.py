@@ -15,15 +15,17 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.agent.assembly import make_agent
 from pico.agent.options import Observers, Runtime
 from pico.agent.service import AgentService
-from pico.config.agent import AgentConfig, Connect, ListenerConfig
+from pico.config.agent import AgentConfig
 from pico.config.auth import AdminAuth, TunnelAuth
 from pico.config.cluster import Cluster, Gossip
+from pico.config.connect import Connect
 from pico.config.fleet import DatabaseAddress, DatabaseSettings, FleetSettings
+from pico.config.listener import ListenerConfig
 from pico.config.proxy import Proxy
 from pico.config.server import Admin, ServerConfig, Upstream
 from pico.node.fleet.database.backup import copy_database
 from pico.node.fleet.membership.ledger import CHECK_INTERVAL
-from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH, TOKEN_PATH, Invitation, encode, signed_text
+from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH, TOKEN_PATH, InvitationText, encode, signed_text
 from tests.log_events import keep_log_events
 from tests.node.fleet.databases import Interleaving, SQLiteFile
 from tests.node.server.clusters import KEY
@@ -51,7 +53,7 @@ class Device:
     """The key of an agent, which signs requests without any of the agent's code."""
 
     def __init__(self, invitation: str, host: str = "device") -> None:
-        self.invitation, self.host = Invitation.parse(invitation), host
+        self.invitation, self.host = InvitationText.parse(invitation), host
         self.key = Ed25519PrivateKey.generate()
 
     def proof(self, challenge: str, *, joins: bool, **changes: object) -> bytes:

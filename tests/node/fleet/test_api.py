@@ -9,8 +9,8 @@ from pico.config.auth import ClientAuth
 from pico.config.fleet import FleetSettings
 from pico.config.proxy import Proxy
 from pico.config.server import Admin, Upstream
-from pico.node.fleet.api.callers import OPERATOR_KEY, operator_token
 from pico.node.fleet.membership.tokens import key_file, read_or_create
+from pico.node.fleet.operator_key import OPERATOR_KEY, operator_token
 from tests.node.fleet.support import Device, FleetTestCase, admin_token, json_of
 from tests.node.server.support import ADMIN
 from tests.node.tokens.support import NOW, SECRET, sign

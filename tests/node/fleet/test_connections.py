@@ -6,9 +6,11 @@ import random
 
 from pico.agent.assembly import make_agent
 from pico.agent.options import Runtime
-from pico.config.agent import AgentConfig, Connect, ListenerConfig
+from pico.config.agent import AgentConfig
 from pico.config.auth import ClientAuth
+from pico.config.connect import Connect
 from pico.config.fleet import FleetSettings
+from pico.config.listener import ListenerConfig
 from pico.config.proxy import Proxy
 from pico.node.fleet.history import connections
 from pico.node.fleet.history.connections import WINDOW

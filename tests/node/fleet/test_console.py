@@ -11,9 +11,9 @@ import msgspec
 
 from pico.access.sealed import NONCE_SIZE, Sealer
 from pico.config.server import Admin
-from pico.node.fleet.api.callers import OPERATOR_KEY, operator_token
 from pico.node.fleet.membership.tokens import key_file, read_or_create
-from pico.node.server.tokens import cluster_keys
+from pico.node.fleet.operator_key import OPERATOR_KEY, operator_token
+from pico.node.server.own_keys import cluster_keys
 from tests.node.fleet.support import OPERATOR, FleetTestCase, admin_token, json_of
 from tests.node.fleet.test_several_tenants import token_for
 from tests.node.server.clusters import KEY

@@ -11,9 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.notify import Receiver
 from pico.errors import ConfigError
-from pico.node.fleet.history.events import TYPES, Event, EventData
 from pico.node.fleet.history.messages import make_destinations
-from pico.node.fleet.membership.records import time_of
+from pico.node.fleet.model import EVENT_TYPES, Event, EventData, time_of
 
 URL = "https://example.com/s3cret"
 FIRST, SECOND, OTHER = ("whsec_" + b64encode(bytes([number]) * 32).decode() for number in range(3))
@@ -67,7 +66,7 @@ class SettingsTests(SynchronousTestCase):
 
     def test_events_are_selected_by_patterns(self):
         for events, expected in [
-            ((), TYPES),
+            ((), EVENT_TYPES),
             (("agent.o*", "service.up"), ("agent.offline", "agent.online", "service.up")),
         ]:
             self.assertEqual(make_destinations([Receiver(url=URL, events=events)])[0].types, set(expected))

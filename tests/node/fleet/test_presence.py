@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pico.config.agent import HealthConfig, ListenerConfig
+from pico.config.listener import HealthConfig, ListenerConfig
 from pico.node.fleet.database.schema import TABLES
 from pico.node.fleet.history.absences import DAMPING_BURST, DAMPING_INTERVAL
 from pico.node.fleet.history.presence import MAX_HOLD

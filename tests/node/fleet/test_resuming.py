@@ -6,9 +6,9 @@ import random
 
 from twisted.internet.defer import Deferred, succeed
 
-from pico.agent.connect.dialer import make_agent_token
 from pico.agent.update.download import PIECE_BYTES, PIECE_TIMEOUT, Downloader
-from pico.config.agent import Connect
+from pico.config.connect import Connect
+from pico.dialing.dialer import make_agent_token
 from pico.tunnel.handshake import DialError
 from pico.wire.releases import BadRelease
 from tests.agent.support import Service

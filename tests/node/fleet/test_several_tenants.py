@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from tests.node.fleet.history import HistoryTestCase
 from tests.node.fleet.support import json_of
 from tests.node.fleet.test_rollouts import OLD, RolloutTestCase

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pico.config.access import AccessRule
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.config.proxy import ClientPort, Proxy, ProxyHTTP
 from pico.node.fleet.history.usage import INTERVAL, SPOOL
 from tests.node.fleet.history import HistoryTestCase

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.node.gossip.config import DEFAULT_TIMING, Counters, GossipLimits
 from pico.node.gossip.messages import Intro
-from pico.node.gossip.state import MemberList, Peer, Status
+from pico.node.gossip.state import MemberList, Peer, PeerStatus
 from pico.testing import MemoryMember
 
 ADDRESS = ("10.0.0.1", 8003)
@@ -22,13 +22,13 @@ def token(number: int) -> bytes:
     return number.to_bytes(8, "big")
 
 
-def all_see(members: list[MemoryMember], of: MemoryMember, status: Status) -> bool:
+def all_see(members: list[MemoryMember], of: MemoryMember, status: PeerStatus) -> bool:
     return all(member.status(of) is status for member in members)
 
 
 def all_alive(members: list[MemoryMember]) -> bool:
     """Whether all members see each other as alive."""
-    return all(one.status(other) is Status.ALIVE for one, other in permutations(members, 2))
+    return all(one.status(other) is PeerStatus.ALIVE for one, other in permutations(members, 2))
 
 
 def all_agree(members: list[MemoryMember]) -> bool:

@@ -18,7 +18,7 @@ from pico.node.gossip.state import (
     IdTaken,
     Joined,
     LeaveCompleted,
-    Status,
+    PeerStatus,
     Unresponsive,
 )
 from pico.node.gossip.versioned_map import MIN_TOMBSTONES
@@ -171,7 +171,7 @@ class FailureDetectionTests(SynchronousTestCase):
             *members, victim = group.start_many(count)
             group.advance(1)
             victim.kill()
-            group.until(partial(all_see, members, victim, Status.UNREACHABLE), within=3)
+            group.until(partial(all_see, members, victim, PeerStatus.UNREACHABLE), within=3)
             self.assertTrue(all_alive(members))
 
     def test_simultaneous_failures_are_detected(self) -> None:
@@ -182,7 +182,7 @@ class FailureDetectionTests(SynchronousTestCase):
             for victim in victims:
                 victim.kill()
             for victim in victims:
-                group.until(partial(all_see, members, victim, Status.UNREACHABLE), within=3.5)
+                group.until(partial(all_see, members, victim, PeerStatus.UNREACHABLE), within=3.5)
             self.assertLess(group.now, 3 + 3.5)
             self.assertTrue(all_alive(members))
 
@@ -195,7 +195,7 @@ class FailureDetectionTests(SynchronousTestCase):
         )
         victim = members.pop()
         victim.kill()
-        group.until(partial(all_see, members, victim, Status.UNREACHABLE), within=3)
+        group.until(partial(all_see, members, victim, PeerStatus.UNREACHABLE), within=3)
 
     def test_suspicions_caused_by_heavy_packet_loss_are_refuted(self) -> None:
         group = MemoryGroup(loss=0.4)
@@ -210,7 +210,7 @@ class FailureDetectionTests(SynchronousTestCase):
         paused = members[2]
         paused.suspend()
         group.advance(10)
-        self.assertIs(members[0].status(paused), Status.UNREACHABLE)
+        self.assertIs(members[0].status(paused), PeerStatus.UNREACHABLE)
         paused.resume()
         group.until(lambda: all_alive(members), within=2)
         self.assertEqual(paused.core.counters.deaths, 0)
@@ -241,11 +241,11 @@ class FailureDetectionTests(SynchronousTestCase):
                 member.put(f"{key}", "")
         paused = members[3]
         paused.suspend()
-        group.until(partial(all_see, members[:3], paused, Status.UNREACHABLE), within=3)
+        group.until(partial(all_see, members[:3], paused, PeerStatus.UNREACHABLE), within=3)
         paused.resume()
         group.until(partial(all_alive, members), within=2)
         paused.leave()
-        group.until(partial(all_see, members[:3], paused, Status.LEFT), within=1)
+        group.until(partial(all_see, members[:3], paused, PeerStatus.LEFT), within=1)
 
     def test_unreachable_member_is_removed_for_good(self) -> None:
         group = MemoryGroup(timing=SHORT_EXPIRY)
@@ -270,8 +270,8 @@ class FailureDetectionTests(SynchronousTestCase):
         group.advance(10)
         for member in members:
             self.assertEqual(member.history(victim).count("Joined"), 1)
-            self.assertIs(member.status(paused), Status.ALIVE)
-        self.assertIsNot(Status.ALIVE, paused.status(victim))
+            self.assertIs(member.status(paused), PeerStatus.ALIVE)
+        self.assertIsNot(PeerStatus.ALIVE, paused.status(victim))
 
     def test_member_stays_alive_while_it_responds_over_streams(self) -> None:
         group = MemoryGroup()
@@ -287,15 +287,15 @@ class FailureDetectionTests(SynchronousTestCase):
             member.watch = partial(watch, member)
         group.network.partition([last.host], [member.host for member in members])
         group.advance(20)
-        self.assertTrue(all_see(members, last, Status.ALIVE))
+        self.assertTrue(all_see(members, last, PeerStatus.ALIVE))
         # The first response of each may only mean that some datagrams were lost.
         self.assertEqual(blocked.count(False), len(members))
         self.assertLess(len(blocked), 20 * len(members) / DEFAULT_TIMING.stream_interval)
         responds = False
-        group.until(partial(all_see, members, last, Status.UNREACHABLE), within=4)
+        group.until(partial(all_see, members, last, PeerStatus.UNREACHABLE), within=4)
         responds = True
         group.advance(2)
-        self.assertTrue(all_see(members, last, Status.UNREACHABLE))
+        self.assertTrue(all_see(members, last, PeerStatus.UNREACHABLE))
 
 
 class PartitionTests(SynchronousTestCase):
@@ -305,8 +305,8 @@ class PartitionTests(SynchronousTestCase):
         group.network.partition([each.host for each in one], [each.host for each in other])
         group.advance(4)
         for each, far in product(one, other):
-            self.assertIs(each.status(far), Status.UNREACHABLE)
-            self.assertIs(far.status(each), Status.UNREACHABLE)
+            self.assertIs(each.status(far), PeerStatus.UNREACHABLE)
+            self.assertIs(far.status(each), PeerStatus.UNREACHABLE)
         for each in members:
             each.put("key", "new")
         group.advance(seconds - 4)
@@ -463,7 +463,7 @@ class RestartTests(SynchronousTestCase):
         took = group.until(lambda: last.core.is_stopped, within=1)
         self.assertLess(took, 0.2)
         for member in members:
-            self.assertIs(member.status(last), Status.LEFT)
+            self.assertIs(member.status(last), PeerStatus.LEFT)
         _, event = last.events[-1]
         assert isinstance(event, LeaveCompleted)
         self.assertEqual(event.acked, 9)
@@ -475,7 +475,7 @@ class RestartTests(SynchronousTestCase):
         group = MemoryGroup(loss=0.5)
         *members, last = group.start_many(5, warm_up=10)
         last.leave()
-        group.until(partial(all_see, members, last, Status.LEFT), within=2)
+        group.until(partial(all_see, members, last, PeerStatus.LEFT), within=2)
         group.advance(2)
         self.assertTrue(last.core.is_stopped)
 

@@ -28,7 +28,7 @@ from pico.node.gossip.messages import (
     Suspect,
 )
 from pico.node.gossip.sessions import ANY_RECEIVER, HEADER_SIZE, Encryptor, Keyring, read_header
-from pico.node.gossip.state import Event, FarBehind, Status
+from pico.node.gossip.state import Event, FarBehind, PeerStatus
 from pico.testing import DatagramNetwork, DatagramSocket, MemoryGroup
 
 KEYS = Keyring()
@@ -122,7 +122,7 @@ class MeetingTests(SynchronousTestCase):
             ],
         )
         self.assertEqual(seen[4:], [])
-        self.assertIs(here.peers.find("there").status, Status.ALIVE)
+        self.assertIs(here.peers.find("there").status, PeerStatus.ALIVE)
 
     def test_unknown_instance_is_asked_for_an_introduction(self) -> None:
         other = Other(make())
@@ -261,17 +261,17 @@ class ActingTests(SynchronousTestCase):
         assert peer is not None
         suspicion = (b"\0s" + self.two.token, 1, bytes(4))
         self.one.ask(Delta(self.one.token, 0, 0, 1, True, None, [suspicion]), now=1.0)
-        self.assertIs(peer.status, Status.SUSPECT)
+        self.assertIs(peer.status, PeerStatus.SUSPECT)
         self.assertEqual(self.two.ask(Ping(1), now=1.0), [Ack(1, 0), Suspect(0)])
         self.assertEqual(kinds(self.two.ask(Ping(1), now=1.001)), [Ack])
         self.two.ask(Ack(0, 1), now=1.1)
-        self.assertIs(peer.status, Status.ALIVE)
+        self.assertIs(peer.status, PeerStatus.ALIVE)
 
     def test_suspected_member_is_notified_before_it_is_pinged(self) -> None:
         peer = self.member.peers.find("two")
         assert peer is not None
         now = 10.0
-        while peer.status is not Status.SUSPECT:
+        while peer.status is not PeerStatus.SUSPECT:
             now += 0.02
             self.member.handle_timer(now)
             found = self.two.receive()

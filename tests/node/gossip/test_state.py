@@ -6,7 +6,7 @@ from itertools import pairwise
 
 from pico.node.gossip.config import GossipLimits
 from pico.node.gossip.messages import DIGEST_SIZE, ENTRY_SIZE, Intro, read_entries
-from pico.node.gossip.state import MAX_DIGESTS, TOMBSTONE_EXPIRY, Status
+from pico.node.gossip.state import MAX_DIGESTS, TOMBSTONE_EXPIRY, PeerStatus
 from tests.node.gossip.support import ADDRESS, EXPIRY, PeersTestCase, token
 
 
@@ -57,9 +57,11 @@ class MemberListTests(PeersTestCase):
         self.add(3, "one", generation=2)
 
     def test_unreachable_and_left_members_expire(self) -> None:
-        for number, status in enumerate((Status.ALIVE, Status.SUSPECT, Status.UNREACHABLE, Status.LEFT), 1):
+        for number, status in enumerate(
+            (PeerStatus.ALIVE, PeerStatus.SUSPECT, PeerStatus.UNREACHABLE, PeerStatus.LEFT), 1
+        ):
             self.peers.set_status(self.add(number), status, 10.0)
-        self.peers.set_status(self.peers.local, Status.LEFT, 10.0)
+        self.peers.set_status(self.peers.local, PeerStatus.LEFT, 10.0)
         self.take_events()
         self.peers.expire(10.0 + EXPIRY - 0.1)
         self.assertEqual(self.take_events(), [])
@@ -67,15 +69,15 @@ class MemberListTests(PeersTestCase):
         self.assertEqual(self.take_events(), ["Removed 3", "Removed 4"])
 
     def test_removed_member_returns_only_if_it_was_unreachable(self) -> None:
-        for number, status in ((1, Status.UNREACHABLE), (2, Status.LEFT)):
+        for number, status in ((1, PeerStatus.UNREACHABLE), (2, PeerStatus.LEFT)):
             self.peers.set_status(self.add(number, incarnation=3), status, 0.0)
         self.peers.expire(EXPIRY)
         self.take_events()
         self.assertIsNone(self.introduce(2, incarnation=9))
-        self.assertIs(self.add(1, incarnation=3).status, Status.UNREACHABLE)
+        self.assertIs(self.add(1, incarnation=3).status, PeerStatus.UNREACHABLE)
         self.assertEqual(self.take_events(), ["Joined 1", "BecameUnreachable 1"])
         self.peers.expire(2 * EXPIRY)
-        self.assertIs(self.add(1, incarnation=4).status, Status.ALIVE)
+        self.assertIs(self.add(1, incarnation=4).status, PeerStatus.ALIVE)
 
     def test_tombstones_expire_and_are_limited(self) -> None:
         self.add(2, "one", generation=2)
@@ -114,12 +116,12 @@ class DigestTests(PeersTestCase):
         hashes = [self.peers.state_hash()]
         one, two = self.add(1), self.add(2)
         hashes.append(self.peers.state_hash())
-        self.peers.set_status(one, Status.SUSPECT, 0.0)
+        self.peers.set_status(one, PeerStatus.SUSPECT, 0.0)
         self.assertEqual(self.peers.state_hash(), hashes[-1])
         one.keys.put(b"key", b"value")
         self.peers.keys_changed(one, 0.0)
         hashes.append(self.peers.state_hash())
-        self.peers.set_status(one, Status.UNREACHABLE, 0.0)
+        self.peers.set_status(one, PeerStatus.UNREACHABLE, 0.0)
         hashes.append(self.peers.state_hash())
         self.assertEqual(len(set(hashes)), 4)
         self.peers.remove(two, 0.0)
@@ -134,7 +136,7 @@ class DigestTests(PeersTestCase):
         self.add(1)
         two = self.add(2)
         two.keys.put(b"key", b"value")
-        self.peers.set_status(two, Status.UNREACHABLE, 0.0)
+        self.peers.set_status(two, PeerStatus.UNREACHABLE, 0.0)
         (digest,) = self.peers.digests(1000)
         self.assertEqual((digest.first, digest.last), (bytes(8), b"\xff" * 8))
         entries = list(read_entries(digest.entries))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pico.node.gossip.config import DEFAULT_TIMING
 from pico.node.gossip.failure_detector import INCARNATION, LEFT, SUSPECTED, SuspicionTracker, suspicion_timeout
 from pico.node.gossip.messages import MAX_INCARNATION
-from pico.node.gossip.state import Peer, Status
+from pico.node.gossip.state import Peer, PeerStatus
 from pico.node.gossip.versioned_map import Change
 from tests.node.gossip.support import PeersTestCase, token
 
@@ -41,19 +41,19 @@ class SuspicionTrackerTests(PeersTestCase):
         self.apply(self.one, (SUSPECTED + token(9), bytes(4)))
         new = self.add(9)
         self.tracker.joined(new, 0.0)
-        self.assertIs(new.status, Status.SUSPECT)
+        self.assertIs(new.status, PeerStatus.SUSPECT)
         self.assertEqual(len(self.tracker), 1)
 
     def test_higher_incarnation_refutes_a_suspicion(self) -> None:
         self.apply(self.one, suspects(self.two))
-        self.assertIs(self.two.status, Status.SUSPECT)
+        self.assertIs(self.two.status, PeerStatus.SUSPECT)
         self.apply(self.two, has_incarnation(1))
-        self.assertIs(self.two.status, Status.ALIVE)
+        self.assertIs(self.two.status, PeerStatus.ALIVE)
         self.assertEqual((self.take_events(), len(self.tracker)), ([], 0))
 
     def test_incarnation_that_is_suspected_already_refutes_nothing(self) -> None:
         self.apply(self.three, suspects(self.one, 7))
-        for incarnation, status in ((7, Status.SUSPECT), (8, Status.ALIVE)):
+        for incarnation, status in ((7, PeerStatus.SUSPECT), (8, PeerStatus.ALIVE)):
             self.tracker.update_incarnation(self.one, incarnation, 21.0)
             self.assertIs(self.one.status, status)
 
@@ -67,7 +67,7 @@ class SuspicionTrackerTests(PeersTestCase):
             (b"\0?", b"x"),
         ):
             self.apply(self.one, change)
-        self.assertEqual([peer.status for peer in self.peers.others()], [Status.ALIVE] * 5)
+        self.assertEqual([peer.status for peer in self.peers.others()], [PeerStatus.ALIVE] * 5)
 
     def test_withdrawn_suspicion_does_not_count(self) -> None:
         self.apply(self.two, suspects(self.one))
@@ -83,16 +83,16 @@ class SuspicionTrackerTests(PeersTestCase):
             self.assertEqual(self.take_events(), [])
             self.tracker.check(10.0 + timeout)
             self.assertEqual(self.take_events(), ["BecameUnreachable 2"])
-            self.assertEqual((self.two.status, len(self.tracker)), (Status.UNREACHABLE, 0))
+            self.assertEqual((self.two.status, len(self.tracker)), (PeerStatus.UNREACHABLE, 0))
             self.setUp()
 
     def test_timeout_is_extended_if_this_process_was_stopped(self) -> None:
         self.apply(self.one, suspects(self.two), 10.0)
         self.tracker.extend(5.0)
         self.tracker.check(16.9)
-        self.assertIs(self.two.status, Status.SUSPECT)
+        self.assertIs(self.two.status, PeerStatus.SUSPECT)
         self.tracker.check(17.0)
-        self.assertIs(self.two.status, Status.UNREACHABLE)
+        self.assertIs(self.two.status, PeerStatus.UNREACHABLE)
 
     def test_members_suspected_by_this_one_are_pinged_more_often(self) -> None:
         self.tracker.suspect(self.one, 10.0)
@@ -129,7 +129,7 @@ class SuspicionTrackerTests(PeersTestCase):
         self.tracker.check(20.0)
         self.apply(self.one, has_incarnation(9), 10.3)
         self.assertEqual(self.take_events(), ["Left 1"])
-        self.assertIs(self.one.status, Status.LEFT)
+        self.assertIs(self.one.status, PeerStatus.LEFT)
 
     def test_suspicion_of_this_member_is_refuted(self) -> None:
         local = self.peers.local

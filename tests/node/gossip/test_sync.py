@@ -16,7 +16,7 @@ from pico.node.gossip.messages import (
     read_entries,
     write_entry,
 )
-from pico.node.gossip.state import Peer, Status
+from pico.node.gossip.state import Peer, PeerStatus
 from pico.node.gossip.sync import Difference, PendingDelta, add_deltas, add_requests, compare, requested_deltas
 from tests.node.gossip.support import PeersTestCase, token
 
@@ -26,7 +26,7 @@ class SyncTestCase(PeersTestCase):
         super().setUp()
         self.fill(self.peers.local, 2)
 
-    def peer(self, number: int, version: int = 0, status: Status = Status.ALIVE) -> Peer:
+    def peer(self, number: int, version: int = 0, status: PeerStatus = PeerStatus.ALIVE) -> Peer:
         peer = self.add(number, incarnation=3)
         self.peers.set_status(peer, status, 0.0)
         self.fill(peer, version)
@@ -71,9 +71,9 @@ class CompareTests(SyncTestCase):
         self.check(self.compare({}, first=1, last=50), [("1", 0, False), ("local", 0, False)], {}, 0)
 
     def test_dead_members_are_not_introduced_but_updated(self) -> None:
-        self.peer(1, 4, Status.UNREACHABLE)
-        self.peer(2, 4, Status.LEFT)
-        self.peer(3, 4, Status.SUSPECT)
+        self.peer(1, 4, PeerStatus.UNREACHABLE)
+        self.peer(2, 4, PeerStatus.LEFT)
+        self.peer(3, 4, PeerStatus.SUSPECT)
         self.check(self.compare({50: 2, 9: -7}), [("3", 0, False)], {}, 0)
         self.check(self.compare({1: -3, 2: -5, 3: 4, 50: 2}), [("1", 3, True)], {2: 4}, 1)
 

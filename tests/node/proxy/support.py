@@ -29,7 +29,7 @@ from pico.node.proxy.sticky import StickyVisitors
 from pico.node.proxy.streams import RawStreams
 from pico.node.proxy.tokens import TokenResponses
 from pico.wire.http1.headers import HeaderCache
-from tests.net.http.support import MemoryGateway, Peer, Service
+from tests.net.http.support import MemoryIntermediary, Peer, Service
 
 
 def make_policy(
@@ -63,7 +63,7 @@ def make_authorizer(pending: PendingRequests, deadlines: Deadlines) -> Authorize
 
 
 def make_proxy_port(
-    gateway: MemoryGateway,
+    intermediary: MemoryIntermediary,
     selector: ISelector,
     *,
     verifier: IVerifier | None = None,
@@ -83,30 +83,30 @@ def make_proxy_port(
             has_tunnel=lambda _: False,
             take_over=lambda exchange: False,
             proxy=Proxy(wait_for_upstream=0),
-            deadlines=gateway.deadlines,
+            deadlines=intermediary.deadlines,
             proxy_metrics=proxy_metrics,
         )
     proxy, logger = Proxy(retry_buffer=retry_buffer), AccessLogger(access_log, Log(), "proxy.access")
     streams = RawStreams(
-        authorizer=make_authorizer(pending_requests, gateway.deadlines),
+        authorizer=make_authorizer(pending_requests, intermediary.deadlines),
         limits_of=lambda tenant, now: None,
         selector=selector,
         pending=pending_requests,
         proxy=proxy,
         access_log=logger,
         node_id=NodeId("n1"),
-        deadlines=gateway.deadlines,
+        deadlines=intermediary.deadlines,
         metrics=Metrics(),
     )
     port = ProxyPort(
         streams,
-        sticky=StickyVisitors(lambda key, tried, agent: None, gateway.deadlines),
+        sticky=StickyVisitors(lambda key, tried, agent: None, intermediary.deadlines),
         domains=Domains(()),
         errors=ErrorResponses(proxy_metrics),
         is_down=lambda key: False,
         logout_answered=lambda exchange, head: None,
         settings=ProxySettings(proxy, ServerSettings(idle_timeout=0), TrustedProxies(trusted), logger),
-        cache=gateway.cache,
+        cache=intermediary.cache,
         proxy_metrics=proxy_metrics,
         ids=RequestIds(random.Random(1)),
     )
@@ -114,7 +114,7 @@ def make_proxy_port(
     return port
 
 
-class ProxyGateway(MemoryGateway):
+class ProxyIntermediary(MemoryIntermediary):
     """Clients, a proxy port and services.
 
     :ivar port: where clients connect. The test makes it.

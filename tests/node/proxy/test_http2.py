@@ -17,7 +17,7 @@ from pico.node.proxy.port import ProxySettings
 from pico.node.server.client_listeners import HTTP2Clients
 from tests.log_events import keep_log_events
 from tests.net.http2.support import HTTP2Client
-from tests.node.proxy.support import OneUpstream, ProxyGateway, make_proxy_port
+from tests.node.proxy.support import OneUpstream, ProxyIntermediary, make_proxy_port
 from tests.node.proxy.test_port import Serving
 
 NO_CONTENT = b"HTTP/1.1 204 No Content\r\n\r\n"
@@ -28,8 +28,10 @@ class HTTP2ClientsTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.log = keep_log_events(self)
-        self.gateway = ProxyGateway()
-        self.port = self.gateway.port = make_proxy_port(self.gateway, OneUpstream(self.gateway.services[0]))
+        self.intermediary = ProxyIntermediary()
+        self.port = self.intermediary.port = make_proxy_port(
+            self.intermediary, OneUpstream(self.intermediary.services[0])
+        )
         self.port.configure(
             ProxySettings(
                 Proxy(http=ProxyHTTP(max_connections=2)),
@@ -38,7 +40,7 @@ class HTTP2ClientsTests(SynchronousTestCase):
                 AccessLogger(AccessLog(), Log(), "proxy.access"),
             )
         )
-        self.http2 = HTTP2Clients(self.port, self.port, deadlines=self.gateway.deadlines, tunnel_streams=10_000)
+        self.http2 = HTTP2Clients(self.port, self.port, deadlines=self.intermediary.deadlines, tunnel_streams=10_000)
 
     def connect(self) -> HTTP2Client | None:
         """Connect a client, which then chooses HTTP/2; ``None`` if it is refused."""
@@ -46,9 +48,9 @@ class HTTP2ClientsTests(SynchronousTestCase):
         if protocol is None:
             return None
         client = HTTP2Client()
-        self.gateway.connect(client, protocol)
+        self.intermediary.connect(client, protocol)
         self.http2.add(protocol)
-        self.gateway.pump()
+        self.intermediary.pump()
         return client
 
     def connected(self) -> HTTP2Client:
@@ -60,33 +62,33 @@ class HTTP2ClientsTests(SynchronousTestCase):
         client = self.connected()
         for _ in range(5):
             client.ask_with(self.headers)
-        self.gateway.pump()
+        self.intermediary.pump()
         self.assertEqual(self.port.clients.connections, 1)
-        for peer in self.gateway.services[0].peers:
-            self.gateway.say(peer, NO_CONTENT)
+        for peer in self.intermediary.services[0].peers:
+            self.intermediary.say(peer, NO_CONTENT)
         self.assertEqual([answer.status for answer in client.answers.values()], [b"204"] * 5)
         self.assertEqual(self.port.clients.connections, 1)
         client.transport.loseConnection()
-        self.gateway.pump()
+        self.intermediary.pump()
         self.assertEqual(self.port.clients.connections, 0)
 
     def test_device_address_leads_to_its_endpoint(self) -> None:
-        service, host = self.gateway.services[0], b"photos--k7m2q9xw4tn3hc5vd8.example.com"
-        self.port = self.gateway.port = make_proxy_port(self.gateway, Serving(service, "photos"))
-        self.http2 = HTTP2Clients(self.port, self.port, deadlines=self.gateway.deadlines, tunnel_streams=10_000)
+        service, host = self.intermediary.services[0], b"photos--k7m2q9xw4tn3hc5vd8.example.com"
+        self.port = self.intermediary.port = make_proxy_port(self.intermediary, Serving(service, "photos"))
+        self.http2 = HTTP2Clients(self.port, self.port, deadlines=self.intermediary.deadlines, tunnel_streams=10_000)
         self.connected().ask_with([(name, host if name == b":authority" else value) for name, value in self.headers])
-        self.gateway.pump()
+        self.intermediary.pump()
         self.assertIn(b"\r\nHost: " + host + b"\r\n", service.peers[0].received)
 
     def test_longest_idle_connection_makes_room_and_a_busy_one_does_not(self) -> None:
         busy, idle = self.connected(), self.connected()
         busy.ask_with(self.headers)
         idle.ask_with(self.headers)
-        self.gateway.pump()
+        self.intermediary.pump()
         self.assertIsNone(self.connect())
-        self.gateway.say(self.gateway.services[0].peers[1], NO_CONTENT)
-        self.gateway.client()
-        self.gateway.pump()
+        self.intermediary.say(self.intermediary.services[0].peers[1], NO_CONTENT)
+        self.intermediary.client()
+        self.intermediary.pump()
         self.assertIsNotNone(idle.lost)
         self.assertIsNone(busy.lost)
         self.assertEqual(self.port.clients.connections, 2)
@@ -94,18 +96,18 @@ class HTTP2ClientsTests(SynchronousTestCase):
     def test_drain_ends_connections_after_their_requests(self) -> None:
         busy, idle = self.connected(), self.connected()
         answer = busy.ask_with(self.headers)
-        self.gateway.pump()
+        self.intermediary.pump()
         self.port.clients.stop_keep_alive()
-        self.gateway.pump()
+        self.intermediary.pump()
         self.assertEqual(busy.goodbyes + idle.goodbyes, [(0, 2**31 - 1)] * 2)
         empty = self.port.clients.when_empty()
         self.port.clients.drain(30)
-        self.gateway.advance(5)
+        self.intermediary.advance(5)
         self.assertIsNotNone(idle.lost)
         self.assertNoResult(empty)
-        self.gateway.say(self.gateway.services[0].peers[0], NO_CONTENT)
+        self.intermediary.say(self.intermediary.services[0].peers[0], NO_CONTENT)
         self.assertEqual(answer.status, b"204")
-        self.gateway.advance(2)
+        self.intermediary.advance(2)
         self.successResultOf(empty)
         self.port.clients.abort()
 
@@ -114,8 +116,8 @@ class HTTP2ClientsTests(SynchronousTestCase):
         client.ask_with(self.headers)
         client.ask_with([*self.headers[:3], (b":path", b"/_pico/x")])
         client.ask_with([*self.headers, (b"connection", b"close")])
-        self.gateway.pump()
-        self.gateway.say(self.gateway.services[0].peers[0], NO_CONTENT)
+        self.intermediary.pump()
+        self.intermediary.say(self.intermediary.services[0].peers[0], NO_CONTENT)
         lines = self.log.messages("proxy.access")
         self.assertEqual(len([line for line in lines if "192.0.2.7" in line]), 3, lines)
 

@@ -15,8 +15,8 @@ from pico.node.proxy.oauth import ProtectedResource
 from pico.node.proxy.port import ProxyPort
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import Fields
-from tests.net.http.support import MemoryGateway, Peer, Service
-from tests.node.proxy.support import ProxyGateway, make_policy, make_proxy_port
+from tests.net.http.support import MemoryIntermediary, Peer, Service
+from tests.node.proxy.support import ProxyIntermediary, make_policy, make_proxy_port
 
 ACME = TenantId("acme")
 
@@ -57,28 +57,28 @@ def resources(protected: Mapping[EndpointKey, bytes]) -> Mapping[EndpointKey, Pr
 class ProtectedTests(SynchronousTestCase):
     def connect(
         self, protected: Mapping[EndpointKey, bytes], served: Collection[EndpointKey], verifier: IVerifier | None
-    ) -> tuple[MemoryGateway, ProxyPort, Service, Peer]:
+    ) -> tuple[MemoryIntermediary, ProxyPort, Service, Peer]:
         """Connect a client to a port.
 
         :param protected: the token of each protected endpoint.
         :param verifier: of the other endpoints.
         """
-        gateway = ProxyGateway()
-        service = Service(gateway, "s")
+        intermediary = ProxyIntermediary()
+        service = Service(intermediary, "s")
         service.address = "192.0.2.1:1"
-        port = gateway.port = make_proxy_port(gateway, Selector(service, served))
+        port = intermediary.port = make_proxy_port(intermediary, Selector(service, served))
         port.domains = Domains([("proxy.domains", DEFAULT_TENANT, ["*.example.com"])])
         port.use_policy(make_policy(verifier, (), resources(protected)))
-        return gateway, port, service, gateway.client()
+        return intermediary, port, service, intermediary.client()
 
     def ask(
         self, host: bytes, token: bytes, *, protected: Mapping[EndpointKey, bytes], served: Collection[EndpointKey]
     ) -> int:
         """Return the status for a request."""
-        gateway, _, service, client = self.connect(protected, served, Verifier(b"pico", ACME))
-        gateway.say(client, b"GET / HTTP/1.1\r\nHost: %b\r\nAuthorization: Bearer %b\r\n\r\n" % (host, token))
+        intermediary, _, service, client = self.connect(protected, served, Verifier(b"pico", ACME))
+        intermediary.say(client, b"GET / HTTP/1.1\r\nHost: %b\r\nAuthorization: Bearer %b\r\n\r\n" % (host, token))
         if service.peers:
-            gateway.say(service.peers[0], b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+            intermediary.say(service.peers[0], b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
         return int(client.received.split()[1])
 
     def test_only_the_token_of_the_endpoint_that_serves_a_request_is_accepted(self) -> None:
@@ -109,16 +109,16 @@ class ProtectedTests(SynchronousTestCase):
             ({}, {exact: b"another"}, True),
             ({}, {wildcard: b"another"}, False),
         ):
-            gateway, port, service, client = self.connect(before, [wildcard], None)
-            gateway.say(
+            intermediary, port, service, client = self.connect(before, [wildcard], None)
+            intermediary.say(
                 client,
                 b"GET / HTTP/1.1\r\nHost: x.previews.example.com\r\nAuthorization: Bearer good\r\n%b\r\n" % upgrade,
             )
-            gateway.say(service.peers[0], b"HTTP/1.1 101 Switching Protocols\r\n" + upgrade + b"\r\n")
+            intermediary.say(service.peers[0], b"HTTP/1.1 101 Switching Protocols\r\n" + upgrade + b"\r\n")
             self.assertIn(b" 101 ", client.received)
             port.use_policy(make_policy(None, (), resources(after)))
             port.review()
-            gateway.pump()
+            intermediary.pump()
             self.assertIs(client.lost is None, stays, (before, after))
 
     def test_token_for_one_endpoint_opens_no_other_that_needs_a_token_of_pico(self) -> None:
@@ -137,22 +137,22 @@ class ProtectedTests(SynchronousTestCase):
     def test_host_of_a_protected_endpoint_leads_to_no_other_one(self) -> None:
         tools, other = EndpointKey(DEFAULT_TENANT, "tools"), EndpointKey(DEFAULT_TENANT, "open")
         for host, status in ((b"tools", 421), (b"www", 200)):
-            gateway, _, service, client = self.connect({tools: b"good"}, [tools, other], None)
-            gateway.say(client, b"GET / HTTP/1.1\r\nHost: %b.example.com\r\nx-pico-endpoint: open\r\n\r\n" % host)
+            intermediary, _, service, client = self.connect({tools: b"good"}, [tools, other], None)
+            intermediary.say(client, b"GET / HTTP/1.1\r\nHost: %b.example.com\r\nx-pico-endpoint: open\r\n\r\n" % host)
             if service.peers:
-                gateway.say(service.peers[0], b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+                intermediary.say(service.peers[0], b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
             self.assertEqual(int(client.received.split()[1]), status)
 
     def test_web_pages_can_use_a_protected_endpoint(self) -> None:
         key = EndpointKey(DEFAULT_TENANT, "e")
-        gateway, _, service, client = self.connect({key: b"good"}, [key], None)
+        intermediary, _, service, client = self.connect({key: b"good"}, [key], None)
         shared = b"Access-Control-Allow-Origin: *\r\nAccess-Control-Expose-Headers: WWW-Authenticate"
         asked = (
             b"Host: e.example.com\r\nOrigin: https://page\r\nAccess-Control-Request-Method: POST\r\n"
             b"Access-Control-Request-Headers: authorization,mcp-method\r\n\r\n"
         )
         for path in (b"/mcp", b"/.well-known/oauth-protected-resource/mcp"):
-            gateway.say(client, b"OPTIONS %b HTTP/1.1\r\n" % path + asked)
+            intermediary.say(client, b"OPTIONS %b HTTP/1.1\r\n" % path + asked)
             answer = client.take()
             self.assertIn(b" 204 ", answer)
             self.assertIn(b"Access-Control-Allow-Headers: authorization,mcp-method\r\n", answer)
@@ -161,14 +161,14 @@ class ProtectedTests(SynchronousTestCase):
             (b"OPTIONS / HTTP/1.1\r\n", b" 401 "),
             (b"GET /.well-known/oauth-protected-resource HTTP/1.1\r\n", b" 200 "),
         ):
-            gateway.say(client, request + b"Host: e.example.com\r\n\r\n")
+            intermediary.say(client, request + b"Host: e.example.com\r\n\r\n")
             answer = client.take()
             self.assertIn(status, answer)
             self.assertIn(shared, answer)
         self.assertEqual(service.peers, [])
         for own, count in ((b"", 1), (b"access-control-allow-origin: https://page\r\n", 0)):
-            gateway.say(client, b"GET / HTTP/1.1\r\nHost: e.example.com\r\nAuthorization: Bearer good\r\n\r\n")
-            gateway.say(service.peers[0], b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n" + own + b"\r\n")
+            intermediary.say(client, b"GET / HTTP/1.1\r\nHost: e.example.com\r\nAuthorization: Bearer good\r\n\r\n")
+            intermediary.say(service.peers[0], b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n" + own + b"\r\n")
             answer = client.take()
             self.assertIn(b" 200 ", answer)
             self.assertEqual(answer.count(shared), count)

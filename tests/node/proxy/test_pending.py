@@ -19,7 +19,7 @@ from pico.node.proxy.metrics import WAITS, ProxyMetrics
 from pico.node.proxy.pending import REFUSAL_COOLDOWN, LostEndpoints, PendingRequests
 from tests.log_events import keep_log_events
 from tests.net.http.support import Peer, Service
-from tests.node.proxy.support import ProxyGateway, make_proxy_port
+from tests.node.proxy.support import ProxyIntermediary, make_proxy_port
 from tests.scrape import value_of
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -47,8 +47,8 @@ class PendingTestCase(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.log = keep_log_events(self)
-        self.gateway = ProxyGateway()
-        self.clock: Clock = self.gateway.clock
+        self.intermediary = ProxyIntermediary()
+        self.clock: Clock = self.intermediary.clock
         self.upstreams = Upstreams()
         self.metrics = Metrics()
         self.here = False
@@ -63,8 +63,8 @@ class PendingTestCase(SynchronousTestCase):
             deadlines=Deadlines(self.clock),
             proxy_metrics=proxy_metrics,
         )
-        self.port = self.gateway.port = make_proxy_port(
-            self.gateway,
+        self.port = self.intermediary.port = make_proxy_port(
+            self.intermediary,
             self.upstreams,
             retry_buffer=KEPT,
             proxy_metrics=proxy_metrics,
@@ -74,7 +74,7 @@ class PendingTestCase(SynchronousTestCase):
     def tearDown(self) -> None:
         self.assertEqual(len(self.pending_requests), 0)
         self.port.clients.abort()
-        self.gateway.pump()
+        self.intermediary.pump()
         for service in self.made:
             service.pool.stop()
         self.assertEqual([str(call) for call in self.clock.getDelayedCalls()], [])
@@ -84,7 +84,7 @@ class PendingTestCase(SynchronousTestCase):
 
         :param down: its failure for all requests.
         """
-        service = Service(self.gateway, endpoint)
+        service = Service(self.intermediary, endpoint)
         service.down = down
         self.made.append(service)
         self.upstreams.services.setdefault(endpoint, []).append(service)
@@ -95,7 +95,7 @@ class PendingTestCase(SynchronousTestCase):
         """Announce that endpoints are served."""
         self.pending_requests.served([EndpointKey(DEFAULT_TENANT, endpoint) for endpoint in endpoints])
         self.clock.advance(0)
-        self.gateway.pump()
+        self.intermediary.pump()
 
     def lose(self, endpoint: str = "e") -> None:
         """Remove all upstreams of an endpoint."""
@@ -105,13 +105,13 @@ class PendingTestCase(SynchronousTestCase):
     def request(self, request: str = "GET /", *lines: str, endpoint: str = "e", body: bytes = b"") -> Peer:
         """Send a request from a new client."""
         head = [f"{request} HTTP/1.1", "Host: h", f"x-pico-endpoint: {endpoint}", *lines, "", ""]
-        return self.gateway.request("\r\n".join(head).encode() + body)
+        return self.intermediary.request("\r\n".join(head).encode() + body)
 
     def respond(self, service: Service, response: bytes = OK) -> bytes:
         """Respond to a service's last request, and return the request."""
         peer = service.peers[-1]
         request = peer.take()
-        self.gateway.say(peer, response)
+        self.intermediary.say(peer, response)
         return request
 
     def number(self, name: str) -> float:
@@ -139,13 +139,13 @@ class LostEndpointTests(PendingTestCase):
     def test_pending_requests_are_sent_as_soon_as_the_endpoint_is_served_again(self) -> None:
         self.lose()
         clients = [self.request(f"GET /{number}") for number in range(2)]
-        self.gateway.advance(0.6)
+        self.intermediary.advance(0.6)
         self.assertEqual([client.received for client in clients], [b""] * 2)
         self.assertEqual(len(self.pending_requests), 2)
         service = self.serve()
         for number, peer in enumerate(service.peers):
             self.assertTrue(peer.received.startswith(b"GET /%d HTTP/1.1\r\n" % number))
-            self.gateway.say(peer, OK)
+            self.intermediary.say(peer, OK)
         self.assertEqual([client.received for client in clients], [OK] * 2)
         self.assertEqual(self.waits(), {"found": 2})
         self.assertEqual(self.number("pico_proxy_retries_total"), 0)
@@ -157,7 +157,7 @@ class LostEndpointTests(PendingTestCase):
     def test_access_log_counts_the_wait_as_latency_and_not_as_a_retry(self) -> None:
         self.lose()
         self.request()
-        self.gateway.advance(0.6)
+        self.intermediary.advance(0.6)
         self.respond(self.serve())
         (record,) = self.log.records()
         self.assertEqual((record.status, record.retries, round(record.seconds, 1)), (200, 0, 0.6))
@@ -165,10 +165,10 @@ class LostEndpointTests(PendingTestCase):
     def test_request_fails_when_the_wait_is_over_and_was_sent_nowhere(self) -> None:
         self.lose()
         client = self.request()
-        self.gateway.advance(0.8)
+        self.intermediary.advance(0.8)
         self.assertEqual(client.received, b"")
         late = self.request()
-        self.gateway.advance(0.4)
+        self.intermediary.advance(0.4)
         for each in (client, late, self.request()):
             self.assert_failed(each)
         self.assertEqual(self.waits(), {"none": 2})
@@ -183,10 +183,10 @@ class LostEndpointTests(PendingTestCase):
 
     def test_each_endpoint_has_its_own_wait(self) -> None:
         self.lose("e")
-        self.gateway.advance(0.6)
+        self.intermediary.advance(0.6)
         self.lose("f")
         clients = [self.request(endpoint=endpoint) for endpoint in "ef"]
-        self.gateway.advance(0.6)
+        self.intermediary.advance(0.6)
         self.assert_failed(clients[0])
         self.assertEqual(clients[1].received, b"")
         self.respond(self.serve("f"))
@@ -195,11 +195,11 @@ class LostEndpointTests(PendingTestCase):
     def test_wait_starts_again_when_an_announced_upstream_is_lost_before_the_request_is_sent(self) -> None:
         self.lose()
         client = self.request()
-        self.gateway.advance(0.6)
+        self.intermediary.advance(0.6)
         self.pending_requests.served([EndpointKey(DEFAULT_TENANT, "e")])
         self.lose()
         self.clock.advance(0)
-        self.gateway.advance(0.8)
+        self.intermediary.advance(0.8)
         self.assertEqual(client.received, b"")
         self.respond(self.serve())
         self.assertEqual(client.received, OK)
@@ -208,7 +208,7 @@ class LostEndpointTests(PendingTestCase):
         self.lose()
         client = self.request()
         self.announce("e")
-        self.gateway.advance(1.2)
+        self.intermediary.advance(1.2)
         self.assert_failed(client)
 
     def test_request_over_the_limit_of_pending_requests_fails_at_once(self) -> None:
@@ -216,19 +216,19 @@ class LostEndpointTests(PendingTestCase):
         clients = [self.request() for _ in range(4)]
         self.assertEqual([bool(client.received) for client in clients], [False, False, False, True])
         self.assert_failed(clients[-1])
-        self.gateway.advance(1.2)
+        self.intermediary.advance(1.2)
         self.assertEqual(self.waits(), {"full": 1, "none": 3})
 
     def test_pending_requests_are_sent_at_the_end_of_the_turn_in_which_an_upstream_is_announced(self) -> None:
         self.lose()
         client = self.request()
-        service = Service(self.gateway, "e")
+        service = Service(self.intermediary, "e")
         self.made.append(service)
         self.upstreams.services["e"] = [service]
         self.pending_requests.served([EndpointKey(DEFAULT_TENANT, "e")])
         self.assertEqual(service.acquired, 0)
         self.clock.advance(0)
-        self.gateway.pump()
+        self.intermediary.pump()
         self.respond(service)
         self.assertEqual(client.received, OK)
 
@@ -239,7 +239,7 @@ class PendingRequestTests(PendingTestCase):
         clients = [self.request() for _ in range(3)]
         for client in clients:
             client.transport.abortConnection()
-        self.gateway.pump()
+        self.intermediary.pump()
         self.assertEqual((len(self.pending_requests), self.waits()), (0, {"gone": 3}))
         self.assertEqual(self.number("pico_upstreams_upstream_requests_total"), 0)
         client = self.request()
@@ -250,7 +250,7 @@ class PendingRequestTests(PendingTestCase):
         self.lose()
         client = self.request()
         client.transport.loseWriteConnection()
-        self.gateway.pump()
+        self.intermediary.pump()
         self.respond(self.serve())
         self.assertTrue(client.received.startswith(b"HTTP/1.1 200 OK\r\n"))
 
@@ -260,7 +260,7 @@ class PendingRequestTests(PendingTestCase):
             client = self.request("HEAD /")
             if found:
                 self.respond(self.serve(), b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n")
-            self.gateway.advance(1.2)
+            self.intermediary.advance(1.2)
             self.assertEqual(client.received.split(b" ")[1], b"200" if found else b"502")
             self.assertEqual(client.received.partition(b"\r\n\r\n")[2], b"")
 
@@ -272,19 +272,19 @@ class PendingRequestTests(PendingTestCase):
             service, b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\n"
         )
         self.assertIn(b"\r\nUpgrade: echo\r\n", request)
-        self.gateway.say(service.peers[-1], b"hi")
+        self.intermediary.say(service.peers[-1], b"hi")
         self.assertTrue(client.received.endswith(b"\r\n\r\nhi"))
-        self.gateway.say(client, b"ho")
+        self.intermediary.say(client, b"ho")
         self.assertEqual(service.peers[-1].take(), b"ho")
         client.transport.abortConnection()
-        self.gateway.pump()
+        self.intermediary.pump()
 
     def test_body_of_a_pending_request_is_held_up_to_the_retry_buffer_and_sent_whole(self) -> None:
         self.lose()
         size = 300_000
         client = self.request("POST /", f"Content-Length: {size}", body=bytes(KEPT + 1))
-        self.gateway.say(client, bytes(size - KEPT - 1))
-        self.assertFalse(self.gateway.pipes[-1].right.reading)
+        self.intermediary.say(client, bytes(size - KEPT - 1))
+        self.assertFalse(self.intermediary.pipes[-1].right.reading)
         service = self.serve()
         self.assertEqual(service.peers[-1].received.partition(b"\r\n\r\n")[2], bytes(size))
         self.respond(service)
@@ -299,7 +299,7 @@ class PendingRequestTests(PendingTestCase):
     def test_requests_behind_a_pending_one_are_served_after_it(self) -> None:
         self.lose()
         client = self.request()
-        self.gateway.say(client, b"GET /2 HTTP/1.1\r\nHost: h\r\nx-pico-endpoint: other\r\n\r\n")
+        self.intermediary.say(client, b"GET /2 HTTP/1.1\r\nHost: h\r\nx-pico-endpoint: other\r\n\r\n")
         self.respond(self.serve())
         self.assertTrue(client.received.startswith(OK + b"HTTP/1.1 502 "))
 
@@ -331,7 +331,7 @@ class RefusedRequestTests(PendingTestCase):
         service = self.serve(down=FailureKind.NO_BACKEND)
         client = self.request()
         service.down = None
-        self.gateway.advance(0.4)
+        self.intermediary.advance(0.4)
         self.assertEqual(client.received, b"")
         self.announce("e")
         self.respond(service)
@@ -342,11 +342,11 @@ class RefusedRequestTests(PendingTestCase):
             self.upstreams.services.clear()
             service = self.serve(down=FailureKind.NO_BACKEND)
             clients = [self.request(), self.request()]
-            self.gateway.advance(before)
+            self.intermediary.advance(before)
             service.down = None
-            self.gateway.advance(after)
+            self.intermediary.advance(after)
             for peer, client in zip(service.peers, clients, strict=True):
-                self.gateway.say(peer, OK)
+                self.intermediary.say(peer, OK)
                 self.assertEqual(client.received, OK)
         self.assertEqual(self.waits(), {"again": 6})
 
@@ -360,23 +360,23 @@ class RefusedRequestTests(PendingTestCase):
             self.upstreams.services.clear()
             self.serve(down=kind)
             client = self.request()
-            self.gateway.advance(0.8)
+            self.intermediary.advance(0.8)
             self.assertEqual(client.received, b"")
-            self.gateway.advance(0.4)
+            self.intermediary.advance(0.4)
             self.assert_failed(client, error)
             self.assert_failed(self.request(), error)
             self.announce("e")
             client = self.request()
             self.assertEqual(client.received, b"")
-            self.gateway.advance(1.2)
+            self.intermediary.advance(1.2)
 
     def test_unreachable_node_is_not_tried_again(self) -> None:
         service = self.serve(down=FailureKind.NODE_UNREACHABLE)
         client = self.request()
         service.down = None
-        self.gateway.advance(0.8)
+        self.intermediary.advance(0.8)
         self.assertEqual(client.received, b"")
-        self.gateway.advance(0.4)
+        self.intermediary.advance(0.4)
         self.assert_failed(client, "upstream unreachable")
         self.assertEqual(service.acquired, 0)
 
@@ -408,7 +408,7 @@ class RefusedRequestTests(PendingTestCase):
             client = self.request(f"{method} /", "Content-Length: 0")
             self.upstreams.services.clear()
             service.peers[-1].transport.abortConnection()
-            self.gateway.pump()
+            self.intermediary.pump()
             if method == "POST":
                 self.assert_failed(client, "upstream unreachable")
         self.respond(self.serve())

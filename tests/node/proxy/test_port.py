@@ -14,7 +14,7 @@ from pico.node.interfaces import Identity, ISelector, IVerifier
 from pico.node.proxy.domains import Domains
 from tests.log_events import keep_log_events
 from tests.net.http.support import Peer, Service
-from tests.node.proxy.support import OneUpstream, ProxyGateway, make_policy, make_proxy_port
+from tests.node.proxy.support import OneUpstream, ProxyIntermediary, make_policy, make_proxy_port
 
 
 @implementer(IVerifier)
@@ -56,12 +56,12 @@ class RoutingTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.selector = OneUpstream(None)
-        self.gateway = ProxyGateway()
-        self.gateway.port = make_proxy_port(self.gateway, self.selector, verifier=TokenVerifier())
+        self.intermediary = ProxyIntermediary()
+        self.intermediary.port = make_proxy_port(self.intermediary, self.selector, verifier=TokenVerifier())
 
     def get(self, target: bytes, *lines: bytes, host: bytes = b"e.example") -> Peer:
         head = [b"GET " + target + b" HTTP/1.1", b"Host: " + host, *lines]
-        return self.gateway.request(b"\r\n".join([*head, b"", b""]))
+        return self.intermediary.request(b"\r\n".join([*head, b"", b""]))
 
     def test_reserved_paths_are_refused_in_every_form_of_the_request_target(self) -> None:
         token = b"Authorization: ours"
@@ -75,19 +75,19 @@ class RoutingTests(SynchronousTestCase):
     def test_device_address_is_for_the_endpoint_unless_one_has_the_whole_name(self) -> None:
         log, key = keep_log_events(self), "k7m2q9xw4tn3hc5vd8"
         for served, expected in ((False, "photos"), (True, f"photos--{key}")):
-            gateway = self.gateway = ProxyGateway()
-            gateway.port = make_proxy_port(gateway, Serving(gateway.services[0], expected))
-            gateway.port.domains = Domains([("proxy.domains", DEFAULT_TENANT, ["*.example.com"])])
+            intermediary = self.intermediary = ProxyIntermediary()
+            intermediary.port = make_proxy_port(intermediary, Serving(intermediary.services[0], expected))
+            intermediary.port.domains = Domains([("proxy.domains", DEFAULT_TENANT, ["*.example.com"])])
             self.get(b"/", host=f"photos--{key}.example.com".encode())
             # The agent checks the key.
-            sent = gateway.services[0].peers[-1].take()
+            sent = intermediary.services[0].peers[-1].take()
             self.assertIn(f"\r\nHost: photos--{key}.example.com\r\n".encode(), sent)
             self.assertEqual(
-                [each.endpoint for each in gateway.port.endpoints_of(f"photos--{key}.example.com")][-1], "photos"
+                [each.endpoint for each in intermediary.port.endpoints_of(f"photos--{key}.example.com")][-1], "photos"
             )
-            gateway.say(gateway.services[0].peers[-1], b"HTTP/1.1 204 No Content\r\n\r\n")
+            intermediary.say(intermediary.services[0].peers[-1], b"HTTP/1.1 204 No Content\r\n\r\n")
             self.assertEqual([record.endpoint for record in log.records()][-1], expected, served)
-        gateway.port = make_proxy_port(gateway, OneUpstream(None))
+        intermediary.port = make_proxy_port(intermediary, OneUpstream(None))
         self.assertEqual(read_error(self.get(b"/", host=f"photos--{key}.example.com".encode()))[0], 502)
         self.assertEqual([record.endpoint for record in log.records()][-1], "photos")
 
@@ -130,7 +130,7 @@ class RoutingTests(SynchronousTestCase):
                 True,
             ),
         ):
-            client = self.gateway.request(head + b"\r\n\r\n")
+            client = self.intermediary.request(head + b"\r\n\r\n")
             self.assertEqual(read_error(client), error)
             self.assertEqual(b"\r\nConnection: close\r\n" in client.received, closes, error)
         self.assertEqual(self.selector.keys, [])
@@ -140,11 +140,11 @@ class ServiceTests(SynchronousTestCase):
     """Every endpoint has the same service."""
 
     def setUp(self) -> None:
-        self.gateway = ProxyGateway()
-        self.service = self.gateway.services[0]
+        self.intermediary = ProxyIntermediary()
+        self.service = self.intermediary.services[0]
 
     def test_agent_sets_the_response_timeout_up_to_a_maximum(self) -> None:
-        self.gateway.port = make_proxy_port(self.gateway, OneUpstream(self.service))
+        self.intermediary.port = make_proxy_port(self.intermediary, OneUpstream(self.service))
         for timeout, seconds in (
             (b"5", 5),
             (b"60", 60),
@@ -155,53 +155,55 @@ class ServiceTests(SynchronousTestCase):
             (b"x", 30),
             (b"", 30),
         ):
-            client = self.gateway.request(b"GET / HTTP/1.1\r\nHost: e.example\r\n\r\n")
-            self.gateway.say(self.service.peers[-1], b"HTTP/1.1 100 Continue\r\nx-pico-timeout: %b\r\n\r\n" % timeout)
-            self.gateway.advance(seconds - 1)
+            client = self.intermediary.request(b"GET / HTTP/1.1\r\nHost: e.example\r\n\r\n")
+            self.intermediary.say(
+                self.service.peers[-1], b"HTTP/1.1 100 Continue\r\nx-pico-timeout: %b\r\n\r\n" % timeout
+            )
+            self.intermediary.advance(seconds - 1)
             self.assertNotIn(b"HTTP/1.1 504", client.received, timeout)
-            self.gateway.advance(2)
+            self.intermediary.advance(2)
             self.assertIn(b"HTTP/1.1 504", client.received, timeout)
 
     def test_upgraded_connections_that_a_new_verifier_refuses_are_closed(self) -> None:
-        self.gateway.port = make_proxy_port(self.gateway, OneUpstream(self.service), verifier=TokenVerifier())
+        self.intermediary.port = make_proxy_port(self.intermediary, OneUpstream(self.service), verifier=TokenVerifier())
         upgrade = b"GET / HTTP/1.1\r\nHost: e.example\r\nConnection: Upgrade\r\nUpgrade: x\r\nAuthorization: %b\r\n\r\n"
         clients = []
         for token in (b"ours", b"theirs"):
-            clients.append(self.gateway.request(upgrade % token))
-            self.gateway.say(
+            clients.append(self.intermediary.request(upgrade % token))
+            self.intermediary.say(
                 self.service.peers[-1], b"HTTP/1.1 101 Switching\r\nConnection: Upgrade\r\nUpgrade: x\r\n\r\n"
             )
             self.assertIn(b" 101 ", clients[-1].received)
-        self.gateway.port.use_policy(make_policy(TokenVerifier(revoked=b"theirs")))
-        self.gateway.port.review()
-        self.gateway.pump()
+        self.intermediary.port.use_policy(make_policy(TokenVerifier(revoked=b"theirs")))
+        self.intermediary.port.review()
+        self.intermediary.pump()
         self.assertEqual([client.lost is None for client in clients], [True, False])
-        self.assertEqual(self.gateway.port.clients.connections, 1)
+        self.assertEqual(self.intermediary.port.clients.connections, 1)
 
 
 class ClientAddressTests(SynchronousTestCase):
     """What agents with access rules learn of clients."""
 
     def setUp(self) -> None:
-        self.gateway = ProxyGateway()
-        self.gateway.port = make_proxy_port(
-            self.gateway, OneUpstream(self.gateway.services[0]), trusted=["192.0.2.0/24"]
+        self.intermediary = ProxyIntermediary()
+        self.intermediary.port = make_proxy_port(
+            self.intermediary, OneUpstream(self.intermediary.services[0]), trusted=["192.0.2.0/24"]
         )
-        self.gateway.port.streams.authorizer.with_rules.add(EndpointKey(DEFAULT_TENANT, "e"))
-        self.balancer = self.gateway.client("192.0.2.1")
+        self.intermediary.port.streams.authorizer.with_rules.add(EndpointKey(DEFAULT_TENANT, "e"))
+        self.balancer = self.intermediary.client("192.0.2.1")
 
     def named(self, client: Peer, *lines: bytes, host: bytes = b"e.example") -> list[bytes]:
         """Send a request, and return the addresses that the agent learns."""
-        self.gateway.say(client, b"\r\n".join([b"GET / HTTP/1.1", b"Host: " + host, *lines, b"", b""]))
-        received = next(sent for peer in self.gateway.services[0].peers if (sent := peer.take()))
-        for peer in self.gateway.services[0].peers:
-            self.gateway.say(peer, b"HTTP/1.1 204 No Content\r\n\r\n") if not peer.over else None
+        self.intermediary.say(client, b"\r\n".join([b"GET / HTTP/1.1", b"Host: " + host, *lines, b"", b""]))
+        received = next(sent for peer in self.intermediary.services[0].peers if (sent := peer.take()))
+        for peer in self.intermediary.services[0].peers:
+            self.intermediary.say(peer, b"HTTP/1.1 204 No Content\r\n\r\n") if not peer.over else None
         found = (line.partition(b": ") for line in received.split(b"\r\n"))
         return [value for name, _, value in found if name.lower() == b"x-pico-client"]
 
     def test_each_request_has_the_address_of_its_own_client(self) -> None:
         # All connections to the agent are shared, and so are the lines made from equal headers.
-        clients = [(self.gateway.client(f"198.51.100.{number}"), number) for number in range(100)]
+        clients = [(self.intermediary.client(f"198.51.100.{number}"), number) for number in range(100)]
         for _ in range(3):
             for client, number in clients:
                 self.assertEqual(self.named(client, b"A: b"), [b"198.51.100.%d" % number])
@@ -210,7 +212,7 @@ class ClientAddressTests(SynchronousTestCase):
             self.assertEqual(self.named(self.balancer, b"A: b", forwarded), [b"203.0.113.%d" % number])
 
     def test_clients_cannot_set_it(self) -> None:
-        client = self.gateway.client("198.51.100.1")
+        client = self.intermediary.client("198.51.100.1")
         for name in (b"x-pico-client", b"X-Pico-Client", b"X_Pico_Client"):
             self.assertEqual(self.named(client, name + b": 10.0.0.1"), [b"198.51.100.1"])
         self.assertEqual(self.named(client, b"X-Forwarded-For: 10.0.0.1"), [b"198.51.100.1"])

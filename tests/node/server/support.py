@@ -17,10 +17,12 @@ from pico.agent.assembly import make_agent
 from pico.agent.events import AgentEvent
 from pico.agent.options import DialOptions, Observers, Runtime
 from pico.agent.service import AgentService
-from pico.config.agent import AgentConfig, Connect, ListenerConfig
+from pico.config.agent import AgentConfig
+from pico.config.connect import Connect
+from pico.config.listener import ListenerConfig
 from pico.config.load import load
 from pico.config.server import ServerConfig
-from pico.net.ports import make_client_endpoint
+from pico.net.connecting import make_client_endpoint
 from pico.node.interfaces import IVerifier
 from pico.node.server.node import make_server
 from pico.node.server.service import NodeService

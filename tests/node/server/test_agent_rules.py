@@ -7,14 +7,16 @@ import random
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.assembly import make_agent
-from pico.agent.connect.core import PROTECTED
 from pico.agent.events import AgentRefused
 from pico.agent.options import DialOptions, Observers, Runtime
 from pico.agent.service import AgentService
 from pico.config.access import AccessRule
-from pico.config.agent import AgentConfig, Connect, ListenerConfig
+from pico.config.agent import AgentConfig
+from pico.config.connect import Connect
+from pico.config.listener import ListenerConfig
 from pico.config.load import load
 from pico.config.proxy import Proxy
+from pico.dialing.core import PROTECTED
 from pico.node.upstream.protection import HOLD
 from tests.log_events import keep_log_events
 from tests.node.server.clusters import GossipCluster

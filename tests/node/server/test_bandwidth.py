@@ -7,9 +7,9 @@ from twisted.internet.protocol import DatagramProtocol
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.events import AgentLost
-from pico.config.agent import ListenerConfig
 from pico.config.auth import TunnelAuth
 from pico.config.cluster import Cluster
+from pico.config.listener import ListenerConfig
 from pico.config.load import load
 from pico.config.proxy import ClientPort, Proxy
 from pico.config.server import ServerConfig, tenant_limits

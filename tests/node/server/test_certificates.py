@@ -23,13 +23,13 @@ from twisted.web.server import Site
 from pico.agent.events import AgentConnected
 from pico.base.names import NodeId
 from pico.base.state_files import Saver
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.config.login import Login
 from pico.config.proxy import Proxy
 from pico.config.sections import TLS, ClientTLS
 from pico.config.server import ACME
 from pico.errors import PicoError
-from pico.net.ports import make_client_endpoint
+from pico.net.connecting import make_client_endpoint
 from pico.net.tls_endpoint import TLSEndpoint, TLSFailed, make_trust
 from pico.node.acme.authority import STAGING
 from pico.node.acme.copies import INTERVAL, PAUSE

@@ -10,7 +10,7 @@ from pico.config.server import ServerConfig
 from pico.errors import ConfigError
 from pico.node.cluster.membership import DuplicateNodeId
 from pico.node.gossip.config import DEFAULT_TIMING
-from pico.wire.link_handshake import NodeInstance, Refusal
+from pico.wire.link_handshake import HandshakeFailure, NodeInstance
 from tests.log_events import keep_log_events
 from tests.node.server.clusters import ClusterTestCase, GossipCluster
 from tests.node.server.support import GOSSIP, OK, Client, Service
@@ -170,7 +170,7 @@ class FailureTests(ThreeNodesTestCase):
         self.net.datagrams.partition(hosts[:2], hosts[2:])
         membership = self.net.nodes["c"].service.membership
         assert membership is not None
-        while membership.push_pulls.accept(NodeInstance(NodeId("x"), 1)) is not Refusal.OVERLOADED:
+        while membership.push_pulls.accept(NodeInstance(NodeId("x"), 1)) is not HandshakeFailure.OVERLOADED:
             pass
         self.net.advance(10)
         self.assert_knows("a", b="active", c="active")

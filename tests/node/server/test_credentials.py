@@ -6,14 +6,16 @@ import time
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.access.sealed import SESSION, Grant, Scope, Sealer
+from pico.access.sealed import SESSION, Scope, SealedAccess, Sealer
 from pico.access.session_cookies import make_nonce
 from pico.access.store import store_in
 from pico.agent.assembly import make_agent
 from pico.agent.options import Observers, Runtime
 from pico.base.names import AGENT_COOKIE, NODE_COOKIES
 from pico.config.access import AccessRule
-from pico.config.agent import AgentConfig, Connect, ListenerConfig
+from pico.config.agent import AgentConfig
+from pico.config.connect import Connect
+from pico.config.listener import ListenerConfig
 from pico.config.proxy import Proxy
 from pico.node.server.access import VisitorSecrets
 from tests.log_events import keep_log_events
@@ -29,7 +31,7 @@ def request(path: str, host: str, *lines: str) -> bytes:
 
 def session(sealer: Sealer, password: str, now: float, number: int = 1) -> str:
     nonce = make_nonce(now, lambda size: number.to_bytes(size, "big"))
-    return sealer.seal(SESSION, Grant(now, time.time() + 10**6), Scope("", "e", HOST), password, nonce)
+    return sealer.seal(SESSION, SealedAccess(now, time.time() + 10**6), Scope("", "e", HOST), password, nonce)
 
 
 class AgentLogoutTests(SynchronousTestCase):

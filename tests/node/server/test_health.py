@@ -6,7 +6,7 @@ import socket
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.config.agent import HealthConfig, ListenerConfig
+from pico.config.listener import HealthConfig, ListenerConfig
 from tests.node.server.clusters import GossipCluster
 from tests.node.server.support import Network, Service
 

@@ -9,12 +9,12 @@ import attrs
 from twisted.internet.defer import Deferred
 from twisted.internet.protocol import Factory
 
-from pico.agent.connect.node_client import DialSettings, NodeClient
 from pico.base.names import DEFAULT_TENANT, EndpointKey
-from pico.client.forwarding import ClientEndpoint
 from pico.config.addresses import parse_node_url
-from pico.config.agent import ListenerConfig
 from pico.config.cluster import Links
+from pico.config.listener import ListenerConfig
+from pico.dialing.client_endpoint import ClientEndpoint
+from pico.dialing.node_client import DialSettings, NodeClient
 from pico.net.http.client import FRESH
 from tests.node.server.clusters import KEY, LinksTestCase
 from tests.node.server.support import GOSSIP, OK, PROXY, HalfClosingClient, Service, request_bytes

@@ -13,8 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.access.page import MARK
 from pico.agent.service import AgentService
 from pico.config.access import AccessRule, EndpointRules
-from pico.config.agent import ListenerConfig
 from pico.config.exposure import login_address
+from pico.config.listener import ListenerConfig
 from pico.config.login import Login
 from pico.config.proxy import Proxy
 from pico.config.server import ServerConfig

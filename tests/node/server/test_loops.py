@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pico.base.names import MAX_PASSED
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.config.proxy import ClientPort, Proxy
 from pico.config.server import ServerConfig
 from tests.log_events import keep_log_events

@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.access.rules import Verdict
 from pico.base.names import EndpointKey, TenantId
 from pico.config.access import AccessRule
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.errors import ConfigError
 from pico.node.proxy.access import find_rules, make_tables
 from tests.log_events import keep_log_events

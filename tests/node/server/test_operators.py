@@ -12,9 +12,11 @@ from pico import __version__
 from pico.agent.assembly import make_agent
 from pico.agent.options import Runtime
 from pico.agent.service import AgentService
-from pico.config.agent import AgentConfig, AgentServer, Connect, ListenerConfig
+from pico.config.agent import AgentConfig, AgentServer
 from pico.config.auth import AdminAuth
 from pico.config.cluster import Cluster
+from pico.config.connect import Connect
+from pico.config.listener import ListenerConfig
 from pico.config.proxy import Proxy, ProxyHTTP
 from pico.config.server import Admin, AdminMetrics, ServerConfig, Upstream
 from pico.errors import ListenError

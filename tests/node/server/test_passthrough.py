@@ -12,14 +12,14 @@ from twisted.internet.protocol import Factory
 
 from pico.agent.events import AgentConnected
 from pico.config.access import AccessRule, EndpointRules
-from pico.config.agent import ListenerConfig
 from pico.config.auth import ClientAuth, TunnelAuth
+from pico.config.listener import ListenerConfig
 from pico.config.proxy import Proxy, ProxyHTTP, TLSPassthrough
 from pico.config.sections import TLS, ClientTLS
 from pico.config.server import ServerConfig, Upstream
 from pico.config.ssh import SSH
 from pico.config.tenants import Tenant
-from pico.net.ports import make_client_endpoint
+from pico.net.connecting import make_client_endpoint
 from pico.net.tls_endpoint import TLSEndpoint, TLSFailed, make_trust
 from pico.testing import RecordingProtocol
 from pico.tunnel.handshake import ProxyAddress

@@ -16,8 +16,10 @@ from pico.agent.assembly import make_agent
 from pico.agent.options import Observers, Runtime
 from pico.agent.service import AgentService
 from pico.base.names import EndpointKey, TenantId
-from pico.config.agent import AgentConfig, Connect, ListenerConfig
+from pico.config.agent import AgentConfig
 from pico.config.auth import ClientAuth
+from pico.config.connect import Connect
+from pico.config.listener import ListenerConfig
 from pico.config.proxy import ClientPort, Proxy, TLSPassthrough
 from pico.config.tenants import Tenant
 from pico.node.cluster.published import Served, read_served, write_served

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.config.proxy import ClientPort, Proxy
 from pico.config.server import Admin, ServerConfig
 from pico.errors import ConfigError

@@ -11,16 +11,18 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.agent.assembly import make_agent
 from pico.agent.events import AgentConnected, AgentRefused
 from pico.agent.options import Observers, Runtime
-from pico.config.agent import AgentConfig, Connect, ListenerConfig
+from pico.config.agent import AgentConfig
 from pico.config.auth import ClientAuth, TunnelAuth
 from pico.config.cluster import Cluster
+from pico.config.connect import Connect
 from pico.config.fleet import DatabaseSettings
+from pico.config.listener import ListenerConfig
 from pico.config.proxy import Pages, Proxy
 from pico.config.sections import TLS
 from pico.config.server import ServerConfig, Upstream
 from pico.errors import ConfigError
 from pico.node.server.node import make_server
-from pico.node.server.tokens import with_own_keys
+from pico.node.server.own_keys import with_own_keys
 from pico.wire.fleet import CHALLENGE_PATH
 from tests.cli.invoking import Outcome, invoke
 from tests.log_events import keep_log_events

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.config.server import Rebalance, Upstream
 from tests.node.server.clusters import GossipCluster
 from tests.node.server.support import OK, Client, Service

@@ -18,7 +18,7 @@ from pico.config.sections import TLS, AccessLog
 from pico.config.server import Admin, ServerConfig, Upstream
 from pico.config.tenants import Tenant
 from pico.errors import ConfigError
-from pico.net.ports import make_client_endpoint
+from pico.net.connecting import make_client_endpoint
 from pico.net.tls_endpoint import TLSEndpoint
 from pico.node.server.node import make_server
 from pico.node.server.reload import Reloaded, Reloader, fixed_changes

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.events import AgentRefused
 from pico.config.access import AccessRule
-from pico.config.agent import HealthConfig, ListenerConfig
+from pico.config.listener import HealthConfig, ListenerConfig
 from pico.errors import ConfigError
 from pico.node.cluster.published import Served, read_served, write_served
 from pico.node.cluster.replicas import count_replicas, replica_name

@@ -7,7 +7,7 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.service import AgentService
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.errors import PicoError
 from tests.node.server.clusters import GossipCluster
 from tests.node.server.support import ADMIN, UPSTREAM, Service, request_bytes

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.client import Dialer, DialSettings, Listener, Tunnel, parse_node_url
 from pico.client.embedded import forward
 from pico.client.functions import ServerEndpoint, connect
-from pico.config.agent import Connect
+from pico.config.connect import Connect
 from pico.net.turn import Turn
 from pico.testing import RecordingProtocol
 from pico.testing.network import MemoryHost

@@ -8,8 +8,10 @@ from msgspec.structs import replace
 
 from pico.agent.assembly import make_agent
 from pico.agent.options import Observers, Runtime
-from pico.config.agent import AgentConfig, Connect, ListenerConfig
+from pico.config.agent import AgentConfig
 from pico.config.auth import TunnelAuth
+from pico.config.connect import Connect
+from pico.config.listener import ListenerConfig
 from pico.config.ssh import SSH
 from pico.config.tenants import Tenant
 from tests.node.server.support import UPSTREAM, Service

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.service import AgentService
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from tests.log_events import keep_log_events
 from tests.node.server.clusters import GossipCluster
 

@@ -1,4 +1,4 @@
-"""Tests for :mod:`pico.node.server.base`."""
+"""Tests for :mod:`pico.node.server.shared`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pico.base.names import DEFAULT_TENANT, EndpointKey, NodeId, TenantId
 from pico.node.cluster.member_table import MemberTable
 from pico.node.gossip.state import BecameUnreachable
 from pico.node.interfaces import INodeView
-from pico.node.server.base import NodeView
+from pico.node.server.view import NodeView
 from tests.node.cluster.members import joined, member, serves
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.access import AccessRule
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.node.upstream.protection import HOLD
 from tests.log_events import keep_log_events
 from tests.node.server.support import UPGRADE as TUNNEL

@@ -4,8 +4,8 @@ responses beside their requests, cancellation, and calls that are quiet for long
 
 from __future__ import annotations
 
-from pico.config.agent import ListenerConfig
 from pico.config.auth import ClientAuth
+from pico.config.listener import ListenerConfig
 from pico.config.proxy import Proxy, ProxyHTTP
 from pico.config.server import ServerConfig
 from tests.node.server.support import Client, NodeTestCase, Service

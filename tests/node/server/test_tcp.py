@@ -12,15 +12,16 @@ from twisted.internet.interfaces import IProtocolFactory
 from twisted.internet.protocol import Factory, ServerFactory
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.node_client import DialSettings, NodeClient
 from pico.agent.events import ConnectionServed
-from pico.client.forwarding import ClientEndpoint, ForwardedPort, Forwarder, LocalPort
 from pico.config.addresses import Address, parse_node_url
-from pico.config.agent import ListenerConfig
 from pico.config.auth import ClientAuth, TunnelAuth
+from pico.config.listener import ListenerConfig
 from pico.config.proxy import Proxy
 from pico.config.server import ServerConfig, Upstream
 from pico.config.tenants import Tenant
+from pico.dialing.client_endpoint import ClientEndpoint
+from pico.dialing.node_client import DialSettings, NodeClient
+from pico.forwarder.ports import ForwardedPort, Forwarder, LocalPort
 from pico.testing import HalfCloseRecordingProtocol, MemoryTransport
 from pico.tunnel.handshake import DialError
 from tests.log_events import keep_log_events

@@ -8,8 +8,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.agent.events import AgentConnected
 from pico.agent.service import AgentService
 from pico.config.access import AccessRule
-from pico.config.agent import ListenerConfig
 from pico.config.auth import TunnelAuth
+from pico.config.listener import ListenerConfig
 from pico.config.proxy import ClientPort, Proxy
 from pico.config.server import ServerConfig, Upstream
 from pico.config.tenants import Tenant

@@ -14,7 +14,7 @@ from pico.base.names import DEFAULT_TENANT, EndpointKey, TenantId
 from pico.config.server import ServerConfig, Upstream
 from pico.errors import RemoteProtocolError
 from pico.node.interfaces import Identity, IVerifier
-from pico.node.server.tokens import AllowAll
+from pico.node.server.verifiers import AllowAll
 from pico.node.tokens.verify import Endpoints
 from tests.node.server.support import Client, Network, Service, request_bytes
 

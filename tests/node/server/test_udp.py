@@ -10,13 +10,14 @@ from twisted.internet.interfaces import IProtocol
 from twisted.internet.protocol import DatagramProtocol
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.connect.node_client import DialSettings, NodeClient
 from pico.agent.events import AgentConnected
-from pico.client.forwarding import ClientEndpoint, ForwardedUDPPort, Forwarder
 from pico.config.access import AccessRule, EndpointRules
 from pico.config.addresses import Address, parse_node_url
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.config.proxy import ClientPort, Proxy
+from pico.dialing.client_endpoint import ClientEndpoint
+from pico.dialing.node_client import DialSettings, NodeClient
+from pico.forwarder.ports import ForwardedUDPPort, Forwarder
 from pico.net.datagrams import DatagramStream
 from pico.net.websocket import WebSocketTransport
 from pico.testing import MemoryHost

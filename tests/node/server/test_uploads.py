@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.testing import MemoryTransport
 from tests.agent.http.http2_service import HTTP2Service
 from tests.node.server.support import OK, Client, NodeTestCase, Service, request_bytes

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.agent.events import AgentConnected
 from pico.config.server import ServerConfig
 from pico.net.http.client import FRESH
-from pico.node.server.agents import upstream_settings
+from pico.node.server.upstream import upstream_settings
 from pico.tunnel.session import MIN_STREAM_IDS
 from pico.wire.yamux.stream import YamuxLimits
 from tests.node.server.support import OK, Network, Service, request_bytes

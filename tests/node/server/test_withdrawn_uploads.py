@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.access import AccessRule
-from pico.config.agent import ListenerConfig
+from pico.config.listener import ListenerConfig
 from pico.node.server.node import make_server
 from pico.node.tokens.keys import sign_token
 from tests.node.server.support import DOWNLOAD, Client, Network, Service, load_node

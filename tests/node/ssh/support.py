@@ -21,8 +21,8 @@ from twisted.internet.protocol import ClientFactory
 from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 
+from pico.net.connecting import make_client_endpoint
 from pico.net.deadlines import Deadlines
-from pico.net.ports import make_client_endpoint
 from pico.net.waiters import SingleProtocolFactory
 from pico.node.ssh.agents import AgentMaker, ForwardedService
 from pico.node.ssh.client import HOLD

@@ -20,7 +20,7 @@ from pico.node.ssh.login import AgentVerifier, CredentialChecker, KeyRing, Login
 from pico.node.tokens.key_set import FixedKeys
 from pico.node.tokens.keys import secret_key
 from pico.node.tokens.verifier import TenantVerifier, TokenVerifier
-from pico.node.tokens.verify import Policy, Right
+from pico.node.tokens.verify import Right, TokenPolicy
 from tests.node.ssh.test_authorized_keys import ECDSA, ED25519
 from tests.node.tokens.support import NOW, SECRET, sign
 
@@ -41,7 +41,7 @@ class LoginCase(SynchronousTestCase):
 
     def verifier(self, secret: str, tenant: TenantId | None = None) -> TokenVerifier:
         source = FixedKeys([secret_key(secret)])
-        policy = Policy(tenant=tenant)
+        policy = TokenPolicy(tenant=tenant)
         return TokenVerifier(source, policy, Right.SERVE, clock=self.clock, time_of_day=self.time_of_day)
 
     def time_of_day(self) -> float:

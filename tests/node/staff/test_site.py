@@ -7,8 +7,8 @@ import json
 from msgspec.structs import replace
 
 from pico.config.access import AccessRule
-from pico.config.agent import ListenerConfig
 from pico.config.auth import TunnelAuth
+from pico.config.listener import ListenerConfig
 from pico.config.server import Upstream
 from pico.config.tenants import Tenant
 from pico.errors import ConfigError

@@ -12,7 +12,7 @@ from pico.node.interfaces import Identity, IVerifier
 from pico.node.tokens.key_set import FixedKeys, KeySource
 from pico.node.tokens.keys import secret_key
 from pico.node.tokens.verifier import TenantVerifier, TokenVerifier
-from pico.node.tokens.verify import Policy, Right
+from pico.node.tokens.verify import Right, TokenPolicy
 from tests.node.tokens.support import NOW, SECRET, sign
 
 OURS, THEIRS, NODE = "ours" * 10, "theirs" * 10, SECRET
@@ -29,7 +29,7 @@ class NoKeysYet(FixedKeys):
 
 
 def verifier(secret: str, tenant: str | None, source: KeySource | None = None) -> TokenVerifier:
-    policy = Policy(tenant=TenantId(tenant) if tenant is not None else None)
+    policy = TokenPolicy(tenant=TenantId(tenant) if tenant is not None else None)
     source = source or FixedKeys([secret_key(secret)])
     return TokenVerifier(source, policy, Right.SERVE, clock=Clock(), time_of_day=lambda: NOW)
 

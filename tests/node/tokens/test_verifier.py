@@ -18,7 +18,7 @@ from pico.node.tokens import verifier as module
 from pico.node.tokens.key_set import FixedKeys, KeySource
 from pico.node.tokens.keys import Key, parse_key_set, secret_key
 from pico.node.tokens.verifier import TokenVerifier
-from pico.node.tokens.verify import Policy, Right
+from pico.node.tokens.verify import Right, TokenPolicy
 from tests.node.tokens.support import CLAIMS, NOW, SECRET, jwk_of, sign
 
 
@@ -59,7 +59,11 @@ class TokenVerifierTests(SynchronousTestCase):
 
     def use(self, source: KeySource, right: Right = Right.SERVE) -> None:
         self.verifier = TokenVerifier(
-            source, Policy(), right, clock=self.clock, time_of_day=lambda: NOW + self.clock.seconds() + self.suspended
+            source,
+            TokenPolicy(),
+            right,
+            clock=self.clock,
+            time_of_day=lambda: NOW + self.clock.seconds() + self.suspended,
         )
 
     def verify(self, token: bytes = b"", **headers: bytes) -> Identity:

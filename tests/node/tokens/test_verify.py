@@ -21,26 +21,26 @@ from pico.node.tokens.verify import (
     LEEWAY,
     MAX_TOKEN,
     Endpoints,
-    Policy,
     Right,
     Token,
+    TokenPolicy,
     UnknownKey,
     verify_token,
 )
 from tests.node.tokens.support import CLAIMS, NOW, PRIVATE, SECRET, jwk_of, pem_of, segment, sign
 
 KEYS = [secret_key(SECRET), public_key(pem_of("RS"))]
-ANY = Policy()
+ANY = TokenPolicy()
 
 
 class VerifyCase(SynchronousTestCase):
-    def verify(self, token: bytes, keys: Sequence[Key] = KEYS, policy: Policy = ANY) -> Token:
+    def verify(self, token: bytes, keys: Sequence[Key] = KEYS, policy: TokenPolicy = ANY) -> Token:
         return verify_token(token, keys, policy, NOW)
 
-    def grant(self, claims: object, policy: Policy = ANY) -> Token:
+    def grant(self, claims: object, policy: TokenPolicy = ANY) -> Token:
         return self.verify(sign(claims), policy=policy)
 
-    def refusal(self, token: bytes, keys: Sequence[Key] = KEYS, policy: Policy = ANY) -> RemoteProtocolError:
+    def refusal(self, token: bytes, keys: Sequence[Key] = KEYS, policy: TokenPolicy = ANY) -> RemoteProtocolError:
         refused: RemoteProtocolError = self.assertRaises(RemoteProtocolError, self.verify, token, keys, policy)
         return refused
 
@@ -160,10 +160,10 @@ class ClaimTests(VerifyCase):
         self.assertEqual(self.grant(CLAIMS).rights, {Right.SERVE, Right.CONNECT})
         self.assertEqual(self.grant(CLAIMS).rights, DEFAULT_RIGHTS)
         self.assertEqual(self.grant({"pico": {"rights": []}}).rights, frozenset())
-        self.assertEqual(self.grant({}, Policy(allow_unscoped=True)).rights, {*DEFAULT_RIGHTS, Right.STATUS})
+        self.assertEqual(self.grant({}, TokenPolicy(allow_unscoped=True)).rights, {*DEFAULT_RIGHTS, Right.STATUS})
 
     def test_endpoints_come_from_either_claim(self) -> None:
-        unscoped = Policy(allow_unscoped=True)
+        unscoped = TokenPolicy(allow_unscoped=True)
         for claims, strict, lenient in [
             ({"pico": {"endpoints": ["a"]}}, ("a",), ("a",)),
             ({"piko": {"endpoints": ["a"]}}, ("a",), ("a",)),
@@ -194,7 +194,7 @@ class ClaimTests(VerifyCase):
             self.grant({name: time})
 
     def test_audience_and_issuer_are_checked_if_required(self) -> None:
-        policy = Policy(audience="pico", issuer="https://issuer")
+        policy = TokenPolicy(audience="pico", issuer="https://issuer")
         for claims, detail in [
             ({"iss": "https://issuer"}, "aud must contain 'pico'"),
             ({"iss": "https://issuer", "aud": "pico2"}, "aud must contain 'pico'"),
@@ -210,13 +210,13 @@ class ClaimTests(VerifyCase):
     def test_slash_after_a_host_is_no_other_audience(self) -> None:
         for required in ("https://a", "https://a/"):
             for audience in ("https://a", "https://a/"):
-                self.grant({"aud": audience}, Policy(audience=required))
+                self.grant({"aud": audience}, TokenPolicy(audience=required))
             for audience in ("https://a/b", "https://a//", "https://a/?", "https://b/"):
-                self.refusal(sign({"aud": audience}), policy=Policy(audience=required))
-        self.refusal(sign({"aud": "https://a/b/"}), policy=Policy(audience="https://a/b"))
+                self.refusal(sign({"aud": audience}), policy=TokenPolicy(audience=required))
+        self.refusal(sign({"aud": "https://a/b/"}), policy=TokenPolicy(audience="https://a/b"))
 
     def test_revoked_tokens_are_refused(self) -> None:
-        policy = Policy(revoked=frozenset({"42", "customer-2"}))
+        policy = TokenPolicy(revoked=frozenset({"42", "customer-2"}))
         for claims in ({"jti": "42"}, {"sub": "customer-2", "jti": "1"}):
             self.assertIn("revoked", self.refusal(sign(claims), policy=policy).detail)
         self.grant({"sub": "customer-1"}, policy)

@@ -12,16 +12,17 @@ from twisted.internet.protocol import Factory
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import implementer
 
-from pico.agent.connect.dialer import Tunnel
 from pico.base.metrics import Metrics
 from pico.base.names import TenantId
+from pico.dialing.dialer import Tunnel
 from pico.errors import RemoteProtocolError
+from pico.net.connecting import make_client_endpoint
 from pico.net.deadlines import Deadlines
 from pico.net.http.server import ServerSettings
-from pico.net.ports import listen_tcp, make_client_endpoint
+from pico.net.listening import listen_tcp
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.proxy.headers import header_rule
-from pico.node.server.tokens import AllowAll
+from pico.node.server.verifiers import AllowAll
 from pico.node.upstream.advertised import AdvertisedPorts
 from pico.node.upstream.open_tunnels import TunnelChecks
 from pico.node.upstream.port import UpstreamPort, UpstreamPortSettings

@@ -10,9 +10,9 @@ from random import Random
 
 import attrs
 
-from pico.agent.connect.core import OVERLAP
 from pico.base.names import NodeId
 from pico.config.server import Rebalance
+from pico.dialing.core import OVERLAP
 from pico.node.upstream.rebalancer import INTERVAL, RebalancePolicy
 
 #: How often nodes publish their number of tunnels, and after how many times others know it.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.internet.protocol import Factory
 
-from pico.net.ports import listen_tcp
+from pico.net.listening import listen_tcp
 from tests.agent.connect.support import RecordingUser
 from tests.node.upstream.port import PORT, REQUEST, PortTestCase
 

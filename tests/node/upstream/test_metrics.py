@@ -18,7 +18,7 @@ from pico.errors import RemoteProtocolError
 from pico.net.deadlines import Deadlines
 from pico.net.http.server import ServerSettings
 from pico.node.cluster.remote import RemoteUpstream
-from pico.node.server.tokens import AllowAll
+from pico.node.server.verifiers import AllowAll
 from pico.node.upstream.advertised import AdvertisedPorts
 from pico.node.upstream.metrics import TunnelTraffic, end_of
 from pico.node.upstream.port import UpstreamPort, UpstreamPortSettings

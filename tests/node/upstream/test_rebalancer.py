@@ -12,15 +12,7 @@ from pico.base.names import DEFAULT_TENANT, EndpointKey, NodeId
 from pico.config.server import Rebalance
 from pico.node.interfaces import IVerifier
 from pico.node.upstream.port import UpstreamPort, UpstreamPortSettings
-from pico.node.upstream.rebalancer import (
-    ATTEMPTS,
-    MOVE_TIMEOUT,
-    PERIOD,
-    SETTLED,
-    RebalancePolicy,
-    Rebalancer,
-    State,
-)
+from pico.node.upstream.rebalancer import ATTEMPTS, MOVE_TIMEOUT, PERIOD, SETTLED, RebalancePolicy, Rebalancer, State
 from tests.agent.connect.support import RecordingUser
 from tests.node.upstream.port import DEFAULTS, RECONNECT, PortTestCase
 from tests.node.upstream.simulation import SimulatedCluster

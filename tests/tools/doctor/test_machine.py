@@ -6,7 +6,8 @@ import socket
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.config.agent import AgentConfig, HTTPClient, ListenerConfig
+from pico.config.agent import AgentConfig
+from pico.config.listener import HTTPClient, ListenerConfig
 from pico.config.load import load
 from pico.config.proxy import Proxy, ProxyHTTP
 from pico.config.secret_files import SecretFile

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 import trustme
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.config.agent import ListenerConfig, ServiceTLS
+from pico.config.listener import ListenerConfig, ServiceTLS
 from pico.tools.doctor.finding import Finding, Level
 from pico.tools.doctor.probe import Reply
 from pico.tools.doctor.remote import check_seeds, check_service, judge_reply

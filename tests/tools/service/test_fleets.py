@@ -10,10 +10,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.agent.managed.owner import OWNER_STATUS_FILE, read_approvals, read_settings
 from pico.config.targets import overlap
 from pico.errors import PicoError
-from pico.tools.service.fleets import FleetInstallation, find_installations, with_targets
-from pico.tools.service.install import network_variables
-from pico.tools.service.setup import keeps_settings
-from pico.tools.service.units import ServiceCommand, ServicePlan, parse_unit, render, render_private
+from pico.installer.fleets import FleetInstallation, find_installations, with_targets
+from pico.installer.install import network_variables
+from pico.installer.setup import keeps_settings
+from pico.installer.units import ServiceCommand, ServicePlan, parse_unit, render, render_private
 from tests.base.faulty_disk import FaultyDisk
 
 

@@ -1,14 +1,14 @@
-"""Tests for :mod:`pico.tools.service.units` and :mod:`pico.tools.service.ownership`."""
+"""Tests for :mod:`pico.installer.units` and :mod:`pico.installer.ownership`."""
 
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.errors import PicoError
-from pico.tools.service.install import check_version
-from pico.tools.service.ownership import find_writable
-from pico.tools.service.selinux import advice_for
-from pico.tools.service.units import ServiceCommand, ServicePlan, render, render_private
+from pico.installer.install import check_version
+from pico.installer.ownership import find_writable
+from pico.installer.selinux import advice_for
+from pico.installer.units import ServiceCommand, ServicePlan, render, render_private
 
 
 def lines(*arguments, **settings):

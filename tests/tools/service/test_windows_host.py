@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.tools.service.windows_host import LOG_FILE, MAX_LOG_BYTES, PLAN_FILE, READY, Host, HostPlan
+from pico.installer.windows_host import LOG_FILE, MAX_LOG_BYTES, PLAN_FILE, READY, Host, HostPlan
 
 #: Ends with the status in the argument for this attempt. It reports that it has started if the argument begins with +.
 _AGENT = f"""

@@ -11,13 +11,7 @@ from pico.wire.events import Failed
 from pico.wire.http1.events import DEFAULT_LIMITS, EndOfMessage, Framing, RequestHead, ResponseHead
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.http2.headers import Headers
-from pico.wire.http2.messages import (
-    plain_headers,
-    read_request,
-    read_response,
-    read_trailers,
-    request_headers,
-)
+from pico.wire.http2.messages import plain_headers, read_request, read_response, read_trailers, request_headers
 
 PSEUDO = [(b":method", b"GET"), (b":scheme", b"https"), (b":authority", b"h"), (b":path", b"/")]
 

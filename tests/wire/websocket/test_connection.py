@@ -13,20 +13,7 @@ from pico.errors import LocalProtocolError
 from pico.wire.events import Failed
 from pico.wire.websocket.connection import MASKED_FRAME, Bytes, ByteStream, Side, no_masks
 from tests.wire.splits import every_split
-from tests.wire.websocket.support import (
-    BINARY,
-    CLOSE,
-    CONT,
-    PING,
-    PONG,
-    TEXT,
-    Plain,
-    close,
-    feed,
-    frame,
-    frames,
-    plain,
-)
+from tests.wire.websocket.support import BINARY, CLOSE, CONT, PING, PONG, TEXT, Plain, close, feed, frame, frames, plain
 
 #: What comes in as (opcode, payload, fin), what is reported, and what is replied as (opcode, payload).
 Case = tuple[list[tuple[int, bytes, bool]], list[Plain], list[tuple[int, bytes]]]

@@ -9,11 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.errors import LocalProtocolError
 from pico.wire.yamux.session import YamuxSession
-from pico.wire.yamux.stream import (
-    FIN,
-    State,
-    Stream,
-)
+from pico.wire.yamux.stream import FIN, State, Stream
 from tests.wire.splits import every_split
 from tests.wire.yamux.support import (
     DUPLICATE,

@@ -6,32 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.errors import LocalProtocolError
 from pico.wire.yamux.session import YamuxSession
-from pico.wire.yamux.stream import (
-    DATA,
-    FIN,
-    HEADER,
-    PING,
-    SYN,
-    WINDOW,
-    State,
-    Stream,
-    YamuxLimits,
-)
-from tests.wire.yamux.support import (
-    OVER,
-    W,
-    accepted,
-    data,
-    drain,
-    fin,
-    frames,
-    plain,
-    pong,
-    rst,
-    server,
-    syn,
-    window,
-)
+from pico.wire.yamux.stream import DATA, FIN, HEADER, PING, SYN, WINDOW, State, Stream, YamuxLimits
+from tests.wire.yamux.support import OVER, W, accepted, data, drain, fin, frames, plain, pong, rst, server, syn, window
 
 
 class WindowTests(SynchronousTestCase):

@@ -13,7 +13,6 @@ from typing import Final, cast
 
 import attrs
 
-from pico.base.account import account_name
 from pico.base.names import DEFAULT_TENANT, TENANT_RULE, authorization_of, is_tenant
 from pico.config.addresses import is_local
 from pico.errors import RemoteProtocolError, RequestError, TenantNotCovered
@@ -21,20 +20,16 @@ from pico.net.pages.routes import REBOUND, is_rebound
 from pico.net.pages.site import PageRequest
 from pico.node.fleet.database.transaction import TenantScope
 from pico.node.fleet.membership.tokens import key_file, read_or_create
+from pico.node.fleet.operator_key import OPERATOR_KEY
 from pico.node.grants import EVERY_TENANT, Grant, Tenants
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.tokens.audit import log_command, log_refusal
-from pico.node.tokens.keys import secret_key, sign_token
-from pico.node.tokens.verify import Policy, verify_token
-
-#: The file in ``state_dir`` with which ``pico fleet`` signs its tokens on the node's machine.
-OPERATOR_KEY: Final = "fleet/operator.key"
+from pico.node.tokens.keys import secret_key
+from pico.node.tokens.verify import TokenPolicy, verify_token
 
 #: Each of these rights allows reading.
 READING: Final = frozenset({"status", "fleet", "expose", "update"})
 
-#: The seconds for which such tokens are valid.
-_VALID: Final = 60
 
 #: The maximum number of characters of a subject that agents and events get.
 _MAX_SUBJECT: Final = 64
@@ -144,13 +139,6 @@ class APICaller:
             raise RemoteProtocolError(403, "not permitted", f"this concerns endpoints that {where} not contain")
 
 
-def operator_token(key: str, port: int, now: float, seconds: int = _VALID) -> str:
-    """Sign a token with the operator's key. It is valid for one port and by default for a moment, so that another
-    program on this machine gains nothing by receiving it. Its subject is the account that runs this process.
-    """
-    return sign_token({"sub": account_name(), "aud": f"admin:{port}", "exp": int(now) + seconds}, key)
-
-
 def _identity_of(verifier: IVerifier, header: Callable[[bytes], bytes]) -> Identity:
     """Verify a token. A token for several tenants need not name one in a header, because the routes take a tenant."""
     try:
@@ -231,7 +219,7 @@ class Callers:
             if key is None:
                 return None
             token = authorization.removeprefix(b"Bearer ")
-            policy = Policy(audience=f"admin:{self.port}")
+            policy = TokenPolicy(audience=f"admin:{self.port}")
             return verify_token(token, [secret_key(key)], policy, self._time_of_day()).subject
         except (OSError, RequestError):
             return None

@@ -3,64 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Annotated, Literal
-
-import msgspec
+from typing import Literal
 
 from pico.node.fleet.api.callers import APICaller
-from pico.node.fleet.api.routes import Arguments, Limit, PlainText, Route, TenantName, matching
+from pico.node.fleet.api.routes import APIRoute
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.connections import DROPPED, ConnectionRow
 from pico.node.fleet.membership.ledger import Ledger
-from pico.node.fleet.membership.records import Time, time_of
-
-_Seconds = Annotated[int, msgspec.Meta(ge=0, le=2**53, description="In seconds since the epoch; 0 for no limit.")]
-
-
-class ClientConnection(msgspec.Struct):
-    """A client's connection to a private endpoint, or the sum of its HTTP requests within five minutes."""
-
-    id: str
-    started: Time
-    ended: Annotated[Time | None, msgspec.Meta(description="`null` while the connection is open.")]
-    state: Annotated[
-        Literal["open", "closed", "interrupted"],
-        msgspec.Meta(description="If the node was lost, `ended` and the bytes are the last that it has reported."),
-    ]
-    tenant: str
-    endpoint: str
-    agent: Annotated[str, msgspec.Meta(description="The agent's name; empty if the agent has not joined.")]
-    agent_id: str
-    subject: Annotated[str, msgspec.Meta(description="The claim `sub` of the client's token.")]
-    token_id: Annotated[str, msgspec.Meta(description="The claim `jti` of the client's token.")]
-    client: Annotated[str, msgspec.Meta(description="The client's IP address.")]
-    protocol: Annotated[str, msgspec.Meta(description="`http`, `upgrade` (such as a WebSocket), `tcp` or `udp`.")]
-    requests: Annotated[int, msgspec.Meta(description="The number of requests if the protocol is `http`, else 0.")]
-    bytes_in: Annotated[int, msgspec.Meta(description="Bytes from the client, without HTTP headers.")]
-    bytes_out: Annotated[int, msgspec.Meta(description="Bytes to the client, without HTTP headers.")]
-
-
-class ConnectionPage(msgspec.Struct):
-    """A page of connections, the newest first."""
-
-    connections: list[ClientConnection]
-    next: Annotated[str | None, msgspec.Meta(description="The value of `after` for the next page, if there is one.")]
-    dropped: Annotated[
-        int, msgspec.Meta(description="How many of the tenant's connections and requests in that time have no record.")
-    ]
-
-
-class ConnectionFilter(Arguments, frozen=True):
-    tenant: TenantName = ""
-    agent: PlainText = ""
-    agent_id: PlainText = ""
-    endpoint: PlainText = ""
-    subject: PlainText = ""
-    open: Annotated[bool, msgspec.Meta(description="Whether to list only the connections that are open.")] = False
-    since: _Seconds = 0
-    until: _Seconds = 0
-    after: Annotated[str, matching(r"([0-9]{1,12}\.[0-9]{1,20}/[0-9a-f]{24})?", "the field next of a page")] = ""
-    limit: Limit = 100
+from pico.node.fleet.model import ClientConnection, ConnectionFilter, ConnectionPage, time_of
 
 
 def select_connections(transaction: Transaction, wanted: ConnectionFilter) -> ConnectionPage:
@@ -115,7 +65,7 @@ class Connections:
         """:param prepare: see :class:`pico.node.fleet.api.listing.AgentListing`."""
         self._ledger = ledger
         self._prepare = prepare
-        self.routes = [Route("GET", "/fleet/connections", self.list_connections, ConnectionPage, ConnectionFilter)]
+        self.routes = [APIRoute("GET", "/fleet/connections", self.list_connections, ConnectionPage, ConnectionFilter)]
 
     async def list_connections(self, caller: APICaller, wanted: ConnectionFilter) -> ConnectionPage:
         """List who has used the private endpoints."""

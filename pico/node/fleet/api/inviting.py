@@ -7,10 +7,9 @@ import secrets
 from collections.abc import Callable, Iterator, Sequence
 from hashlib import sha256
 from itertools import chain, permutations, product
-from typing import Annotated, Final, Literal, NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
-from msgspec import UNSET, UnsetType
 
 from pico import __version__
 from pico.base.names import OWN_NAME
@@ -18,12 +17,11 @@ from pico.config.targets import split_targets
 from pico.errors import RemoteProtocolError, RequestError
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.listing import get_agent
-from pico.node.fleet.api.routes import AgentName, Arguments, Limit, PlainText, Route, TenantName, matching
-from pico.node.fleet.api.service_types import InvitedService, make_service
+from pico.node.fleet.api.routes import APIRoute
+from pico.node.fleet.api.service_states import make_service
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.invitations import (
     InvitationRecord,
-    State,
     add_invitation,
     base_of,
     check_pattern,
@@ -32,43 +30,34 @@ from pico.node.fleet.membership.invitations import (
     select_invitations,
 )
 from pico.node.fleet.membership.ledger import Ledger
-from pico.node.fleet.membership.records import Time, find_agent, full_name, stored_as, time_of
-from pico.node.fleet.membership.tokens import MemberTokens
+from pico.node.fleet.membership.records import find_agent, stored_as
+from pico.node.fleet.membership.tokens import AgentTokens
+from pico.node.fleet.model import (
+    CreatedInvitation,
+    InstallLines,
+    InstallRequest,
+    Invitation,
+    InvitationFilter,
+    InvitationID,
+    InvitationPage,
+    InvitationRequest,
+    InvitedService,
+    Reach,
+    Retry,
+    full_name,
+    time_of,
+)
 from pico.node.fleet.releases.downloads import tickets_of
 from pico.node.fleet.releases.lines import LineContents
 from pico.node.fleet.releases.store import Release, ReleaseStore
 from pico.node.fleet.remote.instructions import add_invitation_services, check_size
 from pico.node.tokens.verify import Endpoints
-from pico.wire.check_in import MAX_SERVICES, MAX_TARGETS, MAX_UPDATE_KEYS, ManagedService
-from pico.wire.fleet import Invitation as InvitationText
-from pico.wire.fleet import encode
+from pico.wire.check_in import MAX_SERVICES, ManagedService
+from pico.wire.fleet import InvitationText, encode
 from pico.wire.releases import ReleaseKey
-
-_ENDPOINT_RULE: Final = "up to 100 letters, digits and the characters _ . - *, and may contain {name}"
-
-#: The bounds keep a token below the size that nodes accept.
-EndpointList = Annotated[
-    list[Annotated[str, matching(r"([A-Za-z0-9_.*-]|\{name\}){1,100}", _ENDPOINT_RULE, max_length=100)]],
-    msgspec.Meta(
-        min_length=1,
-        max_length=20,
-        description="Names and patterns of endpoints. `*` matches any text, and `{name}` is the agent's name.",
-    ),
-]
-LabelName = Annotated[
-    str, matching("[A-Za-z0-9][A-Za-z0-9_.-]{0,62}", "a letter or digit, and up to 62 more of these or of _ . -")
-]
-LabelValue = Annotated[str, msgspec.Meta(max_length=255)]
-MAX_LABELS: Final = 20
-
-#: The default and the maximum number of seconds for which an invitation is open.
-DEFAULT_LIFETIME: Final = 7 * 86_400
-_MAX_LIFETIME: Final = 3650 * 86_400
 
 #: Holds for an invitation that is open at a time.
 IS_OPEN: Final = "used < uses AND withdrawn IS NULL AND expires > ?"
-
-Reach = Literal["everyone", "token", "rules", "nobody"]
 
 
 class Terms(NamedTuple):
@@ -84,136 +73,13 @@ class Terms(NamedTuple):
     explanation: str
 
 
-class InstallRequest(Arguments, frozen=True):
-    """What the lines that install the agent say. The customer can read and change the targets and the keys."""
-
-    release: Annotated[str, msgspec.Meta(max_length=40, description="The version; by default, the node's.")] = ""
-    targets: Annotated[
-        list[str],
-        msgspec.Meta(max_length=MAX_TARGETS, description="The values of `--target`; by default, `localhost`."),
-    ] = []
-    update_keys: Annotated[
-        list[str], msgspec.Meta(max_length=MAX_UPDATE_KEYS, description="The public SSH keys for `--update-key`.")
-    ] = []
-
-    def flags(self) -> list[str]:
-        try:
-            targets = [split_targets(each) for each in self.targets or ["localhost"]]
-            if not all(targets):
-                raise ValueError("a target is empty; name a host, an address or a network")
-            keys = [ReleaseKey.parse(each).format() for each in self.update_keys]
-        except ValueError as error:
-            raise RemoteProtocolError(409, "invalid target or key", str(error)) from None
-        pairs = [*product(["--target"], chain(*targets)), *product(["--update-key"], keys)]
-        return [word for pair in pairs for word in pair]
-
-
-class InstallLines(msgspec.Struct):
-    """Lines that install the program, join, and start the service. They contain the invitation."""
-
-    release: str
-    linux: Annotated[str | None, msgspec.Meta(description="For a shell; `null` if the release has no such program.")]
-    windows: Annotated[str | None, msgspec.Meta(description="For an administrator's PowerShell, or `null`.")]
-
-
-class InvitationRequest(Arguments, frozen=True):
-    """An invitation to create."""
-
-    endpoints: EndpointList
-    name: Annotated[
-        AgentName | None,
-        msgspec.Meta(description="By default, the machine's hostname. Unless used once, it gets a random suffix."),
-    ] = None
-    tenant: TenantName = ""
-    labels: Annotated[dict[LabelName, LabelValue], msgspec.Meta(max_length=MAX_LABELS)] = {}
-    ports: Annotated[bool, msgspec.Meta(description="Whether the agent may get public TCP and UDP ports.")] = False
-    private: Annotated[bool, msgspec.Meta(description="Whether only clients with a token reach the agent.")] = False
-    uses: Annotated[int, msgspec.Meta(ge=1, le=1_000_000, description="How many agents may join.")] = 1
-    expires_in: Annotated[int, msgspec.Meta(ge=1, le=_MAX_LIFETIME, description="In seconds.")] = DEFAULT_LIFETIME
-    ephemeral: Annotated[bool, msgspec.Meta(description="Whether to forget an agent after a day offline.")] = False
-    replace: Annotated[bool, msgspec.Meta(description="Whether to replace the agent that has this name.")] = False
-    url: Annotated[
-        str,
-        matching(
-            r"(https?://([A-Za-z0-9.-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{1,5})?(/[A-Za-z0-9_.~/-]{0,99})?)?",
-            "an address such as https://pico.example.com",
-            description="The address at which the agent reaches the nodes, if they do not know it.",
-        ),
-    ] = ""
-    install: InstallRequest | UnsetType = UNSET
-    services: Annotated[
-        list[InvitedService] | UnsetType,
-        msgspec.Meta(description="The managed services with which each agent starts. They need the right `expose`."),
-    ] = UNSET
-
-
-class Invitation(msgspec.Struct, kw_only=True):
-    """An invitation, without its secret."""
-
-    id: str
-    state: State
-    tenant: str
-    name: str
-    endpoints: list[str]
-    labels: dict[str, str]
-    ports: bool
-    ephemeral: bool
-    replace: bool
-    uses: int
-    used: int
-    created: Time
-    expires: Time
-    private: bool = False
-
-
-class CreatedInvitation(Invitation, kw_only=True):
-    """An invitation that has just been created."""
-
-    invitation: Annotated[str, msgspec.Meta(description="The argument of `pico join`. It cannot be shown again.")]
-    url: str
-    reachable_by: Annotated[Reach, msgspec.Meta(description="Who will be able to reach the agent's endpoints.")]
-    explanation: str
-    install: Annotated[InstallLines | None, msgspec.Meta(description="`null` if the node has no release.")] = None
-
-
-class InvitationPage(msgspec.Struct):
-    """A page of invitations, ordered by ID."""
-
-    invitations: list[Invitation]
-    next: Annotated[str | None, msgspec.Meta(description="The value of `after` for the next page, if there is one.")]
-
-
-class InvitationFilter(Arguments, frozen=True):
-    tenant: TenantName = ""
-    id: PlainText = ""
-    open: Annotated[bool, msgspec.Meta(description="Whether to list only the invitations that can be used.")] = False
-    search: Annotated[PlainText, msgspec.Meta(description="Part of `TENANT/NAME`.")] = ""
-    after: Annotated[str, matching("[a-z0-9]{0,32}", "the field next of the previous page")] = ""
-    limit: Limit = 100
-
-
-class InvitationID(Arguments, frozen=True):
-    id: Annotated[str, matching("[a-z0-9]{1,32}", "the ID of an invitation")]
-
-
-class Retry(Arguments, frozen=True):
-    idempotency_key: Annotated[
-        str,
-        matching(
-            "[ -~]{0,255}",
-            "up to 255 characters of printable ASCII",
-            description="A request that is repeated with the same key returns the first request's invitation.",
-        ),
-    ] = ""
-
-
 class Inviting:
     """Handles the API routes that create, list and withdraw invitations."""
 
     def __init__(
         self,
         ledger: Ledger,
-        tokens: MemberTokens,
+        tokens: AgentTokens,
         terms_of: Callable[[str, Sequence[str], str, bool], Terms],
         store: ReleaseStore,
     ) -> None:
@@ -226,9 +92,9 @@ class Inviting:
         self._terms_of = terms_of
         key = {"idempotency_key": "Idempotency-Key"}
         self.routes = [
-            Route("POST", "/fleet/invitations", self.invite, CreatedInvitation, Retry, InvitationRequest, 201, key),
-            Route("GET", "/fleet/invitations", self.list_invitations, InvitationPage, InvitationFilter),
-            Route("DELETE", "/fleet/invitations/{id}", self.withdraw, Invitation, InvitationID),
+            APIRoute("POST", "/fleet/invitations", self.invite, CreatedInvitation, Retry, InvitationRequest, 201, key),
+            APIRoute("GET", "/fleet/invitations", self.list_invitations, InvitationPage, InvitationFilter),
+            APIRoute("DELETE", "/fleet/invitations/{id}", self.withdraw, Invitation, InvitationID),
         ]
 
     async def invite(self, caller: APICaller, retry: Retry, wanted: InvitationRequest) -> CreatedInvitation:
@@ -244,8 +110,8 @@ class Inviting:
             raise RemoteProtocolError(409, "nothing to replace", "replacing needs the agent's name, and a single use")
         self._terms_of(tenant, widest, wanted.url, wanted.private)
         self._ledger.check_shared()
-        flags = (wanted.install or InstallRequest()).flags()
-        (release, no_release) = await self._release_for(wanted)
+        flags = _install_flags(wanted.install or InstallRequest())
+        release, no_release = await self._release_for(wanted)
         key = retry.idempotency_key
         if key:
             invitation_id = sha256(f"{tenant}/{key}".encode()).hexdigest()[:20]
@@ -343,6 +209,19 @@ class Inviting:
         return await self._ledger.change(caller.tenant, withdraw)
 
 
+def _install_flags(wanted: InstallRequest) -> list[str]:
+    """Return the flags with which the lines install the agent."""
+    try:
+        targets = [split_targets(each) for each in wanted.targets or ["localhost"]]
+        if not all(targets):
+            raise ValueError("a target is empty; name a host, an address or a network")
+        keys = [ReleaseKey.parse(each).format() for each in wanted.update_keys]
+    except ValueError as error:
+        raise RemoteProtocolError(409, "invalid target or key", str(error)) from None
+    pairs = [*product(["--target"], chain(*targets)), *product(["--update-key"], keys)]
+    return [word for pair in pairs for word in pair]
+
+
 def _add(
     transaction: Transaction, caller: APICaller, wanted: InvitationRequest, invitation_id: str, seed: str
 ) -> InvitationRecord:
@@ -410,7 +289,7 @@ def _overlaps(transaction: Transaction, record: InvitationRecord) -> Iterator[st
     patterns = [each for each in record.endpoints if OWN_NAME in each]
     for own, other in permutations(patterns, 2):
         endpoint = own.replace(OWN_NAME, record.name)
-        (before, _, after) = other.partition(OWN_NAME)
+        before, _, after = other.partition(OWN_NAME)
         name = endpoint.removeprefix(before).removesuffix(after)
         agent = find_agent(transaction, record.tenant, name) if other.replace(OWN_NAME, name) == endpoint else None
         if agent is not None and name != record.name and endpoint in agent.endpoints:

@@ -5,31 +5,36 @@ from __future__ import annotations
 import unicodedata
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
-from typing import Annotated, Final, Literal
+from typing import Final, Literal
 
 import msgspec
 
 from pico.base.names import EndpointKey, TenantId, host_of_key
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import APICaller
-from pico.node.fleet.api.routes import AgentName, Arguments, Limit, PlainText, Route, TenantName
-from pico.node.fleet.api.service_types import Installed, ServiceStatus, list_services
+from pico.node.fleet.api.routes import APIRoute
+from pico.node.fleet.api.service_states import list_services
 from pico.node.fleet.database.transaction import Row, Transaction
 from pico.node.fleet.history.absences import AgentState
-from pico.node.fleet.history.events import Event, select_events
+from pico.node.fleet.history.events import select_events
 from pico.node.fleet.history.presence import open_tunnels
-from pico.node.fleet.history.sentences import UPDATE_STATES
 from pico.node.fleet.history.sightings import TunnelDetails
 from pico.node.fleet.membership.ledger import Ledger
-from pico.node.fleet.membership.records import (
-    AgentRecord,
-    Time,
-    find_agent,
-    from_columns,
+from pico.node.fleet.membership.records import AgentRecord, find_agent, from_columns, is_private, to_column
+from pico.node.fleet.model import (
+    Agent,
+    AgentDetails,
+    AgentFields,
+    AgentFilter,
+    AgentID,
+    AgentPage,
+    AgentUpdate,
+    Event,
+    ListedAgent,
+    NamedAgent,
+    Tunnel,
     full_name,
-    is_private,
     time_of,
-    to_column,
 )
 from pico.node.fleet.releases.progress import UNPROVEN, UpdateState
 from pico.wire.check_in import REFUSED, Report
@@ -47,10 +52,10 @@ EPHEMERAL: Final = "SELECT id FROM agents WHERE ephemeral = 1"
 
 #: The joined agents and the connected guests, with the columns of :class:`ListedAgent`.
 _LISTED: Final = f"""(
-    SELECT presence.agent AS id, presence.tenant, presence.name, coalesce(endpoints, '[]'),
-        coalesce(labels, '{{}}') AS labels,
-        coalesce(ports, 0), coalesce(ephemeral, 0) AS ephemeral, presence.host, presence.system, presence.version,
-        coalesce(key, ''), agents.joined, online, since, address, serves, machines, presence.state,
+    SELECT presence.agent AS id, presence.tenant, presence.name, coalesce(endpoints, '[]') AS endpoints,
+        coalesce(labels, '{{}}') AS labels, coalesce(ports, 0) AS ports, coalesce(ephemeral, 0) AS ephemeral,
+        presence.host, presence.system, presence.version, coalesce(key, '') AS key, agents.joined,
+        online, since, address, serves, machines, presence.state,
         coalesce(url, '') AS url, CASE WHEN {HAS_REFUSED} THEN data END AS refusals,
         rollout, agent_updates.version AS wanted, agent_updates.state AS progress, problem
     FROM presence LEFT JOIN agents ON agents.id = presence.agent
@@ -59,146 +64,14 @@ _LISTED: Final = f"""(
     WHERE removed IS NULL AND (agents.id IS NOT NULL OR (presence.joined = 0 AND online = 1))
 ) AS listed"""
 
+#: The columns of that query that are converted like those of the table ``agents``.
+_RECORD_COLUMNS: Final = ("key", *(name for name in AgentFields.__struct_fields__ if name != "private"))
+
 #: The states of an update that has begun and not succeeded.
 _UNFINISHED: Final = (*UNPROVEN, UpdateState.FAILED, UpdateState.LOST, UpdateState.REFUSED)
 
 #: A condition in SQL, followed by its values.
 _Condition = tuple[str, *tuple[object, ...]]
-
-
-class _Described(msgspec.Struct, kw_only=True):
-    id: Annotated[str, msgspec.Meta(description="The subject of the agent's tokens, which is never reused.")]
-    tenant: str
-    name: str
-    endpoints: Annotated[list[str], msgspec.Meta(description="The names and patterns that the agent may serve.")]
-    labels: dict[str, str]
-    ports: bool
-    ephemeral: bool
-    host: str
-    system: str
-    version: str
-    private: Annotated[bool, msgspec.Meta(description="Whether only clients with a token can reach the endpoints.")] = (
-        False
-    )
-
-
-class Agent(_Described, kw_only=True):
-    """An agent that has joined the fleet."""
-
-    joined: Time
-
-
-class AgentUpdate(msgspec.Struct):
-    """An agent's part in the latest rollout that has chosen it."""
-
-    rollout: int
-    version: str
-    state: Annotated[str, msgspec.Meta(description=f"One of {', '.join(UPDATE_STATES)}.")]
-    problem: str
-
-    def describe(self) -> str:
-        text = f"{self.version}: {UPDATE_STATES.get(self.state, self.state)}"
-        return f"{text} ({self.problem})" if self.problem else text
-
-
-class ListedAgent(_Described, kw_only=True):
-    """An agent and its state."""
-
-    joined: Annotated[
-        Time | None,
-        msgspec.Meta(description="`null` for an agent with an ordinary token, which is listed only while connected."),
-    ]
-    state: Literal["offline", "online"]
-    since: Annotated[Time | None, msgspec.Meta(description="When the state began; `null` if it never connected.")]
-    address: Annotated[str, msgspec.Meta(description="The IP address from which the agent last connected.")]
-    serves: Annotated[list[str], msgspec.Meta(description="The endpoints that the agent serves, or last served.")]
-    machines: Annotated[int, msgspec.Meta(description="More than 1 means that the agent's identity was copied.")]
-    failing: Annotated[list[str], msgspec.Meta(description="Up to ten endpoints whose service is failing.")] = []
-    dials: Annotated[str, msgspec.Meta(description="The address at which the agent last got a token.")] = ""
-    update: AgentUpdate | None = None
-    refused: Annotated[
-        list[str], msgspec.Meta(description="The managed services that wait for the agent's owner.")
-    ] = []
-
-    @property
-    def progress(self) -> str:
-        """The agent's version, followed by the update that it has not completed, if any."""
-        if self.update is None or self.update.state == UpdateState.UPDATED:
-            return self.version
-        return f"{self.version} ({msgspec.structs.replace(self.update, problem='').describe()})"
-
-    @property
-    def is_copied(self) -> bool:
-        """Whether several machines are connected with the identity of an agent that has joined."""
-        return self.machines > 1 and self.joined is not None
-
-
-class Tunnel(msgspec.Struct):
-    """An open tunnel."""
-
-    endpoint: str
-    node: str
-    address: str
-    host: str
-    problem: Annotated[str, msgspec.Meta(description="Why the service fails its health check; empty if it does not.")]
-    rtt_ms: Annotated[float | None, msgspec.Meta(description="The round-trip time soon after the tunnel opened.")]
-    service: Annotated[
-        Literal["up", "down", "not checked"], msgspec.Meta(description="What the agent has last seen of the service.")
-    ] = "not checked"
-    last_error: Annotated[str, msgspec.Meta(description="Why the service is down, with or without a health check.")] = (
-        ""
-    )
-
-
-class AgentDetails(ListedAgent, kw_only=True):
-    """An agent, its tunnels to all nodes, and its most recent events, the newest first."""
-
-    tunnels: list[Tunnel]
-    events: list[Event]
-    managed: Annotated[bool, msgspec.Meta(description="Whether operators can expose services within `targets`.")] = (
-        False
-    )
-    targets: list[str] = []
-    services: list[ServiceStatus] = []
-    installed: Installed = False
-    hostnames: Annotated[
-        dict[str, str], msgspec.Meta(description="Each endpoint's name at the gateway and in SSH; empty if too long.")
-    ] = {}
-
-
-class AgentPage(msgspec.Struct):
-    """A page of agents: the offline agents first, and then ordered by tenant and name."""
-
-    agents: list[ListedAgent]
-    next: Annotated[str | None, msgspec.Meta(description="The value of `after` for the next page, if there is one.")]
-
-
-class AgentFilter(Arguments, frozen=True):
-    tenant: TenantName = ""
-    label: Annotated[
-        list[PlainText], msgspec.Meta(max_length=20, description="`NAME=VALUE`, or `NAME` for any value.")
-    ] = []
-    state: Annotated[
-        Literal["", "offline", "online", "failing", "refused", "updating"],
-        msgspec.Meta(
-            description="`failing` and `refused` are online with such a service. `updating` includes failures."
-        ),
-    ] = ""
-    healthy: Annotated[bool, msgspec.Meta(description="Whether to leave out the agents that need attention.")] = False
-    dials: Annotated[PlainText, msgspec.Meta(description="Part of the address that the agent dials.")] = ""
-    version: PlainText = ""
-    search: Annotated[PlainText, msgspec.Meta(description="Part of a name, host, address, endpoint or label.")] = ""
-    after: PlainText = ""
-    limit: Limit = 100
-
-
-class AgentID(Arguments, frozen=True):
-    id: PlainText
-
-
-class NamedAgent(Arguments, frozen=True):
-    name: AgentName
-    tenant: TenantName = ""
 
 
 def describe_agent(agent: AgentRecord) -> Agent:
@@ -216,23 +89,26 @@ def get_agent(transaction: Transaction, tenant: str, name: str) -> AgentRecord:
 
 
 def _listed(transaction: Transaction, row: Row) -> ListedAgent:
-    *described, joined, online, since, address, serves, machines, state, url, refusals = row[:-4]
-    fields = from_columns(transaction, "agent", _Described.__struct_fields__, tuple(described))
-    fields["private"] = is_private(fields["private"])
-    where = f"the record of the agent {full_name(fields['tenant'], fields['name'])} (ID {row[0]})"
-    return ListedAgent(
+    fields = from_columns(transaction, "agent", _RECORD_COLUMNS, row)
+    fields["private"] = is_private(fields.pop("key"))
+    where = f"the record of the agent {full_name(fields['tenant'], fields['name'])} (ID {row.id})"
+    agent = ListedAgent(
         **fields,
-        joined=None if joined is None else time_of(transaction.time(joined, where)),
-        state="online" if online else "offline",
-        since=None if since is None else time_of(transaction.time(since, where)),
-        address=address,
-        serves=transaction.decode(serves, list[str], where),
-        machines=machines,
-        failing=transaction.decode(state, AgentState, where).failing if online and '"failing"' in str(state) else [],
-        refused=refused_in(transaction.decode(refusals, Report, where)) if online and refusals else [],
-        dials=url,
-        update=None if row[-4] is None else AgentUpdate(*row[-4:]),
+        joined=None if row.joined is None else time_of(transaction.time(row.joined, where)),
+        state="online" if row.online else "offline",
+        since=None if row.since is None else time_of(transaction.time(row.since, where)),
+        address=row.address,
+        serves=transaction.decode(row.serves, list[str], where),
+        machines=row.machines,
+        dials=row.url,
     )
+    if row.online:
+        agent.failing = transaction.decode(row.state, AgentState, where).failing
+    if row.online and row.refusals:
+        agent.refused = refused_in(transaction.decode(row.refusals, Report, where))
+    if row.rollout is not None:
+        agent.update = AgentUpdate(rollout=row.rollout, version=row.wanted, state=row.progress, problem=row.problem)
+    return agent
 
 
 def refused_in(report: Report) -> list[str]:
@@ -379,9 +255,9 @@ class AgentListing:
         self._ledger = ledger
         self._prepare = prepare
         self.routes = [
-            Route("GET", "/fleet/agents", self.list_agents, AgentPage, AgentFilter),
-            Route("GET", "/fleet/agents/{name}", self.show_agent, AgentDetails, NamedAgent),
-            Route("GET", "/fleet/agents-by-id/{id}", self.show_agent_by_id, AgentDetails, AgentID),
+            APIRoute("GET", "/fleet/agents", self.list_agents, AgentPage, AgentFilter),
+            APIRoute("GET", "/fleet/agents/{name}", self.show_agent, AgentDetails, NamedAgent),
+            APIRoute("GET", "/fleet/agents-by-id/{id}", self.show_agent_by_id, AgentDetails, AgentID),
         ]
 
     async def list_agents(self, caller: APICaller, wanted: AgentFilter) -> AgentPage:

@@ -3,78 +3,39 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Annotated, Final
+from typing import Final
 
 import msgspec
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET
 
 from pico.base.names import OWN_NAME
 from pico.errors import RemoteProtocolError, RequestError, Unavailable
 from pico.node.facts import FactKey, Period
 from pico.node.fleet.api.callers import APICaller
-from pico.node.fleet.api.inviting import MAX_LABELS, EndpointList, LabelName, LabelValue, check_invitation
-from pico.node.fleet.api.listing import Agent, NamedAgent, describe_agent, get_agent
-from pico.node.fleet.api.routes import Arguments, Route
+from pico.node.fleet.api.inviting import check_invitation
+from pico.node.fleet.api.listing import describe_agent, get_agent
+from pico.node.fleet.api.routes import APIRoute
 from pico.node.fleet.database.runner import TIMEOUT
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.invitations import InvitationRecord, check_pattern, withdraw_name
-from pico.node.fleet.membership.ledger import DatabaseHealth, Ledger
+from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import AgentRecord, find_agent, remove_agent, stored_as, update_agent
 from pico.node.fleet.membership.removals import Removals, fact_of
+from pico.node.fleet.model import (
+    MAX_LABELS,
+    Acceptance,
+    Agent,
+    AgentChange,
+    Arguments,
+    DatabaseHealth,
+    DatabaseStatus,
+    NamedAgent,
+    Removal,
+    Unconfirmed,
+)
 
 #: Seconds for which a removal waits for the database, before the nodes enforce it on their own.
 REMOVAL_TIMEOUT: Final = 0.75
-
-
-class AgentChange(Arguments, frozen=True):
-    """New values for some of an agent's fields. Labels that are not named stay, and `null` removes a label."""
-
-    endpoints: EndpointList | UnsetType = UNSET
-    labels: Annotated[dict[LabelName, LabelValue | None], msgspec.Meta(max_length=2 * MAX_LABELS)] = {}
-    ports: bool | UnsetType = UNSET
-    private: bool | UnsetType = UNSET
-
-
-class Unconfirmed(msgspec.Struct):
-    """A node that has not stored a removal."""
-
-    node: str
-    reason: str
-
-
-class Removal(msgspec.Struct):
-    """The result of removing an agent."""
-
-    tenant: str
-    name: str
-    id: Annotated[
-        str | None,
-        msgspec.Meta(
-            description="`null` if the database was not available. The nodes then refuse whichever agent has this "
-            "name, and record the removal later. Empty if the name had only invitations."
-        ),
-    ]
-    confirmed: Annotated[list[str], msgspec.Meta(description="The nodes that have stored the removal.")]
-    unconfirmed: list[Unconfirmed]
-    withdrawn_invitations: Annotated[list[str], msgspec.Meta(description="The open invitations for the name.")] = []
-
-
-class DatabaseStatus(msgspec.Struct):
-    """What this node has last found out about the database."""
-
-    state: DatabaseHealth
-    problem: str
-
-
-class Acceptance(msgspec.Struct):
-    """The result of accepting a restored database."""
-
-    lost_changes: Annotated[int, msgspec.Meta(description="The joins, removals and other changes that it lacks.")]
-    withdrawn_invitations: int
-    removed_agents: Annotated[list[str], msgspec.Meta(description="Those whose removal the nodes still remembered.")]
-    restricted_agents: Annotated[
-        list[str], msgspec.Meta(description="Those that have lost an endpoint or a right again, or are private again.")
-    ] = []
 
 
 class Management:
@@ -88,10 +49,10 @@ class Management:
         self._removals = removals
         self._order = order
         self.routes = [
-            Route("PATCH", "/fleet/agents/{name}", self.change_agent, Agent, NamedAgent, AgentChange),
-            Route("DELETE", "/fleet/agents/{name}", self.remove_agent, Removal, NamedAgent),
-            Route("GET", "/fleet/database", self.show_database, DatabaseStatus),
-            Route("POST", "/fleet/database/accept", self.accept_database, Acceptance),
+            APIRoute("PATCH", "/fleet/agents/{name}", self.change_agent, Agent, NamedAgent, AgentChange),
+            APIRoute("DELETE", "/fleet/agents/{name}", self.remove_agent, Removal, NamedAgent),
+            APIRoute("GET", "/fleet/database", self.show_database, DatabaseStatus),
+            APIRoute("POST", "/fleet/database/accept", self.accept_database, Acceptance),
         ]
 
     async def change_agent(self, caller: APICaller, named: NamedAgent, change: AgentChange) -> Agent:

@@ -3,80 +3,36 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
-from typing import Annotated, Final
+from typing import Final
 
-import msgspec
 from twisted.internet.defer import Deferred, gatherResults
 
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.listing import select_listed, visible_events
-from pico.node.fleet.api.routes import Arguments, Limit, PlainText, Route, TenantName, matching
+from pico.node.fleet.api.routes import APIRoute
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.delivery import Courier
-from pico.node.fleet.history.events import Event, EventData, last_event, make_id, select_events
-from pico.node.fleet.history.sentences import TEST
-from pico.node.fleet.history.usage import Usage, day_of, select_usage
+from pico.node.fleet.history.events import last_event, make_id, select_events
+from pico.node.fleet.history.usage import day_of, select_usage
 from pico.node.fleet.membership.ledger import Ledger
-from pico.node.fleet.membership.records import time_of
-
-#: The pattern of a month, which may be empty.
-MONTH: Final = "([0-9]{4}-(0[1-9]|1[0-2]))?"
+from pico.node.fleet.model import (
+    Arguments,
+    Event,
+    EventData,
+    EventFilter,
+    EventPage,
+    ReceiverTest,
+    ReceiverTests,
+    Usage,
+    UsageFilter,
+    UsagePage,
+    time_of,
+)
+from pico.node.fleet.sentences import TEST
 
 #: The number of rows of usage that are read at once, which is one more than the largest page.
 _USAGE_BATCH: Final = 1001
-
-
-class EventFilter(Arguments, frozen=True):
-    tenant: TenantName = ""
-    agent_id: PlainText = ""
-    after: Annotated[int, msgspec.Meta(ge=0, le=2**53, description="The cursor after which to continue.")] = 0
-    before: Annotated[int, msgspec.Meta(ge=0, le=2**53, description="The cursor before which to end, unless 0.")] = 0
-    newest: Annotated[bool, msgspec.Meta(description="Whether to skip all but the last `limit` events.")] = False
-    limit: Limit = 100
-
-
-class EventPage(msgspec.Struct):
-    """A page of events, the oldest first."""
-
-    events: list[Event]
-    cursor: Annotated[int, msgspec.Meta(description="The value of `after` for the next request, now or later.")]
-    more: Annotated[bool, msgspec.Meta(description="Whether further events are waiting.")]
-    earlier: Annotated[
-        int | None, msgspec.Meta(description="With `newest`, the value of `before` for older events, if there are any.")
-    ] = None
-
-
-class UsageFilter(Arguments, frozen=True):
-    month: Annotated[str, matching(MONTH, "a month such as 2026-12", description="By default, the current month.")] = ""
-    tenant: TenantName = ""
-    endpoint: PlainText = ""
-    agent_id: Annotated[PlainText, msgspec.Meta(description="Selects the endpoints that an agent has last served.")] = (
-        ""
-    )
-    after: PlainText = ""
-    limit: Limit = 1000
-
-
-class UsagePage(msgspec.Struct):
-    """A page of usage, ordered by day, tenant and endpoint."""
-
-    usage: list[Usage]
-    next: Annotated[str | None, msgspec.Meta(description="The value of `after` for the next page, if there is one.")]
-
-
-class ReceiverTest(msgspec.Struct):
-    """The result of sending a test event to a receiver."""
-
-    receiver: str
-    format: str
-    problem: Annotated[str, msgspec.Meta(description="Empty if the receiver has accepted the event.")]
-
-
-class ReceiverTests(msgspec.Struct):
-    """The results for all receivers in the node's setting `notify`."""
-
-    receivers: list[ReceiverTest]
 
 
 class ReportRoutes:
@@ -97,9 +53,9 @@ class ReportRoutes:
         self._couriers = couriers
         self._time_of_day = time_of_day
         self.routes = [
-            Route("GET", "/fleet/events", self.list_events, EventPage, EventFilter),
-            Route("GET", "/fleet/usage", self.list_usage, UsagePage, UsageFilter),
-            Route("POST", "/fleet/notify/test", self.test_receivers, ReceiverTests),
+            APIRoute("GET", "/fleet/events", self.list_events, EventPage, EventFilter),
+            APIRoute("GET", "/fleet/usage", self.list_usage, UsagePage, UsageFilter),
+            APIRoute("POST", "/fleet/notify/test", self.test_receivers, ReceiverTests),
         ]
 
     async def list_events(self, caller: APICaller, wanted: EventFilter) -> EventPage:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Annotated, Any, Final
+from typing import Any, Final
 from urllib.parse import parse_qsl, unquote
 
 import attrs
@@ -15,39 +15,17 @@ import msgspec
 from twisted.internet.defer import Deferred
 
 from pico import __version__
-from pico.base.names import MAX_NAME, TENANT_RULE
 from pico.errors import RemoteProtocolError, RequestError
 from pico.net.http.responses import Response
 from pico.net.pages.routes import MAX_FORM, json_page
 from pico.net.pages.site import PageRequest
 from pico.node.fleet.api.callers import APICaller, Callers, KeyNeeded
 from pico.node.fleet.membership.ledger import DatabaseProblem
+from pico.node.fleet.model import PATTERN_RULES, Arguments, CallerDetails, GrantDetails, Problem
 
 PREFIX: Final = "/fleet"
 DESCRIPTION: Final = f"{PREFIX}/openapi.json"
 
-#: What each pattern of :func:`matching` allows, by the pattern as it appears in the errors of msgspec.
-_RULES: Final[dict[str, str]] = {}
-
-
-def matching(pattern: str, rule: str, **constraints: Any) -> msgspec.Meta:
-    """Return the constraint that a text matches a pattern. Errors give the rule, which says the same in words."""
-    pattern = rf"^{pattern}\Z"  # Python's $ would accept a final line break.
-    _RULES[repr(pattern)] = rule
-    return msgspec.Meta(pattern=pattern, **constraints)
-
-
-AgentName = Annotated[
-    str,
-    matching(
-        "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?",
-        "up to 63 lowercase letters, digits and inner hyphens",
-        description="The agent's name, a DNS label.",
-    ),
-]
-TenantName = Annotated[str, matching(r"[^/\x00-\x1f]*", TENANT_RULE, max_length=MAX_NAME)]
-PlainText = Annotated[str, matching(r"[^\x00-\x1f]*", "text without control characters", max_length=1000)]
-Limit = Annotated[int, msgspec.Meta(ge=1, le=1000, description="The maximum number of items in the response.")]
 
 _ERRORS: Final = {
     400: "The request is not valid.",
@@ -60,20 +38,8 @@ _ERRORS: Final = {
 }
 
 
-class Arguments(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The base class of what a client sends, in which unknown names are errors."""
-
-
-class Problem(msgspec.Struct, omit_defaults=True):
-    """The body of every error."""
-
-    error: Annotated[str, msgspec.Meta(description="A fixed text that programs can compare.")]
-    detail: Annotated[str, msgspec.Meta(description="What is wrong, and what to do about it.")] = ""
-    key_file: Annotated[str, msgspec.Meta(description="The file with which `pico fleet` authenticates locally.")] = ""
-
-
 @attrs.frozen
-class Route:
+class APIRoute:
     """One route of the API.
 
     :ivar path: the path, in which ``{name}`` stands for the field ``name`` of ``arguments``.
@@ -101,22 +67,6 @@ class Route:
         return {name: unquote(value) for name, value in found.groupdict().items()} if found else None
 
 
-class GrantDetails(msgspec.Struct):
-    """Some rights on some endpoints of some tenants. A request has to be covered by a single grant."""
-
-    tenants: Annotated[list[str] | None, msgspec.Meta(description="`null` for all tenants.")]
-    untenanted: Annotated[bool, msgspec.Meta(description="Whether it covers the agents that have no tenant.")]
-    endpoints: list[str]
-    rights: list[str]
-
-
-class CallerDetails(msgspec.Struct):
-    """Who the client is, and what it may do."""
-
-    subject: str
-    grants: list[GrantDetails]
-
-
 async def show_caller(caller: APICaller, _: Arguments) -> CallerDetails:
     """Show who the client is, and what it may do."""
     grants = []
@@ -129,8 +79,8 @@ async def show_caller(caller: APICaller, _: Arguments) -> CallerDetails:
 class API:
     """Responds to all requests under :data:`PREFIX`."""
 
-    def __init__(self, callers: Callers, routes: Sequence[Route]) -> None:
-        self.routes = [Route("GET", f"{PREFIX}/me", show_caller, CallerDetails), *routes]
+    def __init__(self, callers: Callers, routes: Sequence[APIRoute]) -> None:
+        self.routes = [APIRoute("GET", f"{PREFIX}/me", show_caller, CallerDetails), *routes]
         self._callers = callers
 
     def __call__(self, request: PageRequest, caller: APICaller | None = None) -> Deferred[Response]:
@@ -162,7 +112,7 @@ class API:
             return json_page(Problem(error.reason, detail, key_file), error.code)
 
 
-def _parse(route: Route, request: PageRequest) -> list[Arguments]:
+def _parse(route: APIRoute, request: PageRequest) -> list[Arguments]:
     if len(request.body) >= MAX_FORM:
         raise RemoteProtocolError(413, "body too large", f"it must have fewer than {MAX_FORM} bytes")
     query = request.target.decode("ascii", "replace").partition("?")[2]
@@ -189,11 +139,11 @@ def _parse(route: Route, request: PageRequest) -> list[Arguments]:
     return parsed
 
 
-def _explain(error: str, route: Route) -> str:
+def _explain(error: str, route: APIRoute) -> str:
     """Turn an error of msgspec into a sentence that begins with the field, and shows no regular expression."""
     problem, _, path = error.partition(" - at `")
     field = path.removeprefix("key` in `").strip("`$.").replace("[...]", "")
-    rule = _RULES.get(problem.partition(" matching regex ")[2])
+    rule = PATTERN_RULES.get(problem.partition(" matching regex ")[2])
     subject = "each name " if path.startswith("key") else ""
     text = f"{subject}must be {rule}" if rule else problem
     where = f"{route.headers.get(field, field)}: " if field else ""
@@ -210,7 +160,7 @@ def _is_list(kind: msgspec.inspect.Type) -> bool:
     return isinstance(kind.type if isinstance(kind, msgspec.inspect.Metadata) else kind, msgspec.inspect.ListType)
 
 
-def describe(routes: Sequence[Route]) -> object:
+def describe(routes: Sequence[APIRoute]) -> object:
     """Return the OpenAPI description of a table of routes."""
     types = list(dict.fromkeys([Problem, *(each for route in routes for each in (route.result, route.body) if each)]))
     references, components = msgspec.json.schema_components(types, ref_template="#/components/schemas/{name}")
@@ -240,7 +190,7 @@ def describe(routes: Sequence[Route]) -> object:
     return msgspec.Raw(text.replace(b'"type":"integer"', b'"type":"integer","format":"int64"'))
 
 
-def _parameters(route: Route) -> list[object]:
+def _parameters(route: APIRoute) -> list[object]:
     _, components = msgspec.json.schema_components([route.arguments])
     parameters: list[object] = []
     for name, schema in components[route.arguments.__name__]["properties"].items():

@@ -9,9 +9,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Annotated, Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
-import msgspec
 from msgspec.structs import replace
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
@@ -21,33 +20,33 @@ from pico.config.addresses import Address, is_ip, parse_service
 from pico.config.targets import Targets
 from pico.errors import RemoteProtocolError, RequestError
 from pico.node.fleet.api.callers import APICaller
-from pico.node.fleet.api.listing import NamedAgent, get_agent
-from pico.node.fleet.api.routes import AgentName, Arguments, Route, TenantName
-from pico.node.fleet.api.service_types import (
-    Installed,
-    ServiceAddressText,
-    ServiceEndpoint,
-    ServiceList,
-    ServiceStatus,
-    ServiceTerms,
-    check_address,
-    list_services,
-    make_service,
-)
+from pico.node.fleet.api.listing import get_agent
+from pico.node.fleet.api.routes import APIRoute
+from pico.node.fleet.api.service_states import check_address, list_services, make_service
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.presence import open_tunnels
 from pico.node.fleet.membership.invitations import random_text
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import AgentRecord
 from pico.node.fleet.membership.removals import Removals
+from pico.node.fleet.model import (
+    AgentReference,
+    Arguments,
+    CheckTerms,
+    NamedAgent,
+    NamedService,
+    ServiceChange,
+    ServiceList,
+    ServiceOutcome,
+    ServiceOutcomes,
+    ServiceTerms,
+)
 from pico.node.fleet.remote.instructions import check_size, instruct, read_instructions, read_report
 from pico.node.tokens.verify import Endpoints
-from pico.wire.check_in import CheckRequest, Diagnosis, ManagedService, Text
+from pico.wire.check_in import CheckRequest, Diagnosis, ManagedService
 
 _T = TypeVar("_T")
 
-#: The maximum number of agents that one request changes.
-MAX_AGENTS: Final = 100
 
 #: The first and the longest pause between two looks at the agents' reports, in seconds.
 _FIRST_PAUSE: Final = 0.1
@@ -58,64 +57,6 @@ _PRESENCE_DELAY: Final = 1.5
 
 #: Seconds for which a check waits for the agent, which needs up to five of them for the services.
 _CHECK_TIMEOUT: Final = 12.0
-
-_Wait = Annotated[int, msgspec.Meta(ge=0, le=30, description="Seconds to wait for the report of an online agent.")]
-
-
-class NamedService(Arguments, frozen=True):
-    name: AgentName
-    endpoint: ServiceEndpoint
-    tenant: TenantName = ""
-    wait: _Wait = 10
-
-
-class AgentReference(Arguments, frozen=True):
-    """The name and the tenant of an agent."""
-
-    name: AgentName
-    tenant: TenantName = ""
-
-
-class ServiceChange(Arguments, frozen=True):
-    """One change for several agents."""
-
-    agents: Annotated[list[AgentReference], msgspec.Meta(min_length=1, max_length=MAX_AGENTS)]
-    endpoint: ServiceEndpoint
-    expose: Annotated[ServiceTerms | None, msgspec.Meta(description="`null` closes the service.")]
-    wait: _Wait = 10
-
-
-class ServiceOutcome(msgspec.Struct):
-    """What has become of a change at one agent."""
-
-    tenant: str
-    name: str
-    error: Annotated[str, msgspec.Meta(description="Why the change was not made; empty if it was.")] = ""
-    detail: str = ""
-    online: bool = False
-    targets: list[str] = []
-    service: Annotated[ServiceStatus | None, msgspec.Meta(description="`null` once the service is closed.")] = None
-    installed: Installed = False
-
-    @property
-    def is_awaited(self) -> bool:
-        return self.online and self.service is not None and self.service.state in ("requested", "closing")
-
-
-class ServiceOutcomes(msgspec.Struct):
-    """The outcome of a change for each agent, in the order of the request."""
-
-    outcomes: list[ServiceOutcome]
-
-
-class CheckTerms(Arguments, frozen=True):
-    """What to check."""
-
-    address: Annotated[
-        ServiceAddressText | None, msgspec.Meta(description="An address within the targets. By default, all services.")
-    ] = None
-    endpoint: Annotated[Text, msgspec.Meta(description="The only endpoint to check.")] = ""
-    connect_only: Annotated[bool, msgspec.Meta(description="Whether to send no request to an HTTP service.")] = False
 
 
 class _Changed(NamedTuple):
@@ -139,7 +80,7 @@ class Services:
         self._prepare = prepare
         self._clock = clock
         agent = "/fleet/agents/{name}"
-        route = partial(Route, right="expose")
+        route = partial(APIRoute, right="expose")
         self.routes = [
             route("GET", f"{agent}/services", self.list_services, ServiceList, NamedAgent),
             route("PUT", f"{agent}/services/{{endpoint}}", self.expose, ServiceOutcome, NamedService, ServiceTerms),

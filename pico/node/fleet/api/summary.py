@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import cache, partial
-from typing import Annotated, Final
-
-import msgspec
+from typing import Final
 
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.inviting import IS_OPEN
@@ -14,21 +12,18 @@ from pico.node.fleet.api.listing import (
     EPHEMERAL,
     HAS_FAILING,
     HAS_REFUSED,
-    ListedAgent,
     hide_endpoints,
     is_among,
     refused_in,
     select_listed,
 )
-from pico.node.fleet.api.routes import Arguments, Route, TenantName
+from pico.node.fleet.api.routes import APIRoute
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.absences import AgentState
 from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.model import SHOWN_PROBLEMS, Arguments, FleetSummary, PublicSettings, SummaryFilter
 from pico.node.fleet.releases.progress import UNPROVEN
 from pico.wire.check_in import Report
-
-#: The number of agents that a summary shows for each kind of problem.
-_SHOWN: Final = 4
 
 #: Holds for the presence of a listed agent. The row of a removed agent stays until it is judged. Joining all rows with
 #: their agents would take several times as long.
@@ -46,32 +41,6 @@ _REFUSED: Final = f"""FROM agent_reports CROSS JOIN presence
     ORDER BY presence.tenant, name"""
 
 
-class SummaryFilter(Arguments, frozen=True):
-    tenant: TenantName = ""
-
-
-class FleetSummary(msgspec.Struct, kw_only=True):
-    """The numbers of listed agents, in total and in each state. An agent can be in several states."""
-
-    agents: int
-    tenants: int
-    offline: int
-    failing: int
-    refused: int
-    updating: Annotated[int, msgspec.Meta(description="The updates that are in progress.")]
-    invited: Annotated[int, msgspec.Meta(description="The open invitations.")]
-    attention: Annotated[int, msgspec.Meta(description="Those that have gone offline, fail, refuse or were copied.")]
-    problems: Annotated[list[ListedAgent], msgspec.Meta(description=f"Up to {_SHOWN} of them for each reason.")]
-
-
-class PublicSettings(msgspec.Struct, kw_only=True):
-    """The settings that a client needs to invite agents and to reach their services."""
-
-    releases: Annotated[bool, msgspec.Meta(description="Whether the node serves releases.")]
-    update_keys: list[str]
-    ssh: Annotated[str, msgspec.Meta(description="The host and port of the nodes' SSH server; empty if unknown.")]
-
-
 def _summarize(caller: APICaller, transaction: Transaction) -> FleetSummary:
     @cache
     def sees_all(tenant: str) -> bool:
@@ -87,12 +56,15 @@ def _summarize(caller: APICaller, transaction: Transaction) -> FleetSummary:
         ]
 
     def count(source: str, *values: object) -> int:
-        return int(transaction.execute(f"SELECT count(*) {source}", *values)[0][0])
+        ((number,),) = transaction.execute(f"SELECT count(*) {source}", *values)
+        return int(number)
 
     failing = ids(FAILING, "state", lambda text: transaction.decode(text, AgentState, "an agent's state").failing)
     refused = ids(_REFUSED, "data", lambda text: refused_in(transaction.decode(text, Report, "an agent's report")))
     copied = [agent for (agent,) in transaction.execute(f"SELECT agent {COPIED}")]
-    missed = [agent for (agent,) in transaction.execute(f"SELECT agent {MISSED} ORDER BY since DESC LIMIT {_SHOWN}")]
+    missed = [
+        agent for (agent,) in transaction.execute(f"SELECT agent {MISSED} ORDER BY since DESC LIMIT {SHOWN_PROBLEMS}")
+    ]
     totals = "count(*), count(DISTINCT nullif(tenant, '')), coalesce(sum(online), 0)"
     ((agents, tenants, online),) = transaction.execute(f"SELECT {totals} FROM presence WHERE {_IS_LISTED}")
     kinds = (missed, failing, refused, copied)
@@ -105,7 +77,9 @@ def _summarize(caller: APICaller, transaction: Transaction) -> FleetSummary:
         updating=count(f"FROM agent_updates WHERE {is_among('state', UNPROVEN)}"),
         invited=count(f"FROM invitations WHERE {IS_OPEN}", transaction.now),
         attention=count(MISSED) + len({*failing, *refused, *copied}),
-        problems=select_listed(transaction, [*dict.fromkeys(agent for kind in kinds for agent in kind[:_SHOWN])]),
+        problems=select_listed(
+            transaction, [*dict.fromkeys(agent for kind in kinds for agent in kind[:SHOWN_PROBLEMS])]
+        ),
     )
 
 
@@ -120,8 +94,8 @@ class SummaryRoutes:
         self._prepare = prepare
         self._settings = settings
         self.routes = [
-            Route("GET", "/fleet/summary", self.summarize, FleetSummary, SummaryFilter),
-            Route("GET", "/fleet/settings", self.show_settings, PublicSettings),
+            APIRoute("GET", "/fleet/summary", self.summarize, FleetSummary, SummaryFilter),
+            APIRoute("GET", "/fleet/settings", self.show_settings, PublicSettings),
         ]
 
     async def summarize(self, caller: APICaller, wanted: SummaryFilter) -> FleetSummary:

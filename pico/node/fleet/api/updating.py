@@ -6,23 +6,33 @@ import zlib
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Annotated, Final
-
-import msgspec
+from typing import Final
 
 from pico.errors import RemoteProtocolError, RequestError
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.listing import get_agent
-from pico.node.fleet.api.routes import Arguments, Limit, PlainText, Route, TenantName
+from pico.node.fleet.api.routes import APIRoute
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.ledger import Ledger
-from pico.node.fleet.membership.records import AgentRecord, Time, full_name, insert, select_agents, time_of, to_column
+from pico.node.fleet.membership.records import AgentRecord, insert, select_agents, to_column
+from pico.node.fleet.model import (
+    DEFAULT_GROUP,
+    Arguments,
+    Rollout,
+    RolloutFilter,
+    RolloutID,
+    RolloutPage,
+    RolloutRequest,
+    RolloutState,
+    UpdateProblem,
+    WayBack,
+    full_name,
+    time_of,
+)
 from pico.node.fleet.releases.progress import UpdateState
 from pico.node.fleet.releases.rollouts import (
     ALL_GO_BACK,
-    MAX_GROUP,
     RolloutRecord,
-    RolloutState,
     back_from,
     begin,
     enrol,
@@ -37,81 +47,9 @@ _PAGE: Final = 500
 #: The number of agents with a problem that a rollout's description names.
 _NAMED: Final = 5
 
-DEFAULT_GROUP: Final = 50
-DEFAULT_SETTLE: Final = 600
 
 #: Enrols those of a page of agents that belong into a rollout.
 _Chooser = Callable[[Transaction, RolloutRecord, Sequence[AgentRecord]], None]
-
-
-class RolloutRequest(Arguments, frozen=True):
-    """A rollout to start. It chooses the agents that meet all conditions now, and that the token covers."""
-
-    version: Annotated[str, msgspec.Meta(max_length=40, description="A signed release in `fleet.releases`.")]
-    tenant: TenantName = ""
-    agents: Annotated[list[PlainText], msgspec.Meta(max_length=100, description="`NAME` or `TENANT/NAME`.")] = []
-    labels: Annotated[
-        list[PlainText], msgspec.Meta(max_length=20, description="`NAME=VALUE`, or `NAME` for any value.")
-    ] = []
-    percent: Annotated[
-        int, msgspec.Meta(ge=1, le=100, description="A larger percentage includes the agents of a smaller one.")
-    ] = 100
-    group: Annotated[int, msgspec.Meta(ge=1, le=MAX_GROUP, description="How many update at once.")] = DEFAULT_GROUP
-    settle: Annotated[
-        int, msgspec.Meta(ge=0, le=86_400, description="Seconds for which an agent has to run the new version.")
-    ] = DEFAULT_SETTLE
-
-
-class WayBack(Arguments, frozen=True):
-    """A version that agents should leave."""
-
-    version: Annotated[PlainText, msgspec.Meta(min_length=1)]
-    tenant: TenantName = ""
-
-
-class UpdateProblem(msgspec.Struct):
-    """An agent that was not updated."""
-
-    agent: str
-    state: str
-    problem: str
-
-
-class Rollout(msgspec.Struct, kw_only=True):
-    """A rollout and its progress."""
-
-    id: int
-    tenant: str
-    version: str
-    back: Annotated[bool, msgspec.Meta(description="Whether agents go back from `version` to their previous one.")]
-    state: Annotated[RolloutState, msgspec.Meta(description="A rollout keeps running for agents that return.")]
-    reason: Annotated[str, msgspec.Meta(description="Why the rollout is not running.")]
-    by: str
-    created: Time
-    agents: Annotated[dict[str, int], msgspec.Meta(description="The number of agents in each state of an update.")]
-    problems: Annotated[list[UpdateProblem], msgspec.Meta(description="Some of the agents that failed or refused.")]
-    delays: Annotated[list[UpdateProblem], msgspec.Meta(description="Some of the agents that wait for a reason.")] = []
-
-    @property
-    def title(self) -> str:
-        return f"back from {self.version}" if self.back else self.version
-
-
-class RolloutPage(msgspec.Struct):
-    """A page of rollouts, the newest first."""
-
-    rollouts: list[Rollout]
-    next: Annotated[int | None, msgspec.Meta(description="The value of `after` for the next page, if there is one.")]
-
-
-class RolloutFilter(Arguments, frozen=True):
-    tenant: TenantName = ""
-    after: Annotated[int, msgspec.Meta(ge=0, le=2**53)] = 0
-    limit: Limit = 100
-
-
-class RolloutID(Arguments, frozen=True):
-    id: Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 
 
 class Updating:
@@ -121,10 +59,10 @@ class Updating:
         self._ledger = ledger
         self._store = store
         path = "/fleet/rollouts"
-        change = partial(Route, "POST", result=Rollout, arguments=RolloutID, right="update")
+        change = partial(APIRoute, "POST", result=Rollout, arguments=RolloutID, right="update")
         self.routes = [
             change(path, self.start_rollout, arguments=Arguments, body=RolloutRequest, status=201),
-            Route("GET", path, self.list_rollouts, RolloutPage, RolloutFilter),
+            APIRoute("GET", path, self.list_rollouts, RolloutPage, RolloutFilter),
             change(f"{path}/{{id}}/pause", self.pause_rollout),
             change(f"{path}/{{id}}/resume", self.resume_rollout),
             change(f"{path}/{{id}}/back", self.undo_rollout, status=201),
@@ -145,7 +83,7 @@ class Updating:
 
         def add(transaction: Transaction) -> tuple[RolloutRecord, _Chooser, list[str]]:
             names = [each.rpartition("/") for each in wanted.agents]
-            named = [get_agent(transaction, caller.tenant_for(each[0] or tenant), each[2]) for each in names]
+            named = [get_agent(transaction, caller.tenant_for(owner or tenant), name) for owner, _, name in names]
             for agent in named:
                 caller.check(agent.tenant, agent.endpoints)
             rollout = _add(transaction, caller, tenant, wanted.version, wanted.group, wanted.settle)
@@ -354,8 +292,8 @@ def _describe_some(ids: Sequence[int], transaction: Transaction) -> list[Rollout
 
 def _describe(transaction: Transaction, rollout: RolloutRecord) -> Rollout:
     joined = "FROM agent_updates JOIN presence ON presence.agent = agent_updates.agent WHERE rollout = ?"
-    grouped = "SELECT state, count(*) FROM agent_updates WHERE rollout = ? GROUP BY state"
-    counts = Counter[str](dict(transaction.execute(grouped, rollout.id)))
+    grouped = "SELECT state, count(*) AS total FROM agent_updates WHERE rollout = ? GROUP BY state"
+    counts = Counter[str]({row.state: row.total for row in transaction.execute(grouped, rollout.id)})
     waiting = f"SELECT count(*) {joined} AND agent_updates.state = ? AND online = 0"
     ((offline,),) = transaction.execute(waiting, rollout.id, UpdateState.PENDING.value)
     counts.update({UpdateState.OFFLINE.value: offline, UpdateState.PENDING.value: -offline})
@@ -367,7 +305,7 @@ def _describe(transaction: Transaction, rollout: RolloutRecord) -> Rollout:
             rollout.id,
             *(each.value for each in states),
         )
-        return [UpdateProblem(full_name(tenant, name), *rest) for tenant, name, *rest in rows]
+        return [UpdateProblem(full_name(row.tenant, row.name), row.state, row.problem) for row in rows]
 
     return Rollout(
         **{name: getattr(rollout, name) for name in ("id", "tenant", "version", "state", "reason")},

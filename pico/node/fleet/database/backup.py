@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Generator, Iterator
+from typing import Any
 from contextlib import closing, contextmanager
 from typing import Final
 
@@ -12,7 +13,7 @@ from pico.config.fleet import DatabaseAddress
 from pico.errors import PicoError
 from pico.node.fleet.database.connection import Connection, make_connection
 from pico.node.fleet.database.schema import MIGRATIONS, TABLES, columns_of
-from pico.node.fleet.database.transaction import DatabaseUnavailable, Mode, Row
+from pico.node.fleet.database.transaction import DatabaseUnavailable, Mode
 
 _BATCH: Final = 1000
 
@@ -50,7 +51,7 @@ def copy_database(source: DatabaseAddress, target: DatabaseAddress, *, replace: 
     return counts
 
 
-def _read(address: DatabaseAddress) -> Generator[tuple[str, list[Row]], None, None]:
+def _read(address: DatabaseAddress) -> Generator[tuple[str, list[tuple[Any, ...]]], None, None]:
     """Read all tables in batches, without changing the source even if an earlier version has written it."""
     with _connected(address) as connection, connection.transaction(Mode.READ, migrate=False) as transaction:
         _check_version(address, transaction.version)

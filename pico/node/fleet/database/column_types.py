@@ -9,7 +9,7 @@ from types import NoneType
 from typing import Final
 
 from pico.node.fleet.database.schema import JSON_COLUMNS, MIGRATIONS, types_of
-from pico.node.fleet.database.transaction import DamagedRecord, Row
+from pico.node.fleet.database.transaction import DamagedRecord
 
 _DECLARED: Final = types_of(len(MIGRATIONS))
 
@@ -22,7 +22,7 @@ _TYPEOF: Final[dict[type, str]] = {str: "text", int: "integer", float: "real", b
 _FUNCTIONS: Final = re.compile(r"(?:(?:coalesce|min|max)\()*(\w*)")
 
 
-def check_types(sql: str, names: Sequence[str], rows: Sequence[Row]) -> None:
+def check_types(sql: str, names: Sequence[str], rows: Sequence[tuple[object, ...]]) -> None:
     """Check that each result of a query that is named after a column has that column's type.
 
     :raises DamagedRecord: a value has another type.

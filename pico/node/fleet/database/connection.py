@@ -7,11 +7,12 @@ import os
 import secrets
 import socket
 import sqlite3
+from collections import namedtuple
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from pico.base.state_files import is_missing, locked, write_private
 from pico.config.fleet import DatabaseAddress
@@ -146,11 +147,12 @@ class Connection:
         with self._noticing_misuse():
             cursor = self._driver.execute(self._translate(sql), self._storable(values))
         if not cursor.description:
-            return [(cursor.rowcount,)]
-        rows = list(cursor.fetchall())
+            return _named(("count",), [(cursor.rowcount,)])
+        names = tuple(column[0] for column in cursor.description)
+        rows = cursor.fetchall()
         if checked and isinstance(self, _SQLite):
-            check_types(sql, [column[0] for column in cursor.description], rows)
-        return rows
+            check_types(sql, names, rows)
+        return _named(names, rows)
 
     def execute_many(self, sql: str, rows: Iterable[Sequence[object]]) -> None:
         with self._noticing_misuse():
@@ -203,7 +205,7 @@ class Connection:
     def prefer_index_order(self) -> None:
         """See :meth:`.Transaction.prefer_index_order`."""
 
-    def batches(self, sql: str, size: int) -> Generator[list[Row], None, None]:
+    def batches(self, sql: str, size: int) -> Generator[list[tuple[Any, ...]], None, None]:
         """Read the rows of a query within a transaction, with at most ``size`` rows in memory."""
         cursor = self._cursor()
         cursor.execute(sql)
@@ -235,6 +237,17 @@ class Connection:
     def _begin_migration(self) -> None:
         """Begin a transaction that keeps other processes from writing, even if there are no tables yet."""
         raise NotImplementedError
+
+
+def _named(columns: tuple[str, ...], rows: Iterable[tuple[object, ...]]) -> list[Row]:
+    return list(map(_row_maker(columns), rows))
+
+
+@lru_cache(maxsize=500)
+def _row_maker(columns: tuple[str, ...]) -> Callable[[tuple[object, ...]], Row]:
+    """Return a function that names the values of a row. An expression without an alias gets no usable name."""
+    row_type: Any = namedtuple("row_type", columns, rename=True)  # type: ignore[misc]  # the names are not literal
+    return cast(Callable[[tuple[object, ...]], Row], partial(tuple.__new__, row_type))
 
 
 class _SQLite(Connection):
@@ -333,11 +346,11 @@ class _PostgreSQL(Connection):
         """Return the schema in which statements find the tables; empty if there is none."""
         # Unlike to_regclass(), a query sees the tables that were created while the transaction waited for its lock.
         rows = self.execute(
-            """SELECT quote_ident(schemaname) FROM pg_tables
+            """SELECT quote_ident(schemaname) AS name FROM pg_tables
             WHERE tablename = 'fleet' AND schemaname = ANY(current_schemas(false))
             ORDER BY array_position(current_schemas(false), schemaname)"""
         )
-        return str(rows[0][0]) if rows else ""
+        return str(rows[0].name) if rows else ""
 
     def _start_transaction(self, mode: Mode) -> None:
         self._mode = mode
@@ -354,7 +367,8 @@ class _PostgreSQL(Connection):
         self._start_transaction(mode)
         if mode is not Mode.READ:
             self.execute("SELECT 1 FROM fleet FOR UPDATE")
-        return float(self.execute("SELECT extract(epoch FROM clock_timestamp())")[0][0])
+        ((now,),) = self.execute("SELECT extract(epoch FROM clock_timestamp())")
+        return float(now)
 
     def _begin_migration(self) -> None:
         self._start_transaction(Mode.CHANGE)

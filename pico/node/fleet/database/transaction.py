@@ -27,8 +27,6 @@ from pico.node.grants import EVERY_TENANT, Tenants
 
 _T = TypeVar("_T")
 
-Row = tuple[Any, ...]
-
 #: The tenant of a transaction that sees the rows of all tenants.
 ALL_TENANTS: Final = ""
 
@@ -43,6 +41,13 @@ _TABLE: Final = re.compile(
 _END_OF_TIME: Final = 2.2e11
 
 _WRITES: Final = ("DELETE FROM", "INTO", "UPDATE")
+
+
+class Row(Protocol):
+    """A row of a query: a tuple whose values are also attributes, with the names of the query's columns."""
+
+    def __getattr__(self, column: str) -> Any: ...
+    def __iter__(self) -> Iterator[Any]: ...
 
 
 class DatabaseUnavailable(PicoError):
@@ -104,14 +109,15 @@ class Transaction:
         rows = driver.execute("SELECT id, version, changes, replaces FROM fleet")
         if [tuple(map(type, row)) for row in rows] != [(str, int, int, str)]:
             raise DatabaseUnavailable("its table fleet is malformed, so restore a backup into a new, empty database")
-        self.id: str = rows[0][0]
-        self.version: int = rows[0][1]
-        self.changes: int = rows[0][2]
-        self.replaces: str = rows[0][3]
+        (row,) = rows
+        self.id: str = row.id
+        self.version: int = row.version
+        self.changes: int = row.changes
+        self.replaces: str = row.replaces
 
     def execute(self, sql: str, *values: object) -> list[Row]:
         """Run a statement in which each ``?`` stands for a value, and return its rows. After ``INSERT``, ``UPDATE`` and
-        ``DELETE``, the only row has the number of rows that were written.
+        ``DELETE``, the only row has the number of rows that were written, as ``count``.
 
         :raises DamagedRecord: a value does not have the type of its column.
         """

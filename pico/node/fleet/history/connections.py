@@ -211,8 +211,8 @@ def forget_old_connections(retention: float, excess: dict[str, int], transaction
         min(count + 1, _MAX_FORGOTTEN),
     )
     if rows:
-        transaction.execute_many("DELETE FROM client_connections WHERE id = ?", [row[:1] for row in rows])
-        gap = ConnectionRow(secrets.token_hex(12), 1, tenant, DROPPED, rows[0][3], max(row[4] for row in rows))
-        gap.requests = sum(requests if protocol == DROPPED else 1 for _, protocol, requests, *_ in rows)
+        transaction.execute_many("DELETE FROM client_connections WHERE id = ?", [(row.id,) for row in rows])
+        gap = ConnectionRow(secrets.token_hex(12), 1, tenant, DROPPED, rows[0].started, max(row.seen for row in rows))
+        gap.requests = sum(row.requests if row.protocol == DROPPED else 1 for row in rows)
         transaction.insert(TABLE.name, ", ".join(gap.__struct_fields__), [msgspec.structs.astuple(gap)])
     return True

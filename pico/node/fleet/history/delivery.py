@@ -26,9 +26,10 @@ from pico.errors import PicoError, RequestError
 from pico.net.waiters import background
 from pico.net.web_client import Document, WebClient
 from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
-from pico.node.fleet.history.events import Event, last_event, select_events
+from pico.node.fleet.history.events import last_event, select_events
 from pico.node.fleet.history.messages import CheckedReceiver
 from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.model import Event
 
 _log: Final = Logger(namespace="fleet")
 
@@ -198,7 +199,7 @@ def _claim(receiver: CheckedReceiver, age: float, transaction: Transaction) -> l
     now = transaction.now
     limit = _CONCURRENCY if receiver.format == "webhook" else 1
     known = transaction.execute("SELECT last_event, used FROM receivers WHERE id = ?", receiver.id)
-    if not known or known[0][0] < last_event(transaction) or known[0][1] < now - _RENEW_AFTER:
+    if not known or known[0].last_event < last_event(transaction) or known[0].used < now - _RENEW_AFTER:
         _queue(transaction, receiver, now - age)
     due = f"""SELECT event, attempts FROM deliveries AS own WHERE receiver = ? AND due <= ? AND NOT EXISTS (
         SELECT 1 FROM deliveries WHERE receiver = own.receiver AND agent = own.agent AND event < own.event)
@@ -222,10 +223,11 @@ def _queue(transaction: Transaction, receiver: CheckedReceiver, configured: floa
     known = transaction.execute("SELECT last_event FROM receivers WHERE id = ?", receiver.id) or transaction.execute(
         "SELECT coalesce(min(number) - 1, ?) FROM events WHERE recorded >= ?", newest, configured
     )
-    first = known[0][0]
+    ((first,),) = known
     types = sorted(receiver.types)
     bound = f"SELECT number FROM events WHERE number > ? ORDER BY number LIMIT 1 OFFSET {_MAX_QUEUED}"
-    ((last,),) = transaction.execute(bound, first) or [(newest,)]
+    beyond = transaction.execute(bound, first)
+    last = beyond[0].number if beyond else newest
     transaction.execute(
         f"""INSERT INTO deliveries (receiver, event, agent, queued, attempts, due)
         SELECT ?, number, agent, ?, 0, ? FROM events
@@ -280,4 +282,4 @@ def give_up_old_deliveries(transaction: Transaction) -> int:
     before = transaction.now - RETRY_PERIOD
     transaction.execute("DELETE FROM receivers WHERE used < ?", before)
     transaction.execute("DELETE FROM paused_receivers WHERE resumes < ?", before)
-    return int(transaction.execute("DELETE FROM deliveries WHERE queued < ?", before)[0][0])
+    return int(transaction.execute("DELETE FROM deliveries WHERE queued < ?", before)[0].count)

@@ -9,69 +9,20 @@ from __future__ import annotations
 import secrets
 from collections.abc import Sequence
 from hashlib import sha256
-from typing import Annotated, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
 from pico.node.fleet.database.transaction import DamagedRecord, Transaction
 from pico.node.fleet.history.absences import Change
-from pico.node.fleet.membership.records import AgentRecord, Time, time_of
-
-#: The types of events.
-TYPES: Final = (
-    "agent.joined",
-    "agent.removed",
-    "agent.offline",
-    "agent.online",
-    "agent.updated",
-    "agent.update_failed",
-    "rollout.stopped",
-    "service.down",
-    "service.up",
-    "service.exposed",
-    "service.unexposed",
-    "service.refused",
-    "target.allowed",
-    "target.ended",
-    "certificate.failed",
-)
+from pico.node.fleet.membership.records import AgentRecord
+from pico.node.fleet.model import Event, EventData, time_of
 
 #: Seconds for which events are kept.
 RETENTION: Final = 90 * 86_400
 
 #: The maximum number of events that are deleted in one transaction.
 _MAX_FORGOTTEN: Final = 20_000
-
-
-class EventData(msgspec.Struct, omit_defaults=True):
-    """The details of an event. Events about an agent or its services have `agent_id`, `tenant`, `name` and `labels`."""
-
-    agent_id: str | None = None
-    tenant: str | None = None
-    name: str | None = None
-    labels: dict[str, str] | None = None
-    offline_since: Annotated[Time, msgspec.Meta(description="For `agent.online`, when the agent left.")] | None = None
-    endpoint: str | None = None
-    problem: str | None = None
-    certificate: str | None = None
-    expires: str | None = None
-    address: Annotated[str, msgspec.Meta(description="The address of a managed service.")] | None = None
-    public: bool | None = None
-    by: Annotated[str, msgspec.Meta(description="The subject of the operator who has made the change.")] | None = None
-    version: Annotated[str, msgspec.Meta(description="The version of an update or a rollout.")] | None = None
-    rollout: int | None = None
-    target: Annotated[str, msgspec.Meta(description="What the agent's owner has allowed for a time.")] | None = None
-    reason: Annotated[str, msgspec.Meta(description="Why it has ended: expired, withdrawn or clock.")] | None = None
-
-
-class Event(msgspec.Struct):
-    """An event, which is also the body of a webhook."""
-
-    id: Annotated[str, msgspec.Meta(description="The same for each delivery of the event.")]
-    cursor: Annotated[int, msgspec.Meta(description="The value of `after` for reading the events that follow.")]
-    type: Annotated[str, msgspec.Meta(description=f"One of {', '.join(TYPES)}. Later versions may add types.")]
-    timestamp: Annotated[Time, msgspec.Meta(description="When it happened, such as when the last tunnel closed.")]
-    data: EventData
 
 
 class NewEvent(NamedTuple):
@@ -164,7 +115,7 @@ def read_history(transaction: Transaction, column: str) -> float:
     rows = transaction.execute(f"SELECT {column} FROM history")
     if len(rows) != 1:
         raise DamagedRecord(f"the table history has {len(rows)} rows instead of 1")
-    value: float = rows[0][0]
+    value: float = getattr(rows[0], column)
     return value
 
 

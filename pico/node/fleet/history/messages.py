@@ -18,8 +18,8 @@ import msgspec
 from pico.access.authenticators.webhook_schemes import SCHEMES, Delivery
 from pico.config.notify import Receiver
 from pico.errors import ConfigError
-from pico.node.fleet.history.events import TYPES, Event
-from pico.node.fleet.history.sentences import describe_event
+from pico.node.fleet.model import EVENT_TYPES, Event
+from pico.node.fleet.sentences import describe_event
 
 #: The minimum size of a signing key in bytes, as the specification of Standard Webhooks requires.
 _MIN_KEY: Final = 24
@@ -140,9 +140,9 @@ def _format_of(host: str, path: str) -> str:
 
 def _types(patterns: Sequence[str], setting: str) -> frozenset[str]:
     for pattern in patterns:
-        if not any(fnmatchcase(kind, pattern) for kind in TYPES):
-            raise ConfigError(f"{setting}.events: {pattern!r} matches no event; there are {', '.join(TYPES)}")
-    return frozenset(kind for kind in TYPES if any(fnmatchcase(kind, pattern) for pattern in patterns or ["*"]))
+        if not any(fnmatchcase(kind, pattern) for kind in EVENT_TYPES):
+            raise ConfigError(f"{setting}.events: {pattern!r} matches no event; there are {', '.join(EVENT_TYPES)}")
+    return frozenset(kind for kind in EVENT_TYPES if any(fnmatchcase(kind, pattern) for pattern in patterns or ["*"]))
 
 
 def _check_secrets(secrets: Sequence[str], setting: str) -> None:

@@ -154,7 +154,7 @@ def _write(report: _Report, own_clock: Callable[[], float], transaction: Transac
     """
     offset = transaction.now - own_clock()
     known = transaction.execute("SELECT reports FROM reporters WHERE id = ?", report.reporter)
-    if report.previous and known != [(report.previous,)]:
+    if report.previous and [row.reports for row in known] != [report.previous]:
         return None
     if not report.previous:
         _close_visits(transaction, report.reporter)
@@ -210,7 +210,8 @@ def _check_reporters(transaction: Transaction, report: _Report, offset: float) -
     resumed = stored if report.unobserved is None else max(stored, report.unobserved + offset)
     rows = transaction.execute("SELECT id, node, heartbeat FROM reporters ORDER BY heartbeat")
     latest = {node: reporter for reporter, node, _ in rows}
-    if report.is_first and all(each[0] == report.reporter or each[2] < now - DEAD_AFTER for each in rows):
+    is_alone = all(row.id == report.reporter or row.heartbeat < now - DEAD_AFTER for row in rows)
+    if report.is_first and is_alone:
         resumed = now
     # A node that has never reported may have had tunnels since it appeared.
     heartbeats = [since + offset for node, since in report.peers.items() if node not in latest]

@@ -9,13 +9,14 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
-from typing import Annotated, Final
+from typing import Final
 
 import msgspec
 
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.outbox import Outbox, OutboxTable
 from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.model import Usage
 
 #: Seconds between two collections. A crash loses at most two of these intervals.
 INTERVAL: Final = 15.0
@@ -45,18 +46,6 @@ class Totals(msgspec.Struct, frozen=True, array_like=True):
 
 
 _TABLE: Final = OutboxTable("daily_usage", Totals, ("day", "tenant", "endpoint", "writer"), SPOOL)
-
-
-class Usage(msgspec.Struct):
-    """What the clients of an endpoint have used on one day, in UTC, at all nodes together."""
-
-    day: str
-    tenant: str
-    endpoint: str
-    requests: Annotated[int, msgspec.Meta(description="HTTP requests.")]
-    connections: Annotated[int, msgspec.Meta(description="WebSockets, TCP connections and UDP sessions.")]
-    bytes_in: Annotated[int, msgspec.Meta(description="Bytes from clients, without HTTP headers.")]
-    bytes_out: Annotated[int, msgspec.Meta(description="Bytes to clients, without HTTP headers.")]
 
 
 def day_of(seconds: float) -> str:

@@ -11,7 +11,7 @@ import secrets
 from collections.abc import Callable
 from hashlib import sha256
 from math import inf
-from typing import Final, Literal
+from typing import Final
 
 import msgspec
 
@@ -25,13 +25,13 @@ from pico.node.fleet.membership.records import (
     find_agent,
     find_by_key,
     from_columns,
-    full_name,
     insert,
     is_private,
     remove_agent,
     stored_as,
     update_agent,
 )
+from pico.node.fleet.model import InvitationState, full_name
 from pico.wire.fleet import Proof
 
 #: The maximum numbers of one tenant's invitations and agents in the database.
@@ -46,8 +46,6 @@ _SUFFIX: Final = 6
 _CONFINED: Final = re.compile(rf"(\*\.)?[^*{{}}]*{re.escape(OWN_NAME)}[^*{{}}]*|[^{{}}]*")
 
 _ASK: Final = "ask the fleet's operator for a new invitation"
-
-State = Literal["open", "used", "expired", "withdrawn"]
 
 
 class InvitationRecord(msgspec.Struct, frozen=True):
@@ -77,7 +75,7 @@ class InvitationRecord(msgspec.Struct, frozen=True):
     def private(self) -> bool:
         return is_private(self.hash)
 
-    def state(self, now: float) -> State:
+    def state(self, now: float) -> InvitationState:
         if self.used >= self.uses:
             return "used"
         if self.withdrawn is not None and self.withdrawn < self.expires:
@@ -205,7 +203,8 @@ def join(
     tenant = invitation.tenant
     now = transaction.now
     former = "SELECT max(generation) FROM agents WHERE tenant = ? AND name = ? AND removed IS NOT NULL"
-    generation = max(generation_of(tenant, name), transaction.execute(former, tenant, name)[0][0] or 0)
+    ((removed_generation,),) = transaction.execute(former, tenant, name)
+    generation = max(generation_of(tenant, name), removed_generation or 0)
     if name == invitation.name and replaced is None and transaction.execute("SELECT 1 FROM restores"):
         generation += 1  # The restore may have lost an agent with this name, which another backup still has.
     agent = AgentRecord(

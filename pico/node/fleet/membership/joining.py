@@ -36,7 +36,7 @@ from pico.node.fleet.membership.invitations import Headcount, join
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import AgentRecord, find_by_key, update_agent
 from pico.node.fleet.membership.removals import Removals
-from pico.node.fleet.membership.tokens import MemberTokens
+from pico.node.fleet.membership.tokens import AgentTokens
 from pico.node.tokens.audit import log_joining, log_refusal
 from pico.wire.check_in import Instructions, Report
 from pico.wire.fleet import (
@@ -46,7 +46,7 @@ from pico.wire.fleet import (
     TOKEN_PATH,
     UNKNOWN_AGENT,
     Challenge,
-    Grant,
+    IssuedToken,
     Proof,
     encode,
     signed_text,
@@ -115,7 +115,7 @@ class Joining:
     def __init__(
         self,
         ledger: Ledger,
-        tokens: MemberTokens,
+        tokens: AgentTokens,
         removals: Removals,
         *,
         destination: Destination,
@@ -165,7 +165,7 @@ class Joining:
         # The proof follows the challenge on the same connection.
         return attrs.evolve(response, close=request.path != CHALLENGE_PATH or response.status != 200)
 
-    async def _answer(self, request: PageRequest) -> Challenge | Grant:
+    async def _answer(self, request: PageRequest) -> Challenge | IssuedToken:
         if request.method != "POST":
             raise RemoteProtocolError(405, "method not allowed", "use POST")
         if not (self._ledger.keeps_records and self._is_ready()):
@@ -173,7 +173,7 @@ class Joining:
         if request.path == CHALLENGE_PATH:
             return Challenge(self._tokens.make_challenge())
         agent, _, instructions = await self._enqueue(self._check(request), request.peer)
-        return Grant(
+        return IssuedToken(
             id=agent.id,
             tenant=agent.tenant,
             name=agent.name,

@@ -12,7 +12,6 @@ So no caller has to finish a change. If a commit's result is lost, the periodic 
 
 from __future__ import annotations
 
-import enum
 import os
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -49,6 +48,7 @@ from pico.node.fleet.membership.removals import (
     record_facts,
     record_restore,
 )
+from pico.node.fleet.model import DatabaseHealth
 
 _log: Final = Logger(namespace="fleet")
 
@@ -67,18 +67,6 @@ MAX_CLOCK_DIFFERENCE: Final = 6 * 3600
 _UNKNOWN: Final = "?"
 
 _SET_URL: Final = "set database.url on every node to the same PostgreSQL database"
-
-
-class DatabaseHealth(enum.Enum):
-    """What a node has last found out about its database. A `failing` database responds, but some work keeps
-    failing.
-    """
-
-    UNUSED = "unused"
-    OK = "ok"
-    UNREACHABLE = "unreachable"
-    RESTORED = "restored"
-    FAILING = "failing"
 
 
 class DatabaseProblem(Unavailable):

@@ -6,12 +6,12 @@ Every function takes a transaction, and runs in the database's thread.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from datetime import UTC, datetime
-from typing import Annotated, Any, Final
+from typing import Any, Final
 
 import msgspec
 
 from pico.node.fleet.database.transaction import Row, Transaction
+from pico.node.fleet.model import full_name
 
 #: Seconds for which an agent's token is valid. An ephemeral agent is forgotten when its last token has expired.
 TOKEN_LIFETIME: Final = 7 * 86_400
@@ -33,8 +33,6 @@ _COUNTS: Final = frozenset({"generation", "revision", "uses", "used", "ports", "
 
 #: Stands in for damaged text. An empty ID or name would stand for all agents in a fact.
 _DAMAGED: Final = "\N{REPLACEMENT CHARACTER}"
-
-Time = Annotated[datetime, msgspec.Meta(tz=True)]
 
 
 class AgentRecord(msgspec.Struct, frozen=True):
@@ -99,16 +97,6 @@ def is_private(stored: str) -> bool:
     return stored.startswith(_PRIVATE)
 
 
-def time_of(seconds: float) -> datetime:
-    """Convert seconds since the epoch to a time in a response, which has whole seconds."""
-    return datetime.fromtimestamp(int(seconds), UTC)
-
-
-def full_name(tenant: str, name: str) -> str:
-    """Return the name by which commands know an agent, such as ``acme/headquarters``."""
-    return f"{tenant}/{name}" if tenant else name
-
-
 #: Is called within the transaction in which an agent joins or is removed. ``removed`` tells the two apart.
 Trigger = Callable[[Transaction, AgentRecord], object]
 
@@ -121,12 +109,12 @@ def to_column(value: object) -> object:
 
 
 def from_columns(transaction: Transaction, what: str, names: Sequence[str], row: Row) -> dict[str, Any]:
-    """Convert a row that begins with its ID to the fields of a record, which have these names.
+    """Convert some columns of a row to the fields of a record, which have the same names.
 
     :param what: the kind of record, for the message about a damaged value.
     """
-    fields = dict(zip(names, row, strict=True))
-    where = f"of the {what} {full_name(fields['tenant'], fields['name'])} (ID {row[0]})"
+    fields = {name: getattr(row, name) for name in names}
+    where = f"of the {what} {full_name(fields['tenant'], fields['name'])} (ID {row.id})"
     for name in fields.keys() & _TIMES:
         fields[name] = None if fields[name] is None else transaction.time(fields[name], f"the column {name} {where}")
     for name, value in fields.items():

@@ -232,7 +232,8 @@ def changes_since(transaction: Transaction, changes: int) -> tuple[list[AgentRec
     if transaction.changes <= changes:
         return [], []
     recent = (changes, transaction.now - LIFETIME)
-    restores = transaction.execute("SELECT changes, accepted FROM restores WHERE changes > ? AND accepted > ?", *recent)
+    rows = transaction.execute("SELECT changes, accepted FROM restores WHERE changes > ? AND accepted > ?", *recent)
+    restores = [(row.changes, row.accepted) for row in rows]
     return select_agents(transaction, "revision > ? AND restricted > ?", *recent), restores
 
 
@@ -242,7 +243,7 @@ def record_restore(transaction: Transaction, changes: int, facts: Mapping[FactKe
     :param changes: the highest count of changes that the node remembers.
     """
     revisions = [period.recorded for key, period in facts.items() if key.kind is FactKind.RESTRICTED_AGENT]
-    noted = [row[0] for row in transaction.execute("SELECT changes FROM restores")]
+    noted = [row.changes for row in transaction.execute("SELECT changes FROM restores")]
     transaction.count_change(at_least=max([changes, *revisions, *noted]))
     transaction.execute("DELETE FROM restores")
     transaction.insert("restores", "changes, accepted", [(transaction.changes, transaction.now)])

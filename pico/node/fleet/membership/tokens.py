@@ -68,7 +68,7 @@ class _Claims(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.sub
 
 
-class MemberTokens:
+class AgentTokens:
     """The keys of the fleet's tokens, and what else decides whether a token is valid.
 
     :ivar listed: the subjects in the setting ``revoked_tokens``.
@@ -201,7 +201,7 @@ class MemberTokens:
             claims.sub,
             ports=claims.ports,
             token=seen,
-            member=JoinedAgentClaims(claims.name, claims.ephemeral, has_former_key=signer > 0, private=claims.private),
+            joined=JoinedAgentClaims(claims.name, claims.ephemeral, has_former_key=signer > 0, private=claims.private),
         )
 
 
@@ -231,10 +231,10 @@ def _signature(key: bytes, text: str) -> str:
 
 
 @implementer(IVerifier)
-class WithMembers:
+class WithJoinedAgents:
     """Accepts the tokens of joined agents, in addition to what the port's settings accept."""
 
-    def __init__(self, tokens: MemberTokens, others: IVerifier) -> None:
+    def __init__(self, tokens: AgentTokens, others: IVerifier) -> None:
         self._tokens = tokens
         self._others = others
 

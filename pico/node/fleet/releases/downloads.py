@@ -28,7 +28,7 @@ from pico.net.waiters import Waiters, background
 from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
 from pico.node.fleet.membership.invitations import select_invitations
 from pico.node.fleet.membership.ledger import Ledger
-from pico.node.fleet.membership.tokens import MemberTokens
+from pico.node.fleet.membership.tokens import AgentTokens
 from pico.node.fleet.releases.store import CHUNK_BYTES, Release, ReleaseStore
 from pico.node.tokens.audit import log_refusal
 from pico.wire.http1.events import RequestHead
@@ -60,7 +60,7 @@ _TICKET: Final = re.compile(rb"Bearer (([a-z0-9]{1,32})\.[A-Za-z0-9_-]{32})")
 _RANGE: Final = re.compile(rb"bytes=([0-9]{1,15})-")
 
 
-def tickets_of(tokens: MemberTokens, invitation: str) -> list[str]:
+def tickets_of(tokens: AgentTokens, invitation: str) -> list[str]:
     """Return the ticket for an invitation's ID, and the tickets that the nodes' former keys give."""
     return [f"{invitation}.{each}" for each in tokens.derive_secrets(f"download {invitation}")]
 
@@ -72,7 +72,7 @@ class Downloads:
     """
 
     def __init__(
-        self, store: ReleaseStore, ledger: Ledger, tokens: MemberTokens, clock: IReactorTime, bandwidth: int
+        self, store: ReleaseStore, ledger: Ledger, tokens: AgentTokens, clock: IReactorTime, bandwidth: int
     ) -> None:
         self.bandwidth = bandwidth
         self._store = store

@@ -15,15 +15,16 @@ under the database's lock, which writes nothing unless a step is due. Invariants
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, Literal
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
-from pico.node.fleet.history.events import EventData, NewEvent, make_id, record_events
+from pico.node.fleet.history.events import NewEvent, make_id, record_events
 from pico.node.fleet.history.presence import open_tunnels
 from pico.node.fleet.membership.records import AgentRecord, select_agents
+from pico.node.fleet.model import MAX_GROUP, EventData, RolloutState
 from pico.node.fleet.releases.progress import (
     NOT_BACK,
     UNPROVEN,
@@ -63,7 +64,6 @@ from pico.wire.check_in import (
 )
 
 FIRST_GROUP: Final = 3
-MAX_GROUP: Final = 1000
 
 #: A failure adds this many strikes, and a success removes one. A rollout stops when it has more strikes than successes,
 #: or more than the maximum. So it tolerates no early failure, and later about one in ten.
@@ -78,7 +78,6 @@ _MAX_STEPS: Final = 200
 #: example because they were offline while a backup was restored.
 ALL_GO_BACK: Final = 2
 
-RolloutState = Literal["choosing", "running", "paused", "stopped", "undone"]
 
 #: Returns the version that an agent should run, given its record and its report; empty to leave the agent alone.
 Target = Callable[[UpdateRecord, Statement], str]
@@ -179,7 +178,7 @@ def enrol(transaction: Transaction, rollout: RolloutRecord, agents: Sequence[Age
     updates = []
     earlier = {each.agent: each for each in _select_updates(transaction, _among(ids), *ids)}
     rows = transaction.execute(f"SELECT agent, data FROM agent_reports WHERE {_among(ids)}", *ids)
-    reports: dict[str, str] = dict(rows)
+    reports: dict[str, str] = {row.agent: row.data for row in rows}
     offline_since = _offline_since(transaction, ids)
     for agent in agents:
         old = earlier.get(agent.id) or UpdateRecord(agent.id, agent.tenant)
@@ -332,8 +331,8 @@ class _Step:
         rollout = self._rollout
         if not self.is_running:
             return
-        counted = f"SELECT state, count(*) FROM agent_updates WHERE {_in(*UNPROVEN)} GROUP BY state"
-        counts: dict[str, int] = dict(transaction.execute(counted, rollout.id))
+        counted = f"SELECT state, count(*) AS total FROM agent_updates WHERE {_in(*UNPROVEN)} GROUP BY state"
+        counts: dict[str, int] = {row.state: row.total for row in transaction.execute(counted, rollout.id)}
         proven = MAX_GROUP if rollout.back else max(FIRST_GROUP, rollout.successes)
         room = min(proven, rollout.size + counts.get(UpdateState.WAITING, 0)) - sum(counts.values())
         for update, since in self._select([UpdateState.PENDING], _MAX_STEPS) if room > 0 else ():

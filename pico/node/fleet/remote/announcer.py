@@ -95,7 +95,7 @@ class Announcer:
                 self._new |= dict.fromkeys(agent for agent in agents if agent in self._tunnels)
                 await deferLater(self._clock, CHECK_INTERVAL)
             self._has_changes |= has_more
-            for agent, revision in {row[0]: row[1] for row in rows}.items():
+            for agent, revision in {row.agent: row.revision for row in rows}.items():
                 for notify in list(self._tunnels.get(agent, ())):
                     notify(f"{REVISION}{revision}")
 
@@ -110,4 +110,4 @@ def _find_revisions(agents: Sequence[str], since: int | None, transaction: Trans
         return named, transaction.changes, False
     changed = transaction.execute(f"{select} changed > ? ORDER BY changed LIMIT {_BATCH}", since)
     has_more = len(changed) == _BATCH
-    return [*named, *changed], changed[-1][2] if has_more else transaction.changes, has_more
+    return [*named, *changed], changed[-1].changed if has_more else transaction.changes, has_more

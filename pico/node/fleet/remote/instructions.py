@@ -14,8 +14,9 @@ from msgspec.structs import replace
 from pico.config.text import format_time
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.database.transaction import Transaction
-from pico.node.fleet.history.events import EventData, NewEvent, make_id, record_events
+from pico.node.fleet.history.events import NewEvent, make_id, record_events
 from pico.node.fleet.membership.records import AgentRecord, select_agents
+from pico.node.fleet.model import EventData
 from pico.wire.check_in import (
     CHECK_LIFETIME,
     MAX_REVISION,
@@ -52,7 +53,7 @@ def read_stored(transaction: Transaction, agent: str) -> Stored | None:
     rows = transaction.execute("SELECT data FROM agent_instructions WHERE agent = ?", agent)
     if not rows:
         return None
-    return transaction.decode(rows[0][0], Stored, f"the row of {agent} in agent_instructions")
+    return transaction.decode(rows[0].data, Stored, f"the row of {agent} in agent_instructions")
 
 
 def read_instructions(transaction: Transaction, agent: str) -> Instructions:
@@ -65,7 +66,7 @@ def read_report(transaction: Transaction, agent: str) -> Report:
     """Return the latest report for an agent's ID; an empty report if it has sent none."""
     rows = transaction.execute("SELECT data FROM agent_reports WHERE agent = ?", agent)
     if rows:
-        return transaction.decode(rows[0][0], Report, f"the row of {agent} in agent_reports")
+        return transaction.decode(rows[0].data, Report, f"the row of {agent} in agent_reports")
     return Report()
 
 
@@ -86,7 +87,8 @@ def has_check_before_update(instructions: Instructions) -> bool:
 
 def last_restore(transaction: Transaction) -> int:
     """Return the count of changes with which a restored backup was last accepted; 0 if none ever was."""
-    return int(transaction.execute("SELECT coalesce(max(changes), 0) FROM restores WHERE accepted > 0")[0][0])
+    ((changes,),) = transaction.execute("SELECT coalesce(max(changes), 0) FROM restores WHERE accepted > 0")
+    return int(changes)
 
 
 def unexpired(services: Sequence[ManagedService], now: float) -> tuple[ManagedService, ...]:
@@ -180,7 +182,7 @@ def add_invitation_services(transaction: Transaction, invitation: str, services:
 def read_invitation_services(transaction: Transaction, invitation: str) -> list[ManagedService]:
     rows = transaction.execute("SELECT data FROM invitation_services WHERE invitation = ?", invitation)
     where = f"the row of {invitation} in invitation_services"
-    return transaction.decode(rows[0][0], list[ManagedService], where) if rows else []
+    return transaction.decode(rows[0].data, list[ManagedService], where) if rows else []
 
 
 def _encode(value: object) -> str:

@@ -14,8 +14,9 @@ from pico.config.targets import parse_target
 from pico.config.text import format_time
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.absences import DAMPING_INTERVAL
-from pico.node.fleet.history.events import EventData, NewEvent, record_events
+from pico.node.fleet.history.events import NewEvent, record_events
 from pico.node.fleet.membership.records import AgentRecord
+from pico.node.fleet.model import EventData
 from pico.wire.check_in import ENDINGS, Report
 
 #: The maximum number of one agent's events about targets within ``DAMPING_INTERVAL``.

@@ -1,0 +1,262 @@
+"""The gateway's local addresses, each of which leads to one endpoint.
+
+A pool of database connections keeps an address for weeks, while the gateway restarts and may lose its files. A driver
+sends its password to whatever answers, so an address must never lead to another endpoint later. Therefore addresses are
+not assigned, but derived from the nodes' URLs, the tenant and the endpoint, and a collision is refused.
+"""
+
+from __future__ import annotations
+
+import errno
+import json
+from collections.abc import Iterator, Sequence
+from hashlib import sha256
+from math import inf
+from pathlib import Path
+from typing import Final, cast
+
+from twisted.internet.defer import Deferred, gatherResults, succeed
+from twisted.internet.interfaces import (
+    IAddress,
+    IDelayedCall,
+    IHalfCloseableProtocol,
+    IListeningPort,
+    IProtocol,
+    IReactorTCP,
+    ITransport,
+)
+from twisted.internet.protocol import Protocol, connectionDone
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+from zope.interface import implementer
+
+from pico.base.names import EndpointKey, split_name
+from pico.base.state_files import json_file
+from pico.config.addresses import Address
+from pico.errors import ListenError, RemoteProtocolError, RequestError, Unavailable
+from pico.forwarder.browsers import is_browser_stream
+from pico.forwarder.ports import ForwardedPort, LocalConnection, errno_of
+from pico.forwarder.web import ForwardedWebPort, Nodes
+from pico.net.http.transport import IStreamTransport, hand_over
+from pico.net.splice import SpliceEnd
+
+_log: Final = Logger(namespace="forwarder")
+
+#: The ports of addresses. No other program can listen on all interfaces at a port that an address has, so they are few.
+_PORTS: Final = range(20_000, 22_000)
+
+#: The number of addresses that are tried for an endpoint, in case other programs have their ports.
+_CANDIDATES: Final = 4
+
+#: Seconds for which changes are gathered before they are saved, and for which an endpoint is known to speak HTTP.
+_SAVE_DELAY: Final = 0.5
+_HTTP_MEMORY: Final = 60.0
+
+#: A part of a node's refusal to open a TCP connection to an HTTP endpoint.
+_OTHER_PROTOCOL: Final = "speaks another protocol"
+
+
+def derive_addresses(urls: Sequence[str], key: EndpointKey) -> Iterator[Address]:
+    """Yield the addresses that an endpoint may have, the preferred one first. None of them begins with 127.0."""
+    for number in range(_CANDIDATES):
+        digest = sha256(json.dumps([sorted(urls), key.tenant, key.endpoint, number]).encode()).digest()
+        first, second, third, port = (int.from_bytes(digest[start : start + 8]) for start in (0, 8, 16, 24))
+        yield Address(f"127.{1 + first % 254}.{second % 256}.{1 + third % 254}", _PORTS[port % len(_PORTS)])
+
+
+class AddressBook:
+    """Opens and closes addresses, and opens them again after a restart."""
+
+    def __init__(self, nodes: Nodes, limit: int, file: Path | None, reactor: IReactorTCP) -> None:
+        """:param file: remembers the names of the open addresses."""
+        self._nodes = nodes
+        self._limit = limit
+        self._file = json_file(file, list[str]) if file is not None else None
+        self._reactor = reactor
+        self._ports: dict[EndpointKey, tuple[_AddressPort, IListeningPort]] = {}
+        self._keys: dict[Address, EndpointKey] = {}
+        #: The remembered names that could not be opened at the start. They are tried again at the next start.
+        self._unopened: set[str] = set()
+        self._saving: IDelayedCall | None = None
+
+    @property
+    def addresses(self) -> dict[str, Address]:
+        """The open addresses, by the names of their endpoints."""
+        return {key.name: port.address for key, (port, _) in self._ports.items()}
+
+    def start(self) -> None:
+        try:
+            names = (self._file.read() if self._file is not None else None) or ()
+        except OSError as error:
+            _log.warn("cannot read the remembered addresses: {reason}", reason=str(error))
+            return
+        for name in names:
+            try:
+                self._open(split_name(name))
+            except RequestError as error:
+                self._unopened.add(name)
+                _log.warn("{name}: {reason}", name=name, reason=error.detail)
+
+    def stop(self) -> Deferred[None]:
+        if self._saving is not None:
+            self._saving.cancel()
+            self._save()
+        return gatherResults([self._close(key) for key in list(self._ports)]).addCallback(lambda _: None)
+
+    def open(self, key: EndpointKey) -> Address:
+        """Return the address of an endpoint, and open it if necessary.
+
+        :raises RemoteProtocolError: it cannot be opened.
+        """
+        if key not in self._ports:
+            self._open(key)
+            self._changed(key)
+        return self._ports[key][0].address
+
+    def close(self, key: EndpointKey) -> bool:
+        """Close the address of an endpoint and its connections, and return whether it was open."""
+        self._changed(key)
+        if key not in self._ports:
+            return False
+        self._close(key)
+        return True
+
+    def _open(self, key: EndpointKey) -> None:
+        if len(self._ports) >= self._limit:
+            detail = f"{self._limit} addresses are open; close one with DELETE, or raise gateway.max_addresses"
+            raise RemoteProtocolError(409, "too many addresses", detail)
+        detail = ""
+        for address in derive_addresses(self._nodes.urls, key):
+            if self._keys.get(address) == key:  # Its port is still bound, so the next candidate would be chosen.
+                raise Unavailable("address is closing", "another request has just closed it; ask again")
+            if address in self._keys:
+                detail = f"its address belongs to {self._keys[address].name}; use pico forward tcp for one of them"
+                raise RemoteProtocolError(409, "address collision", detail)
+            port = _AddressPort(self._nodes, key, address)
+            try:
+                self._ports[key] = (port, port.listen(self._reactor))
+                self._keys[address] = key
+            except ListenError as error:
+                detail = str(error)
+                if errno_of(error) == errno.EADDRNOTAVAIL:
+                    detail = "this system has only 127.0.0.1; choose a port with pico forward tcp instead"
+                if errno_of(error) != errno.EADDRINUSE:
+                    break
+            else:
+                return
+        raise Unavailable("cannot listen", detail)
+
+    def _close(self, key: EndpointKey) -> Deferred[EndpointKey]:
+        port, listening = self._ports.pop(key)
+        closing = listening.stopListening() or succeed(None)
+        port.close()
+        return closing.addCallback(lambda _: self._keys.pop(port.address))
+
+    def _changed(self, key: EndpointKey) -> None:
+        self._unopened.discard(key.name)
+        if self._saving is None:
+            self._saving = self._nodes.deadlines.clock.callLater(_SAVE_DELAY, self._save)
+
+    def _save(self) -> None:
+        self._saving = None
+        if self._file is not None:
+            names = sorted({*self.addresses, *self._unopened})
+            self._file.save(lambda _: names, "programs have to ask for their addresses again after a restart")
+
+
+class _AddressPort(ForwardedPort):
+    """An address, which leads to a TCP or an HTTP endpoint.
+
+    :ivar http_until: until when connections are served as HTTP, without trying TCP first.
+    """
+
+    def __init__(self, nodes: Nodes, key: EndpointKey, address: Address) -> None:
+        super().__init__(nodes.endpoint(key.name), address)
+        self.http_until = -inf
+        self._nodes = nodes
+        self._key = key
+        self._web: ForwardedWebPort | None = None
+        self._is_closed = False
+
+    def serve_http(self) -> IProtocol:
+        self._web = self._web or ForwardedWebPort(self._nodes, self.name, self.address)
+        return self._web.buildProtocol(None)
+
+    def learn_http(self) -> None:
+        self.http_until = self._nodes.deadlines.clock.seconds() + _HTTP_MEMORY
+
+    def close(self) -> None:
+        self._is_closed = True
+        self.drop()
+        if self._web is not None:
+            self._web.drop()
+
+    def buildProtocol(self, addr: IAddress | None) -> Protocol | None:  # type: ignore[override]  # Twisted allows None
+        if self._is_closed:
+            return None
+        if self._nodes.complete(self._key) != self._key:
+            _log.error("{name}: this address has no tenant, but the token now has one; ask again", name=self.name)
+            return None
+        is_http = self._nodes.deadlines.clock.seconds() < self.http_until
+        if is_http:
+            return cast(Protocol, self.serve_http())
+        return _AddressConnection(self)
+
+
+class _AddressConnection(LocalConnection):
+    _port: _AddressPort
+
+    def _client_side(self) -> IProtocol:
+        return cast(IProtocol, _NoBrowser(self._splice.left, self._port.name))
+
+    def _failed(self, reason: Failure) -> None:
+        if _OTHER_PROTOCOL not in reason.getErrorMessage() or not getattr(self.transport, "connected", True):
+            super()._failed(reason)
+            return
+        del self._port.open[self]
+        self._port.learn_http()
+        hand_over(self.transport, self._port.serve_http())
+        self.transport.resumeProducing()
+
+
+@implementer(IHalfCloseableProtocol)
+class _NoBrowser(Protocol):
+    """Reads the beginning of a connection, and drops it if a browser sends a request. Any page can work out an address,
+    and some services carry out the lines of a request that they do not understand.
+    """
+
+    transport: IStreamTransport
+
+    def __init__(self, end: SpliceEnd, name: str) -> None:
+        self._end = end
+        self._name = name
+        self._start = b""
+
+    def connectionMade(self) -> None:
+        self._end.makeConnection(cast(ITransport, self.transport))
+
+    def dataReceived(self, data: bytes) -> None:
+        self._start += data
+        is_browser = is_browser_stream(self._start)
+        if is_browser:
+            _log.warn(
+                "{name}: a browser has tried to use this address; web pages need the gateway's port", name=self._name
+            )
+            self.transport.abortConnection()
+        elif is_browser is not None:
+            self._step_aside()
+
+    def _step_aside(self) -> None:
+        self.transport.protocol = cast(IProtocol, self._end)
+        if self._start:
+            self._end.dataReceived(self._start)
+
+    def readConnectionLost(self) -> None:
+        self._step_aside()
+        self._end.readConnectionLost()
+
+    def writeConnectionLost(self) -> None:
+        """Required by the interface."""
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        self._end.connectionLost(reason)

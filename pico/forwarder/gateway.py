@@ -1,0 +1,153 @@
+"""The gateway: one local port for the web pages of all endpoints, and for requests that open addresses.
+
+``ENDPOINT.TENANT.localhost`` is an endpoint's page, and ``localhost`` has the start page and ``/addresses``. For a
+browser, each tenant is a site of its own. Any other ``Host`` is refused, which stops DNS rebinding.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from hashlib import sha256
+from html import escape
+from pathlib import Path
+from typing import Final
+from urllib.parse import unquote_to_bytes
+
+import attrs
+from twisted.internet.defer import Deferred, gatherResults
+from twisted.internet.interfaces import IListeningPort, IReactorTCP
+
+from pico.access.page import entry_page
+from pico.base.names import EndpointKey, host_of_key, key_of_host, split_name
+from pico.config.addresses import Address
+from pico.config.forward import GatewayConfig
+from pico.config.kinds import parse_full_name
+from pico.errors import ListenError, RemoteProtocolError, RequestError
+from pico.forwarder.addresses import AddressBook
+from pico.forwarder.browsers import OWN_PAGE_LINES, is_from_browser, refuse_foreign, split_host
+from pico.forwarder.ports import Forwarder, LocalPort
+from pico.forwarder.web import Nodes, WebForwarder
+from pico.net.http.responses import Response, error_response
+from pico.net.listening import listen_tcp
+from pico.net.pages.routes import json_page
+from pico.wire.http1.events import RequestHead
+
+_OWN_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
+_SUFFIX: Final = ".localhost"
+_ADDRESSES: Final = b"/addresses"
+
+_START_PAGE: Final = """<h1>Gateway</h1>
+<p>This gateway leads to the endpoints at {urls} that its token covers. Every user of this machine can use it.</p>
+<h2>Web pages</h2>
+<p>The endpoint <code>admin</code> of the tenant <code>acme</code> is at
+<code>http://admin.acme.localhost:{port}</code>.</p>
+<h2>Databases and other programs</h2>
+<p>Ask for an address before each new connection. The answer stays the same.</p>
+<p><code>curl -X PUT localhost:{port}/addresses/acme/db</code></p>
+<p><code>DELETE</code> closes an address, and <code>GET /addresses</code> lists those that are open.</p>"""
+
+
+class _GatewayPort(WebForwarder):
+    """The gateway's port; see :class:`.LocalPort`."""
+
+    def __init__(self, nodes: Nodes, port: int, book: AddressBook) -> None:
+        super().__init__(nodes)
+        self.address = Address("localhost", port)
+        self.name = " or ".join(nodes.urls)
+        self._book = book
+
+    def listen(self, reactor: IReactorTCP, host: str = "") -> IListeningPort:
+        return listen_tcp(reactor, host or "127.0.0.1", self.address.port, self, setting="gateway.port")
+
+    def endpoint_for(self, head: RequestHead) -> EndpointKey | Response:
+        host = split_host(head.host)
+        if host in _OWN_HOSTS:
+            return self._own_page(head)
+        named = _key_of(host)
+        if named is None:
+            detail = f"use ENDPOINT.TENANT.localhost, or open http://{self.address} to see how this gateway is used"
+            return error_response(421, "unknown host", detail, headers=head.headers)
+        key = self.nodes.complete(named)
+        port = (head.host or b"")[len(host) :]
+        if refusal := refuse_foreign(head, lambda other: other.endswith(port) and _is_of_tenant(other, named)):
+            return refusal
+        if key != named and is_from_browser(head) and host_of_key(key):
+            # The token may later be another tenant's, whose service must not get this host's cookies.
+            location = b"http://%b%b%b" % ((host_of_key(key) + _SUFFIX).encode(), port, head.path)
+            return Response(307, lines=(b"Location: " + location, b"Cache-Control: no-store"))
+        return key
+
+    def _own_page(self, head: RequestHead) -> Response:
+        path = head.path.partition(b"?")[0]
+        if path == b"/" and head.method in (b"GET", b"HEAD"):
+            content = _START_PAGE.format(urls=escape(self.name), port=self.address.port)
+            return Response(200, entry_page("localhost", "Pico gateway", [content]), OWN_PAGE_LINES)
+        try:
+            return self._answer(head, path)
+        except RequestError as error:
+            response = error_response(error.code, error.reason, error.detail)
+            allow = b"Allow: GET" if path == _ADDRESSES else b"Allow: PUT, DELETE"
+            if error.code != 405:
+                return response
+            return attrs.evolve(response, lines=(*response.lines, allow))
+
+    def _answer(self, head: RequestHead, path: bytes) -> Response:
+        if not (path + b"/").startswith(_ADDRESSES + b"/"):
+            raise RemoteProtocolError(404, "not found", f"http://{self.address} says how this gateway is used")
+        if is_from_browser(head):
+            raise RemoteProtocolError(403, "not for browsers", "only programs such as curl can use /addresses")
+        if (head.method, path) == (b"GET", _ADDRESSES):
+            return json_page({name: _describe(address) for name, address in sorted(self._book.addresses.items())})
+        if path == _ADDRESSES or head.method not in (b"PUT", b"DELETE"):
+            raise RemoteProtocolError(405, "method not allowed", "use PUT or DELETE with /addresses/TENANT/ENDPOINT")
+        try:
+            name = parse_full_name(unquote_to_bytes(path[len(_ADDRESSES) + 1 :]).decode())
+        except ValueError as error:
+            raise RemoteProtocolError(400, "invalid name", str(error)) from None
+        key = self.nodes.complete(split_name(name))
+        if head.method == b"DELETE" and not self._book.close(key):
+            raise RemoteProtocolError(404, "no such address", f"{key.name} has no open address")
+        if head.method == b"PUT":
+            return json_page(_describe(self._book.open(key)))
+        return Response(204)
+
+
+def _key_of(host: str) -> EndpointKey | None:
+    return key_of_host(host.removesuffix(_SUFFIX)) if host.endswith(_SUFFIX) else None
+
+
+def _is_of_tenant(host: bytes, key: EndpointKey) -> bool:
+    other = _key_of(split_host(host))
+    return other is not None and bool(key.tenant) and other.tenant == key.tenant
+
+
+def _describe(address: Address) -> dict[str, object]:
+    return {"host": address.host, "port": address.port}
+
+
+class GatewayService(Forwarder):
+    """Runs the gateway."""
+
+    def __init__(
+        self,
+        nodes: Nodes,
+        config: GatewayConfig,
+        state_directory: str,
+        reactor: IReactorTCP,
+        on_open: Callable[[LocalPort], object],
+    ) -> None:
+        """:param state_directory: where the open addresses are remembered; empty for nowhere."""
+        name = sha256(repr((sorted(nodes.urls), config.port)).encode()).hexdigest()[:8]
+        file = Path(state_directory, f"gateway-{name}.json") if state_directory else None
+        self._book = AddressBook(nodes, config.max_addresses, file, reactor)
+        super().__init__([_GatewayPort(nodes, config.port, self._book)], reactor, on_open)
+
+    def taken_on_ipv6(self, error: ListenError) -> None:
+        raise error  # That program would get the cookies and passwords of all devices.
+
+    def privilegedStartService(self) -> None:
+        super().privilegedStartService()
+        self._book.start()
+
+    def stopService(self) -> Deferred[None]:
+        return gatherResults([super().stopService(), self._book.stop()]).addCallback(lambda _: None)
