@@ -175,11 +175,11 @@ test-compiled: $(COMPILED_STAMP)
 
 # Run from a directory without the source, which Python would import instead of the installed package. Only these
 # packages contain compiled modules. The system tests below run all of them together.
-COMPILED_UNITS := agent|base|net|node\.(cluster|proxy|upstream)|tunnel|wire
+COMPILED_UNITS := agent|base|dialing|net|node\.(cluster|proxy|upstream)|tunnel|wire
 $(COMPILED_JOBS): $(COMPILED)/tree
 compiled-units:
 	@cd $(COMPILED)/tree && ../bin/python $(TRIAL) --jobs=auto --reporter=text \
-	  $$(../bin/python -m tests.units | tr ' ' '\n' | grep -E '^tests\.($(COMPILED_UNITS))\.')
+	  $$(../bin/python -m tests.units | tr ' ' '\n' | grep -E '^tests\.unit\.($(COMPILED_UNITS))\.')
 
 $(filter compiled-test_%,$(COMPILED_JOBS)): compiled-%: $(SYSTEM_STAMP)
 	@cd $(COMPILED)/tree && $(NAMESPACE) ../bin/python $(TRIAL) --reporter=timing tests.system.$*

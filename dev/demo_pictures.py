@@ -20,7 +20,7 @@ import pyte
 
 from tests.system.http_client import fetch
 from tests.system.processes import ROOT, clean_environment
-from tests.testing.browser import Visitor
+from tests.unit.testing.browser import Visitor
 
 PICTURES = ROOT / "docs" / "_static"
 

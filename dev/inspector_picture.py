@@ -14,7 +14,7 @@ from pathlib import Path
 from tests.system.case import Testbed, pico
 from tests.system.http_client import request_bytes
 from tests.system.processes import PICO, ROOT
-from tests.testing.browser import Visitor
+from tests.unit.testing.browser import Visitor
 
 PICTURE = ROOT / "docs" / "_static" / "inspector.png"
 

@@ -23,11 +23,11 @@ _EXCLUDED = {
 
 #: Modules that need what Windows lacks: an MCP server as a child process, or a complete node.
 _NEED_POSIX = {
-    "tests.agent.mcp.test_bridge",
-    "tests.agent.mcp.test_process",
-    "tests.agent.test_fleet",
-    "tests.agent.update.test_folders",
-    "tests.agent.update.test_launcher",
+    "tests.unit.agent.mcp.test_bridge",
+    "tests.unit.agent.mcp.test_process",
+    "tests.unit.agent.test_fleet",
+    "tests.unit.agent.update.test_folders",
+    "tests.unit.agent.update.test_launcher",
 }
 
 
@@ -42,7 +42,8 @@ def units() -> list[str]:
 
 def agent_units() -> list[str]:
     """Return the modules that test agents and the SDKs, which have to pass on Windows and macOS, too."""
-    found = [name for name in units() if name.split(".")[1] in ("agent", "aio", "client")]
+    packages = tuple(f"tests.unit.{name}." for name in ("agent", "aio", "client", "dialing", "forwarder"))
+    found = [name for name in units() if name.startswith(packages)]
     return [name for name in found if name not in _NEED_POSIX]
 
 

@@ -17,9 +17,9 @@ from pico.tools.bench.bodies import transfer
 from pico.tools.bench.processes import Program, free_port, resident_bytes
 from pico.tools.bench.programs import start_node
 from tests.executables import tool
-from tests.net.tls import Authority
 from tests.system.processes import eventually
 from tests.system.ssh_clients import start_sshd
+from tests.unit.net.tls import Authority
 
 OPENSSH = "ssh -L to OpenSSH"
 

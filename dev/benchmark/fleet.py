@@ -27,8 +27,8 @@ from pico.tools.bench.processes import cpu_seconds, resident_bytes
 from pico.tools.bench.programs import Node, start_nginx, start_node, wait_for
 from pico.wire.fleet import InvitationText
 from tests.executables import tool
-from tests.net.tls import Authority
 from tests.system.processes import Program
+from tests.unit.net.tls import Authority
 
 #: Seconds between two requests of a visitor.
 _INTERVAL = 0.02

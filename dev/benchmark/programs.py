@@ -11,8 +11,8 @@ from pico.tools.bench import programs
 from pico.tools.bench.figures import Samples
 from pico.tools.bench.processes import free_port
 from pico.tools.bench.programs import NGINX, RELAY, MeasuredRoute, start_agent, start_nginx, start_node
-from tests.net.tls import Authority
 from tests.system.case import Testbed
+from tests.unit.net.tls import Authority
 
 if TYPE_CHECKING:
     from dev.benchmark.clients import Clients

@@ -17,8 +17,8 @@ from pico.tools.bench.figures import parse_redis_benchmark
 from pico.tools.bench.processes import Program, free_port
 from pico.tools.bench.programs import NGINX, MeasuredRoute, start_node
 from tests.executables import tool
-from tests.net.tls import Authority
 from tests.system.processes import eventually
+from tests.unit.net.tls import Authority
 
 _NGINX_MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
 

@@ -19,7 +19,7 @@ from pico.config.keys import keys_of
 from pico.config.kinds import Kind
 from pico.config.listener import ListenerConfig
 from pico.config.server import ServerConfig
-from tests.cli.invoking import commands
+from tests.unit.cli.invoking import commands
 
 _WIDTH = 100
 _COLUMN = 44

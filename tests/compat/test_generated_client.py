@@ -6,10 +6,10 @@ import json
 
 from tests.compat.case import InstallingTestCase
 from tests.executables import tool
-from tests.node.fleet.support import OPERATOR, Device
-from tests.node.tokens.support import SECRET
 from tests.system.case import pico
 from tests.system.fleets import ask
+from tests.unit.node.fleet.support import OPERATOR, Device
+from tests.unit.node.tokens.support import SECRET
 
 PROGRAM = """package main
 

@@ -15,11 +15,11 @@ import httpx
 from dev.generate.files import ROOT
 from tests.compat.case import InstallingTestCase
 from tests.executables import tool
-from tests.node.login.providers import ADDRESS, KEYCLOAK
 from tests.system import staff
 from tests.system.processes import DEADLINE, eventually, free_port
 from tests.system.services import HTTPService
-from tests.testing.browser import visit
+from tests.unit.node.login.providers import ADDRESS, KEYCLOAK
+from tests.unit.testing.browser import visit
 
 VERSION = "26.7.3"
 

@@ -10,11 +10,11 @@ import time
 from dev.generate.files import ROOT
 from tests.compat.case import InstallingTestCase
 from tests.executables import tool
-from tests.net.tls import Authority
 from tests.system.authorization_server import AuthorizationServer
 from tests.system.case import PICO, run
 from tests.system.processes import eventually, free_port
 from tests.system.services import HTTPService
+from tests.unit.net.tls import Authority
 
 MODULE = "github.com/oauth2-proxy/oauth2-proxy/v7@v7.15.6"
 

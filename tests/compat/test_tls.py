@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 
 from tests.executables import tool
-from tests.net.tls import Authority
 from tests.system.case import SystemTestCase, run
+from tests.unit.net.tls import Authority
 
 #: Findings about the authority of this test, and about headers, which are those of the service.
 _EXPECTED = {

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.config.foreign import explain_foreign_file
 from pico.errors import PicoError
 from pico.installer.systemd import require_systemd
-from tests.cli.invoking import commands, invoke
+from tests.unit.cli.invoking import commands, invoke
 
 _ROOT = Path(__file__).parent.parent.parent
 

@@ -13,10 +13,10 @@ from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from tests.net.tls import Authority
 from tests.system.case import SystemTestCase, pico
 from tests.system.processes import ROOT, Program
 from tests.system.services import HTTPService
+from tests.unit.net.tls import Authority
 
 FILES = ROOT / ".clean-root"
 STANDALONE = FILES / "standalone"

@@ -10,12 +10,12 @@ from contextlib import suppress
 from socketserver import StreamRequestHandler, ThreadingTCPServer
 
 from pico import __version__
-from tests.net.tls import Authority
-from tests.node.fleet.releases import publish
 from tests.platforms.case import STANDALONE, TIMEOUT
 from tests.platforms.releases import LINUX, for_linux
 from tests.system.case import pico
 from tests.system.processes import eventually, free_port
+from tests.unit.net.tls import Authority
+from tests.unit.node.fleet.releases import publish
 
 
 def _copy(source, target):

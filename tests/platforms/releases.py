@@ -19,9 +19,9 @@ from pathlib import Path
 
 from dev.release.checksums import write_checksums
 from pico import __version__
-from tests.node.fleet.releases import publish
 from tests.platforms.case import STANDALONE, PlatformTestCase
 from tests.system.processes import ROOT, eventually
+from tests.unit.node.fleet.releases import publish
 
 LINUX = "pico-linux-amd64.tar.gz"
 WINDOWS = "pico-windows-amd64.zip"

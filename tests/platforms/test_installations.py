@@ -11,12 +11,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pico import __version__
 from tests.manual.output import matches
 from tests.manual.page import DOCS, Command, parse_page
-from tests.node.fleet.releases import publish
 from tests.platforms.case import FILES, STANDALONE, TIMEOUT, PlatformTestCase
 from tests.platforms.companies import Company, echoes, start_network
 from tests.platforms.releases import for_linux
 from tests.system.processes import eventually
 from tests.systemd.machine import Machine
+from tests.unit.node.fleet.releases import publish
 
 FORMER = FILES / "ebf4ce0d/standalone"
 

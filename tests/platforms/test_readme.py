@@ -22,13 +22,13 @@ from urllib.request import urlopen
 from pico import __version__
 from pico.config.server import ServerConfig
 from tests.executables import tool
-from tests.net.tls import Authority
 from tests.platforms.case import FILES, TIMEOUT, PlatformTestCase
 from tests.platforms.readme import USER, add_user, read_path
 from tests.platforms.releases import losing_no_request, write_for_linux
 from tests.system.pebble import Pebble, Resolver
 from tests.system.processes import eventually
 from tests.systemd.machine import Machine
+from tests.unit.net.tls import Authority
 
 _WORLD, _SERVER, _CUSTOMER = "192.0.2.1", "192.0.2.10", "192.0.2.20"
 

@@ -19,7 +19,6 @@ from pathlib import Path
 
 from pico import __version__
 from tests.deploy.clean_root import Root
-from tests.net.tls import Authority
 from tests.platforms.case import FILES, STANDALONE, TIMEOUT, Downloads, PlatformTestCase
 from tests.platforms.companies import Company, echoes, start_network
 from tests.platforms.releases import Operator, for_windows
@@ -27,6 +26,7 @@ from tests.system.case import pico
 from tests.system.http_client import fetch
 from tests.system.processes import ROOT, eventually, free_port
 from tests.system.test_releases import PROGRAM, LineTestCase
+from tests.unit.net.tls import Authority
 from tests.units import agent_units
 
 _WINE = "/usr/lib/wine"

@@ -19,7 +19,6 @@ import yaml
 
 from pico.access.page import MARK
 from pico.base.names import LOGOUT_PATH
-from tests.node.server.support import ADMIN, GOSSIP, PROXY, UPGRADE, UPSTREAM
 from tests.released.recording_fleet import record_fleet, record_managed_agent
 from tests.released.recording_installation import record_installation
 from tests.released.samples import AUTHORITY_PORT, DOMAIN, Observed, Probe
@@ -30,6 +29,7 @@ from tests.system.http_client import Client, Response, fetch, request_bytes
 from tests.system.pebble import Pebble, Resolver
 from tests.system.processes import PICO, Program, clean_environment, eventually
 from tests.system.services import HTTPService
+from tests.unit.node.server.support import ADMIN, GOSSIP, PROXY, UPGRADE, UPSTREAM
 
 _SERVICE_PORT, _PROVIDER_PORT, _SSH_PORT = 4000, 9400, 2222
 _PASSWORD = "correct horse battery"

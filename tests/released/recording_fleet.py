@@ -12,13 +12,13 @@ from pathlib import Path
 import msgspec
 
 from pico.config.fleet import DEFAULT_FILE
-from tests.node.server.support import UPSTREAM
-from tests.node.tokens.support import SECRET
 from tests.released.samples import RECEIVER, ObservedFleet, client_token
 from tests.system.case import Testbed, pico
 from tests.system.http_client import fetch
 from tests.system.postgres import PostgreSQL
 from tests.system.processes import PICO, Program, eventually
+from tests.unit.node.server.support import UPSTREAM
+from tests.unit.node.tokens.support import SECRET
 
 
 def record_fleet(testbed: Testbed, folder: Path, service_port: int) -> None:

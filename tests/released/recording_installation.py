@@ -12,13 +12,13 @@ from pathlib import Path
 import msgspec
 
 from pico.base.standalone import INSTALLATION
-from tests.node.server.support import PROXY, UPSTREAM
-from tests.node.tokens.support import SECRET
 from tests.released.recording_fleet import listed, output_of
 from tests.released.samples import GATEWAY_PORT, PERMANENT_TARGET, TIMED_TARGET, ObservedFleet, client_token
 from tests.system.case import Testbed
 from tests.system.http_client import fetch
 from tests.system.processes import PICO, eventually
+from tests.unit.node.server.support import PROXY, UPSTREAM
+from tests.unit.node.tokens.support import SECRET
 
 #: Runs a command as an ordinary user of a machine without systemd, so that it installs only into the home directory.
 _AS_USER = ("unshare", "--mount", "sh", "-c", 'mount -t tmpfs none /run && exec unshare --map-user=1000 "$@"', "sh")

@@ -37,7 +37,7 @@ from pathlib import Path
 import jwt
 import msgspec
 
-from tests.node.tokens.support import SECRET
+from tests.unit.node.tokens.support import SECRET
 
 SAMPLES = Path(__file__).with_name("samples")
 

@@ -28,8 +28,8 @@ from pico.config.keys import PROGRAMS, keys_of
 from pico.config.kinds import Kind
 from pico.config.server import Admin, ServerConfig
 from pico.node.admin.routes import ROUTES as ADMIN_ROUTES
-from tests.cli.invoking import commands
-from tests.node.server.support import ADMIN, PROXY, Network, Service, request_bytes
+from tests.unit.cli.invoking import commands
+from tests.unit.node.server.support import ADMIN, PROXY, Network, Service, request_bytes
 
 RECORD = Path(__file__).with_name("surface.json")
 

@@ -22,10 +22,10 @@ from pico.config.proxy import Proxy
 from pico.node.fleet.history.usage import INTERVAL
 from pico.node.server.node import make_server
 from tests.log_events import keep_log_events
-from tests.node.fleet.support import Device, Fleet, json_of
-from tests.node.server.support import UPSTREAM, Network, Service
-from tests.node.tokens.support import SECRET
 from tests.released.samples import SAMPLES, ObservedFleet, client_token
+from tests.unit.node.fleet.support import Device, Fleet, json_of
+from tests.unit.node.server.support import UPSTREAM, Network, Service
+from tests.unit.node.tokens.support import SECRET
 
 #: The fields that describe an agent's connection, which has ended with the recording.
 _CURRENT = {"state", "since", "address", "connected_endpoints", "services", "nodes", "rtt", "machines"}

@@ -6,8 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.server import Rebalance
 from pico.node.upstream.rebalancer import ATTEMPTS
-from tests.node.upstream.simulation import SimulatedCluster
 from tests.seeds import seeded
+from tests.unit.node.upstream.simulation import SimulatedCluster
 
 SETTINGS = Rebalance(threshold=0.1)
 SEEDS = range(10)

@@ -10,8 +10,8 @@ from collections import Counter
 from msgspec.structs import replace
 
 from pico.dialing.identity import read_identity
-from tests.node.fleet.support import DAY, Fleet, FleetTestCase, json_of
 from tests.seeds import seeded
+from tests.unit.node.fleet.support import DAY, Fleet, FleetTestCase, json_of
 
 YEAR = 365 * DAY
 STEP = DAY / 2

@@ -16,7 +16,6 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from tests.net.tls import Authority
 from tests.soak.customers import Customers
 from tests.soak.fleet import Fleet
 from tests.soak.managed import ManagedAgent
@@ -24,6 +23,7 @@ from tests.system.balancers import Backend, HAProxy
 from tests.system.case import Node, Testbed, run
 from tests.system.processes import Program, eventually, free_port
 from tests.system.ssh_clients import SSHFiles
+from tests.unit.net.tls import Authority
 
 #: The person who logs in.
 USER = "ada@example.com"

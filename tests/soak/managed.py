@@ -7,14 +7,14 @@ import json
 from collections.abc import Callable, Sequence
 
 from pico.node.fleet.history.usage import INTERVAL
-from tests.agent.update.support import tar
-from tests.node.fleet.releases import publish
 from tests.signing import Signer
 from tests.soak.fleet import UPDATED, Fleet
 from tests.soak.verdict import wrong_records
 from tests.system.case import Testbed
 from tests.system.processes import DEADLINE, eventually
 from tests.system.test_updates import ARCHIVE, INSTALLED, standalone_program
+from tests.unit.agent.update.support import tar
+from tests.unit.node.fleet.releases import publish
 
 #: The private endpoint that stays open for the whole test.
 PRIVATE = "private"

@@ -10,7 +10,7 @@ from tests.system.case import SystemTestCase, pico
 from tests.system.processes import PICO, Program
 from tests.system.test_dashboard_layout import FAULTS
 from tests.system.test_gateway_browser import Device
-from tests.testing.browser import Visitor
+from tests.unit.testing.browser import Visitor
 
 
 def row_of(page: Page, service: str) -> Locator:

@@ -10,11 +10,11 @@ from pathlib import Path
 import psycopg
 
 from tests.manual.page import DOCS
-from tests.node.tokens.support import SECRET, sign
 from tests.system.case import Node, Settings, Testbed, flags, pico
 from tests.system.http_client import Response, fetch
 from tests.system.postgres import PASSWORD, PostgreSQL
 from tests.system.processes import PICO, Program, free_port
+from tests.unit.node.tokens.support import SECRET, sign
 
 CUSTOMERS = ("acme", "globex")
 

@@ -7,12 +7,12 @@ import subprocess
 from collections.abc import Sequence
 
 from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH, TOKEN_PATH
-from tests.node.fleet.support import Device
-from tests.node.tokens.support import SECRET
 from tests.system.case import Node, pico
 from tests.system.http_client import Response, fetch
 from tests.system.processes import eventually
 from tests.system.rolling import RollingTestCase
+from tests.unit.node.fleet.support import Device
+from tests.unit.node.tokens.support import SECRET
 
 
 def post(node: Node, path: str, body: bytes = b"") -> Response:

@@ -13,12 +13,12 @@ import yaml
 from playwright.sync_api import Page, expect
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.node.tokens.support import SECRET
 from tests.system.case import SystemTestCase, Testbed, pico
 from tests.system.console import Journey
 from tests.system.http_client import fetch
 from tests.system.processes import PICO, Program, eventually, free_port
-from tests.testing.browser import Visitor, visit
+from tests.unit.node.tokens.support import SECRET
+from tests.unit.testing.browser import Visitor, visit
 
 EVERYTHING = ["connect", "status", "fleet", "expose", "update"]
 

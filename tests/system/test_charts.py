@@ -15,11 +15,11 @@ import attrs
 
 from tests.deploy.charts import RENDERINGS
 from tests.deploy.pods import Pod, part, parts, pods
-from tests.net.tls import Authority
 from tests.system.case import Node, SystemTestCase, pico, run
 from tests.system.http_client import Client, fetch
 from tests.system.processes import PICO, Program, eventually, free_port
 from tests.system.services import HTTPService
+from tests.unit.net.tls import Authority
 
 _NODES = [each for each in RENDERINGS if each.chart == "pico"]
 _AGENTS = [each for each in RENDERINGS if each.chart == "pico-agent"]

@@ -11,11 +11,11 @@ from functools import partial
 
 from twisted.trial.unittest import SkipTest
 
-from tests.net.tls import Authority
 from tests.system.case import Node, SystemTestCase, flags, pico
 from tests.system.processes import PICO, eventually, free_port
 from tests.system.services import HTTPService
 from tests.system.test_daemon import TWISTD
+from tests.unit.net.tls import Authority
 
 KEY = "a-secret-of-this-cluster-long-and-random"
 OTHER_KEY = "a-secret-of-some-other-cluster-as-long"

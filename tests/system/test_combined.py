@@ -19,13 +19,13 @@ from msgspec.structs import fields
 from pico.config.server import ServerConfig
 from tests.executables import tool
 from tests.manual.page import DOCS
-from tests.net.tls import Authority
 from tests.system.authorization_server import AuthorizationServer
 from tests.system.case import SharedTestbedTestCase, SystemTestCase, flags, pico, run
 from tests.system.processes import PICO, eventually, free_port
 from tests.system.receiver import JOINED, SECRET, Receiver
 from tests.system.services import HTTPService
 from tests.system.ssh_clients import SSHFiles
+from tests.unit.net.tls import Authority
 
 #: The guides, each with a text from each of its blocks of settings that the node gets.
 COMBINED = {

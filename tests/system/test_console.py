@@ -11,15 +11,15 @@ from urllib.parse import quote
 
 from playwright.sync_api import expect
 
-from tests.node.fleet.releases import ARCHIVE, publish
-from tests.node.tokens.support import SECRET, sign
 from tests.system.case import Node, SystemTestCase, pico, run
 from tests.system.console import Journey, check_page, press, row_of
 from tests.system.customers import Gateway, token
 from tests.system.http_client import fetch
 from tests.system.processes import PICO, eventually, free_port
 from tests.system.test_gateway_browser import Device
-from tests.testing.browser import Visitor, visit
+from tests.unit.node.fleet.releases import ARCHIVE, publish
+from tests.unit.node.tokens.support import SECRET, sign
+from tests.unit.testing.browser import Visitor, visit
 
 MARKUP = "<img src=x onerror=alert(1)>\"'"
 

@@ -14,7 +14,7 @@ from tests.system.case import Node, SharedTestbedTestCase, SystemTestCase, Testb
 from tests.system.http_client import fetch
 from tests.system.processes import DEADLINE
 from tests.system.services import HTTPService
-from tests.testing.browser import Visitor, visit
+from tests.unit.testing.browser import Visitor, visit
 
 KEY = "k" * 32
 

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.node.admin.overview import Certificate, DownService, EndpointRow, NodeRow, Overview, TunnelSpeed
 from pico.node.admin.page import Frame, Selection, document, parts
 from pico.node.admin.traffic import EndpointTraffic, FailedRequest
-from tests.testing.browser import Visitor, visit
+from tests.unit.testing.browser import Visitor, visit
 
 WIDTHS = (320, 390, 600, 799, 800, 1024, 1199, 1200, 1280, 1366, 1440, 1920)
 

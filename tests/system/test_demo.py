@@ -12,7 +12,7 @@ from tests.system.case import SystemTestCase, run
 from tests.system.console import open_service
 from tests.system.http_client import Client, fetch
 from tests.system.processes import PICO, ROOT, Program, clean_environment, eventually
-from tests.testing.browser import visit
+from tests.unit.testing.browser import visit
 
 #: The last output before the demo is ready.
 READY = r"\n  curl .*\n\n"

@@ -9,11 +9,11 @@ from socketserver import BaseRequestHandler, ThreadingTCPServer
 
 from OpenSSL import SSL
 
-from tests.agent.http.test_devices import with_malformed_certificate
-from tests.net.tls import Authority
 from tests.system.case import SystemTestCase
 from tests.system.processes import DEADLINE
-from tests.testing.browser import visit
+from tests.unit.agent.http.test_devices import with_malformed_certificate
+from tests.unit.net.tls import Authority
+from tests.unit.testing.browser import visit
 
 SOCKETS = 6
 SCRIPTS = 24

@@ -19,10 +19,10 @@ from typing import ClassVar
 
 import attrs
 
-from tests.cli.invoking import Outcome, commands, invoke
 from tests.system.case import Node, SharedTestbedTestCase, SystemTestCase, Testbed, pico, run
 from tests.system.processes import DEADLINE, PICO, ROOT, clean_environment, eventually, free_port
 from tests.system.services import HTTPService
+from tests.unit.cli.invoking import Outcome, commands, invoke
 
 JSON = r"(?s)^[\[{].*[\]}]\n$"
 

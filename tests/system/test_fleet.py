@@ -11,12 +11,12 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 
 from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH
-from tests.node.fleet.support import Device
 from tests.system.case import pico
 from tests.system.fleets import FleetTestCase, ask, post
 from tests.system.http_client import request_bytes
 from tests.system.postgres import PASSWORD, PostgreSQL
 from tests.system.processes import PICO, eventually
+from tests.unit.node.fleet.support import Device
 
 
 class FleetTests(FleetTestCase):

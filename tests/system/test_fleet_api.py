@@ -5,12 +5,12 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from tests.node.fleet.support import OPERATOR, Device
-from tests.node.tokens.support import SECRET
 from tests.system.fleets import FleetTestCase, ask
 from tests.system.load import IS_LARGE
 from tests.system.postgres import PostgreSQL
 from tests.system.processes import clean_environment
+from tests.unit.node.fleet.support import OPERATOR, Device
+from tests.unit.node.tokens.support import SECRET
 
 #: Half of the requests name an agent that exists, because generated names never would.
 _CONFIGURATION = """

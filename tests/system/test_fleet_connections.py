@@ -8,12 +8,12 @@ import subprocess
 
 from pico.node.fleet.history.usage import INTERVAL
 from tests.executables import tool
-from tests.node.tokens.support import SECRET, sign
 from tests.system.case import pico
 from tests.system.fleets import FleetTestCase
 from tests.system.postgres import PostgreSQL
 from tests.system.processes import DEADLINE, PICO, eventually, free_port
 from tests.system.ssh_clients import start_sshd
+from tests.unit.node.tokens.support import SECRET, sign
 
 
 def token_of(subject):

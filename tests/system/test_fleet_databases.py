@@ -15,13 +15,13 @@ from pico.errors import PicoError
 from pico.node.fleet.database.backup import copy_database
 from pico.node.fleet.database.connection import make_connection
 from pico.node.fleet.database.transaction import DatabaseUnavailable, Mode
-from tests.net.tls import Authority
-from tests.node.fleet.support import Device
 from tests.released.samples import SAMPLES
 from tests.system.case import pico, run
 from tests.system.fleets import FleetTestCase, ask
 from tests.system.postgres import PASSWORD, PostgreSQL
 from tests.system.processes import PICO, eventually, free_port
+from tests.unit.net.tls import Authority
+from tests.unit.node.fleet.support import Device
 
 SAMPLE = SAMPLES / "0.2.0/fleet"
 

@@ -13,9 +13,6 @@ from urllib.parse import quote
 
 from websockets.sync.client import connect
 
-from tests.node.fleet.support import Device, admin_token
-from tests.node.server.support import UPGRADE
-from tests.node.tokens.support import SECRET as KEY
 from tests.system.console import expect
 from tests.system.fleets import FleetTestCase, ask
 from tests.system.http_client import Client, request_bytes
@@ -25,7 +22,10 @@ from tests.system.receiver import JOINED, OFFLINE, ONLINE, SECRET, Receiver
 from tests.system.services import HTTPService, WebSocketEcho
 from tests.system.test_dashboard_layout import FAULTS
 from tests.system.test_udp import EchoService
-from tests.testing.browser import visit
+from tests.unit.node.fleet.support import Device, admin_token
+from tests.unit.node.server.support import UPGRADE
+from tests.unit.node.tokens.support import SECRET as KEY
+from tests.unit.testing.browser import visit
 
 
 class HistoryTestCase(FleetTestCase):

@@ -9,7 +9,8 @@ from itertools import count
 import psycopg
 
 from pico.config.fleet import DatabaseAddress
-from tests.node.fleet import (
+from tests.system.postgres import PASSWORD, PostgreSQL
+from tests.unit.node.fleet import (
     test_api,
     test_connections,
     test_delivery,
@@ -23,7 +24,6 @@ from tests.node.fleet import (
     test_services,
     test_usage,
 )
-from tests.system.postgres import PASSWORD, PostgreSQL
 
 _numbers = count()
 

@@ -9,13 +9,13 @@ from pathlib import Path
 import psycopg
 
 from tests.executables import tool
-from tests.net.tls import Authority
-from tests.node.tokens.support import sign
 from tests.system.case import pico
 from tests.system.fleets import FleetTestCase
 from tests.system.postgres import PASSWORD, PostgreSQL
 from tests.system.processes import DEADLINE, PICO, eventually, free_port
 from tests.system.ssh_clients import start_sshd
+from tests.unit.net.tls import Authority
+from tests.unit.node.tokens.support import sign
 
 TOKEN = sign({"sub": "support-7", "pico": {"tenant": "acme", "endpoints": ["*"], "rights": ["connect"]}}).decode()
 

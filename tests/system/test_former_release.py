@@ -7,9 +7,6 @@ import json
 import socket
 import sys
 
-from tests.node.fleet.support import Device
-from tests.node.server.test_udp import UPGRADE
-from tests.node.tokens.support import SECRET
 from tests.system.balancers import HAProxy
 from tests.system.case import Node, SystemTestCase, pico, run
 from tests.system.crowd import Crowd
@@ -28,6 +25,9 @@ from tests.system.test_forward import exchange
 from tests.system.test_replace import ParentTestCase, children
 from tests.system.test_revocation import RevocationCase
 from tests.system.test_ssh_connect import ALL_CUSTOMERS, NamedEcho, ssh, through_ssh
+from tests.unit.node.fleet.support import Device
+from tests.unit.node.server.test_udp import UPGRADE
+from tests.unit.node.tokens.support import SECRET
 
 #: The commit of version 0.2.0.
 FIRST_WITH_FLEET = "97a6913c"

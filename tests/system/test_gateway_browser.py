@@ -12,7 +12,7 @@ from playwright.sync_api import Page
 from tests.system.case import SharedTestbedTestCase, Testbed
 from tests.system.customers import Company, Gateway, token
 from tests.system.services import LoopThread
-from tests.testing.browser import Visitor
+from tests.unit.testing.browser import Visitor
 
 _PAGE = """<!doctype html><title>Device</title><h1>{name}</h1>
 <form method="post" action="/upload" enctype="multipart/form-data"><input type="file" name="file"><button>Send</button>

@@ -8,10 +8,10 @@ from collections.abc import Callable, Sequence
 
 import grpc
 
-from tests.net.tls import Authority
 from tests.system.case import Node, SharedTestbedTestCase, SystemTestCase, Testbed
 from tests.system.grpc_service import LONG, GRPCClient, GRPCService
 from tests.system.processes import eventually, free_port
+from tests.unit.net.tls import Authority
 
 
 class Path:

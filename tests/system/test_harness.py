@@ -12,7 +12,7 @@ from tests.system.processes import eventually
 from tests.system.recording_service import RecordingService
 from tests.system.services import HTTPService
 from tests.system.tunnel_peer import http_response
-from tests.testing.browser import visit
+from tests.unit.testing.browser import visit
 
 
 class ClientReadingTests(SharedTestbedTestCase):

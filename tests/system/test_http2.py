@@ -15,11 +15,11 @@ import trustme
 from twisted.internet.interfaces import ITransport
 from websockets.sync.client import connect
 
-from tests.net.http2.support import Answer, HTTP2Client
 from tests.system.case import Node, SharedTestbedTestCase, SystemTestCase, Testbed, run
 from tests.system.pattern import pattern
 from tests.system.processes import DEADLINE, ROOT, eventually
 from tests.system.services import HTTPService, WebSocketEcho
+from tests.unit.net.http2.support import Answer, HTTP2Client
 
 _H2SPEC = ROOT / ".venv" / "bin" / "h2spec"
 

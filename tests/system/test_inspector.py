@@ -16,7 +16,7 @@ from tests.system.case import Node, SharedTestbedTestCase, Testbed, pico
 from tests.system.http_client import fetch, request_bytes
 from tests.system.processes import PICO, Program
 from tests.system.services import HTTPService
-from tests.testing.browser import visit
+from tests.unit.testing.browser import visit
 
 CRLF = "\r\n"
 

@@ -7,10 +7,10 @@ import socket
 import sys
 from pathlib import Path
 
-from tests.net.tls import Authority
 from tests.system.case import SystemTestCase, pico, run
 from tests.system.processes import PICO, eventually, free_port
 from tests.system.services import HTTPService
+from tests.unit.net.tls import Authority
 
 _KEY = "a-secret-that-is-long-and-random-enough"
 

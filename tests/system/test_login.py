@@ -22,7 +22,7 @@ from tests.system.case import Node, SharedTestbedTestCase, Testbed
 from tests.system.http_client import Client
 from tests.system.processes import eventually, free_port
 from tests.system.services import HTTPService, WebSocketEcho
-from tests.testing.browser import Visitor, visit
+from tests.unit.testing.browser import Visitor, visit
 
 OLD, NEW = "0123456789abcdef" * 2, "fedcba9876543210" * 2
 

@@ -15,7 +15,6 @@ import yaml
 from dev.generate.grafana.dashboards import DASHBOARDS
 from dev.generate.grafana.parts import Dashboard
 from pico.wire.fleet import CHALLENGE_PATH
-from tests.net.tls import Authority
 from tests.prometheus.alerts import FOLDER, alerts
 from tests.system.case import Node, SharedTestbedTestCase, Testbed
 from tests.system.fleets import post
@@ -23,6 +22,7 @@ from tests.system.http_client import Client, NoResponse
 from tests.system.processes import PICO, Program, eventually, free_port
 from tests.system.prometheus import Prometheus
 from tests.system.services import HTTPService
+from tests.unit.net.tls import Authority
 
 #: Replacements for Grafana's variables, and for offsets that would require the test to run for minutes.
 _PUT_IN: Final = {"$node": ".*", "$agent": ".*", "$endpoint": ".*", "$__rate_interval": "30s", "offset 2m": "offset 3s"}

@@ -11,12 +11,12 @@ from typing import Any
 import yaml
 
 from pico.tunnel.endpoint import machine_name
-from tests.net.tls import Authority
 from tests.system.case import Node, flags, pico, run
 from tests.system.http_client import fetch
 from tests.system.processes import PICO, eventually, free_port
 from tests.system.services import HTTPService
 from tests.system.test_cluster import KEY, ClusterTestCase
+from tests.unit.net.tls import Authority
 
 
 class OperatorsTests(ClusterTestCase):

@@ -6,10 +6,10 @@ import contextlib
 import socket
 
 from tests.executables import tool
-from tests.node.server.support import UPGRADE
 from tests.system.case import Node, SystemTestCase
 from tests.system.http_client import fetch
 from tests.system.processes import DEADLINE, PICO
+from tests.unit.node.server.support import UPGRADE
 
 FILES, AGENTS = 500, 900
 

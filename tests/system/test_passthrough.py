@@ -10,7 +10,6 @@ from collections import Counter
 from pathlib import Path
 
 from tests.executables import tool
-from tests.net.tls import Authority
 from tests.system.balancers import HAProxy
 from tests.system.case import SharedTestbedTestCase, Testbed, run
 from tests.system.grpc_service import LONG, GRPCClient, GRPCService
@@ -18,6 +17,7 @@ from tests.system.nginx import Nginx
 from tests.system.processes import PICO, eventually, free_port
 from tests.system.rolling import RollingTestCase
 from tests.system.services import HTTPService
+from tests.unit.net.tls import Authority
 
 #: Both services need a certificate of the client, and the PROXY protocol, and say what they know about the client.
 _NGINX = """

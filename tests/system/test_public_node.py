@@ -12,12 +12,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from unittest import SkipTest
 
-from tests.net.tls import Authority
 from tests.system.case import SystemTestCase, run
 from tests.system.pebble import Pebble, Resolver
 from tests.system.processes import PICO, Program, eventually
 from tests.system.services import HTTPService
 from tests.system.ssh_clients import SSHFiles
+from tests.unit.net.tls import Authority
 
 _NAMES = ("example.com", "myapp.example.com", "offline.example.com")
 

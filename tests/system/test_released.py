@@ -10,12 +10,12 @@ from contextlib import closing
 
 from pico.config.fleet import DEFAULT_FILE, DatabaseAddress
 from pico.node.fleet.database.backup import copy_database
-from tests.node.server.support import PROXY
 from tests.released.samples import GATEWAY_PORT, SAMPLES
 from tests.system.case import SystemTestCase
 from tests.system.http_client import fetch
 from tests.system.postgres import PostgreSQL
 from tests.system.processes import PICO, ROOT, eventually
+from tests.unit.node.server.support import PROXY
 
 FILES = ROOT / "tests" / "released"
 

@@ -17,10 +17,10 @@ from pathlib import Path
 
 from pico import __version__
 from pico.wire.releases import ReleaseKey
-from tests.net.tls import Authority
-from tests.node.fleet.releases import ARCHIVE, publish
 from tests.system.case import Node, SystemTestCase, pico
 from tests.system.processes import PICO, ROOT
+from tests.unit.net.tls import Authority
+from tests.unit.node.fleet.releases import ARCHIVE, publish
 
 #: Records its arguments and its standard input.
 PROGRAM = b"""#!/bin/sh

@@ -24,7 +24,6 @@ from pathlib import Path
 import grpc
 
 from pico.base.systemd import notify
-from tests.net.tls import Authority
 from tests.system.case import Node, Settings, SystemTestCase, flags, pico
 from tests.system.crowd import Crowd
 from tests.system.grpc_service import LONG, GRPCClient, GRPCService
@@ -33,6 +32,7 @@ from tests.system.load import IS_LARGE
 from tests.system.processes import PICO, ROOT, Program, eventually, free_port
 from tests.system.ssh_clients import SSHFiles
 from tests.system.test_udp import EchoService
+from tests.unit.net.tls import Authority
 
 #: Number of replacements, and of requests per second.
 REPLACEMENTS, RATE = (10, 300) if IS_LARGE else (2, 50)

@@ -8,10 +8,10 @@ import ssl
 from collections.abc import Callable
 from typing import ClassVar
 
-from tests.net.tls import Authority
 from tests.system.case import SharedTestbedTestCase, Testbed, flags, pico
 from tests.system.processes import PICO, Program, eventually
 from tests.system.services import HTTPService
+from tests.unit.net.tls import Authority
 
 PORTS = ("proxy", "upstream", "admin")
 

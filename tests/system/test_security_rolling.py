@@ -15,13 +15,13 @@ from pathlib import Path
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
-from tests.net.tls import Authority
 from tests.system.balancers import HAProxy
 from tests.system.case import pico
 from tests.system.crowd import Crowd
 from tests.system.load import IS_LARGE, REQUESTS
 from tests.system.processes import eventually
 from tests.system.rolling import KEY, RollingTestCase, RoutingMonitor
+from tests.unit.net.tls import Authority
 
 #: Requests per second.
 RATE = 500 if IS_LARGE else 100

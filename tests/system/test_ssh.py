@@ -14,12 +14,12 @@ from urllib.parse import urlencode
 
 import paramiko
 
-from tests.net.tls import Authority
 from tests.system.case import Node, SharedTestbedTestCase, Testbed, pico
 from tests.system.http_client import Client, Response, request_bytes
 from tests.system.processes import MIB, MemorySampler, Program, eventually, free_port
 from tests.system.services import HTTPService
 from tests.system.ssh_clients import Command, SSHFiles
+from tests.unit.net.tls import Authority
 
 #: Clients that are connected and do nothing, and how many log in at the same time.
 IDLE = 500

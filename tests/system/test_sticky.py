@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from urllib.parse import quote
 
-from tests.net.tls import Authority
 from tests.system.case import SystemTestCase
 from tests.system.services import HTTPService
-from tests.testing.browser import visit
+from tests.unit.net.tls import Authority
+from tests.unit.testing.browser import visit
 
 #: Returns the names of the services that respond to a series of requests.
 ASK = """async () => {

@@ -48,8 +48,8 @@ from pico.net.splice import Splice
 from pico.net.transport import DirectClient, DirectServer, Hangup, hangup_of, has_unread
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import HeaderCache
-from tests.net.poll_reactor import OnSockets
-from tests.testing.transports import BreakingTests
+from tests.unit.net.poll_reactor import OnSockets
+from tests.unit.testing.transports import BreakingTests
 
 #: More than the socket buffers between two programs hold initially.
 MUCH = bytes(range(256)) * 16384

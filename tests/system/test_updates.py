@@ -26,12 +26,12 @@ from pico.base.standalone import PACKAGES
 from pico.dialing.machine import system_name
 from pico.wire.fleet import CHALLENGE_PATH, TOKEN_PATH
 from pico.wire.releases import MANIFEST, RELEASES_PATH, SIGNATURE, archive_name
-from tests.agent.update.support import tar
 from tests.signing import Signer
 from tests.system.case import SystemTestCase, pico
 from tests.system.http_client import fetch
 from tests.system.processes import DEADLINE, PICO, ROOT, eventually, free_port
 from tests.system.services import HTTPService
+from tests.unit.agent.update.support import tar
 
 ARCHIVE = archive_name(system_name())
 INSTALLED = "5.0.0"

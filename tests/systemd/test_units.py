@@ -9,10 +9,10 @@ from pathlib import Path
 from pico import __version__
 from tests.manual.output import matches
 from tests.manual.page import Command, File, parse_page
-from tests.node.fleet.releases import publish
 from tests.system.case import SystemTestCase
 from tests.system.processes import ROOT, eventually
 from tests.systemd.machine import Machine
+from tests.unit.node.fleet.releases import publish
 
 #: Tar file of a Debian system with systemd, and the path of the package.
 SYSTEMD_ROOT, PACKAGE = os.environ.get("SYSTEMD_ROOT", ""), os.environ.get("PACKAGE", "")

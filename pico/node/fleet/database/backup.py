@@ -5,9 +5,8 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Generator, Iterator
-from typing import Any
 from contextlib import closing, contextmanager
-from typing import Final
+from typing import Any, Final
 
 from pico.config.fleet import DatabaseAddress
 from pico.errors import PicoError

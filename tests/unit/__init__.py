@@ -1,0 +1,1 @@
+"""The tests of single packages. These folders mirror those of ``pico``, and ``dev`` mirrors the maintainers' tools."""

@@ -1,0 +1,205 @@
+"""Agents that join the fleet of a real node, on a network in memory."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import msgspec
+from twisted.trial.unittest import SynchronousTestCase
+
+from pico.agent.assembly import make_agent
+from pico.agent.events import AgentConnected, AgentRefused
+from pico.agent.options import Observers, Runtime
+from pico.config.agent import AgentConfig
+from pico.config.listener import HealthConfig, ListenerConfig
+from pico.dialing.identity import read_identity
+from pico.errors import ConfigError
+from pico.node.tokens.keys import sign_token
+from pico.runtime.sources import gather
+from pico.wire.fleet import InvitationText
+from tests.scrape import value_of
+from tests.unit.node.server.support import ADMIN, UPSTREAM, Network, Service, load_node, request_bytes
+
+KEY = "a-secret-that-is-long-and-random-enough"
+URL = f"http://node:{UPSTREAM}"
+HOUR = 3600
+
+
+class FleetTestCase(SynchronousTestCase):
+    def setUp(self):
+        self.directory = Path(self.mktemp()).absolute()
+        self.directory.mkdir()
+        self.file = self.directory / "agent" / "identity.json"
+        self.net = Network()
+        self.node = self.net.start_node(self.node_config())
+        self.addCleanup(self.node.stopService)
+        self.host = self.net.host("agent")
+        self.host.listenTCP(4000, Service())
+
+    def node_config(self):
+        auth = f"auth: {{hmac_secret_key: {KEY}}}"
+        return load_node(f"state_dir: {self.directory}/node\nupstream: {{{auth}}}\nadmin: {{{auth}}}")
+
+    def send(self, method, path, **body):
+        rights = ["expose", "fleet", "ports", "status"]
+        token = sign_token({"exp": 2**32, "pico": {"rights": rights, "endpoints": ["*"]}}, KEY)
+        content = json.dumps(body).encode() if body else b""
+        client = self.net.request(request_bytes(method, path, f"Authorization: Bearer {token}", body=content), ADMIN)
+        self.net.advance(0.1)
+        if not client.status:  # A change of services waits for the agent.
+            self.net.advance(2)
+        self.assertIn(client.status, (200, 201), client.received)
+        return client.body.decode()
+
+    def call(self, method, path, **body):
+        return json.loads(self.send(method, path, **body))
+
+    def invite(self, **terms):
+        return self.call("POST", "/fleet/invitations", **{"endpoints": ["e"], "url": URL, **terms})["invitation"]
+
+    def start(self, invitation="", endpoints="e/4000", **settings):
+        flags = {"listeners": endpoints, "connect.invitation": invitation, "connect.identity": str(self.file)}
+        flags |= {f"connect.{name}": value for name, value in settings.items()}
+        config = gather(flags, {}).load(AgentConfig).config
+        agent = make_agent(config, Runtime(self.host, self.host), Observers(self.net.events.append, requests=False))
+        agent.startService()
+        self.net.advance(3)
+        return agent
+
+    def stop(self, agent):
+        agent.stopService()
+        self.net.advance(3)
+
+    @property
+    def identity(self):
+        return read_identity(str(self.file))
+
+    def events(self, kind):
+        return [event for event in self.net.events if isinstance(event, kind)]
+
+    def names(self):
+        return [each["name"] for each in self.call("GET", "/fleet/agents")["agents"]]
+
+    def assert_serves(self, endpoint="e"):
+        self.assertEqual(self.net.get(endpoint=endpoint).body, b"hello")
+
+
+class JoinTests(FleetTestCase):
+    def test_agent_joins_at_its_first_start_and_then_needs_no_invitation(self):
+        self.stop(self.start(self.invite(name="a")))
+        self.assertEqual((self.identity.name, self.file.stat().st_mode & 0o777), ("a", 0o600))
+        self.start()
+        self.assert_serves()
+
+    def test_processes_that_start_together_share_one_identity(self):
+        invitation = self.invite(endpoints=["e", "f"])
+        self.net.cut(self.host, self.net.host("node"))
+        self.start(invitation)
+        self.start(invitation, "f/4000")
+        self.net.heal(self.host, self.net.host("node"))
+        self.net.advance(60)
+        self.assert_serves("e")
+        self.assert_serves("f")
+        self.assertEqual(len(self.names()), 1)
+
+    def test_invitation_is_not_used_until_the_key_can_be_stored(self):
+        self.file.parent.write_text("not a directory")
+        self.start(self.invite(name="a"))
+        self.assertEqual(self.names(), [])
+        self.file.parent.unlink()
+        self.net.advance(30)
+        self.assert_serves()
+
+    def test_used_invitation_is_refused_with_the_reason(self):
+        invitation = self.invite()
+        self.stop(self.start(invitation))
+        self.file.unlink()
+        self.start(invitation)
+        self.assertIn("cannot join the fleet: 403: invitation used", self.events(AgentRefused)[0].reason)
+
+    def test_invitation_of_another_fleet_is_an_error(self):
+        self.stop(self.start(self.invite()))
+        error = self.assertRaises(ConfigError, self.start, InvitationText(URL, "other", "secret").format())
+        self.assertIn("the invitation is for another fleet", str(error))
+
+    def test_next_node_is_asked_if_the_first_is_down(self):
+        self.start(self.invite(), url=f"http://node:1,{URL}")
+        self.assert_serves()
+
+    def test_removed_agent_returns_only_with_an_invitation_that_it_never_had(self):
+        first, second = self.invite(uses=5), self.invite(uses=5)
+        for invitation in (first, second):
+            self.stop(self.start(invitation))
+        former = self.identity
+        self.call("DELETE", f"/fleet/agents/{former.name}")
+        for invitation in (first, second, ""):
+            self.stop(self.start(invitation))
+            self.assertIn("410", self.events(AgentRefused)[-1].reason)
+            self.assertEqual((self.names(), self.identity.key), ([], former.key))
+        self.start(self.invite(name="again"))
+        self.assert_serves()
+        self.assertNotEqual(self.identity.key, former.key)
+        self.assertEqual(read_identity(f"{self.file}.former").key, former.key)
+
+    def test_removed_ephemeral_agent_remembers_that_it_was_not_just_forgotten(self):
+        self.start(self.invite(uses=5, ephemeral=True))
+        self.assertTrue(self.identity.ephemeral)
+        self.call("DELETE", f"/fleet/agents/{self.identity.name}")
+        self.net.advance(10)
+        self.assertEqual((self.names(), self.identity.ephemeral), ([], False))
+
+    def test_running_agent_adopts_the_identity_with_which_another_process_has_joined_again(self):
+        self.start(self.invite(name="a"))
+        self.call("DELETE", "/fleet/agents/a")
+        self.net.advance(10)
+        self.stop(self.start(self.invite(name="b", endpoints=["e", "f"]), "f/4000"))
+        self.net.advance(80)
+        self.assert_serves()
+
+
+class ManagedTests(FleetTestCase):
+    def test_agent_whose_only_tunnel_is_suspended_still_gets_instructions(self):
+        flags = {"connect.invitation": self.invite(name="a", endpoints=["e", "f"]), "connect.identity": str(self.file)}
+        config = gather({**flags, "targets": "localhost"}, {}).load(AgentConfig).config
+        down = ListenerConfig(endpoint_id="f", addr="4001", health=HealthConfig(interval=10))
+        make_agent(msgspec.structs.replace(config, listeners=(down,)), Runtime(self.host, self.host)).startService()
+        self.net.advance(60)
+        self.call("PUT", "/fleet/agents/a/services/e", address="http://localhost:4000", public=True)
+        self.assert_serves()
+
+
+class RenewalTests(FleetTestCase):
+    def test_stored_token_that_the_node_refuses_is_renewed(self):
+        self.stop(self.start(self.invite()))
+        self.file.write_bytes(msgspec.json.encode(msgspec.structs.replace(self.identity, token="a.b.c")))
+        self.start()
+        self.assert_serves()
+        self.assertEqual(self.events(AgentRefused), [])
+
+    def test_narrowed_token_extends_the_tunnels_that_it_permits_and_closes_only_the_others(self):
+        self.start(self.invite(name="a", endpoints=["e", "f"]), "e/4000,f/4000")
+        self.call("PATCH", "/fleet/agents/a", endpoints=["e"])
+        self.net.advance(30)
+        self.assertEqual(self.call("GET", "/status/upstream/endpoints"), {"e": 1})
+        self.call("PATCH", "/fleet/agents/a", endpoints=["e", "f"])
+        self.net.advance(80)
+        self.assert_serves("f")
+        self.assertEqual(sorted(event.endpoint for event in self.events(AgentConnected)), ["e", "f", "f"])
+
+    def test_endpoint_that_is_not_permitted_causes_no_further_attempts(self):
+        self.start(self.invite(), "e/4000,f/4000,g/4000", keepalive_interval="0")
+        self.net.advance(HOUR)
+        metrics = self.send("GET", "/metrics")
+        self.assertLessEqual(value_of(metrics, 'pico_fleet_requests_total{route="token",status="200"}'), 1)
+        self.assertLessEqual(value_of(metrics, 'pico_upstreams_refused_total{status="401",reason="endpoint"}'), 4)
+        self.assertEqual(len(self.events(AgentConnected)), 1)
+
+    def test_agent_keeps_renewing_if_its_file_cannot_be_used(self):
+        self.start(self.invite(name="a", endpoints=["e", "unused"]))
+        self.file.unlink()
+        self.file.mkdir()
+        self.call("PATCH", "/fleet/agents/a", endpoints=["e"])
+        self.net.advance(30)
+        self.assert_serves()
+        self.assertEqual(len(self.events(AgentConnected)), 1)

@@ -1,0 +1,128 @@
+"""The fleet's API for a token that covers several tenants. Staff have the same code, with more than one grant."""
+
+from __future__ import annotations
+
+from pico.config.listener import ListenerConfig
+from tests.unit.node.fleet.history import HistoryTestCase
+from tests.unit.node.fleet.support import json_of
+from tests.unit.node.fleet.test_rollouts import OLD, RolloutTestCase
+from tests.unit.node.server.support import request_bytes
+from tests.unit.node.tokens.support import sign
+
+ALL = {"all": True}
+RIGHTS = ("status", "fleet", "expose", "update")
+
+
+def token_for(tenants, *rights, endpoints=("*",)):
+    return sign(
+        {"sub": "backend", "pico": {"tenant": tenants, "rights": rights or RIGHTS, "endpoints": endpoints}}
+    ).decode()
+
+
+class ListTests(HistoryTestCase):
+    def setUp(self):
+        fleet = self.start()
+        for tenant, endpoint in (("acme", "admin"), ("acme", "db"), ("globex", "db"), ("initech", "db"), ("", "db")):
+            listener = ListenerConfig(endpoint_id=endpoint, addr="4000")
+            fleet.device(f"{endpoint[0]}1", listener, tenant=tenant, endpoints=[endpoint], private=True)
+            client = sign({"sub": "client", "pico": {"tenant": tenant, "endpoints": ["*"]}}).decode()
+            request = request_bytes("GET", "/", f"x-pico-endpoint: {endpoint}", f"Authorization: Bearer {client}")
+            response = fleet.request(request, node="a")
+            fleet.advance(1)
+            self.assertEqual(response.status, 200)
+
+    def read(self, token, path):
+        response = self.fleet.api("GET", f"/fleet/{path}", token=token)
+        self.assertEqual(response.status, 200, response.body)
+        return json_of(response)
+
+    def rows(self, token, name, query=""):
+        return [each.get("data", each) for each in self.read(token, name + query)[name]]
+
+    def test_each_list_shows_only_the_tenants_of_the_token(self):
+        for claim, expected in ((["acme", "globex", ""], {"acme", "globex"}), (ALL, {"acme", "globex", "initech"})):
+            for name in ("agents", "invitations", "events", "usage", "connections"):
+                tenants = {each["tenant"] for each in self.rows(token_for(claim, "status"), name)}
+                self.assertEqual(tenants, expected, (claim, name))
+
+    def test_pages_continue_across_the_tenants_of_the_token(self):
+        token, found, after = token_for(["acme", "initech"]), [], ""
+        while after is not None:
+            page = self.read(token, f"agents?limit=1&after={after}")
+            found, after = [*found, *((each["tenant"], each["name"]) for each in page["agents"])], page["next"]
+        self.assertEqual(found, [("acme", "a1"), ("acme", "d1"), ("initech", "d1")])
+
+    def test_nothing_names_an_endpoint_that_the_token_lacks(self):
+        token = token_for(["acme", "globex"], endpoints=["adm*"])
+        for path in ("agents", "agents/d1?tenant=acme", "invitations", "events", "usage?limit=1", "connections"):
+            self.assertNotIn("'db'", repr(self.read(token, path)), path)
+        self.assertEqual(self.read(token, "usage?limit=1")["next"], None)
+        self.assertEqual([each["endpoint"] for each in self.rows(token, "connections")], ["admin"])
+        self.assertEqual([each["serves"] for each in self.rows(token, "agents")], [["admin"], [], []])
+        self.assertEqual(self.rows(token, "agents", "?search=%22db"), [])
+
+    def test_a_request_about_another_tenant_or_no_tenant_is_refused(self):
+        token = token_for(["acme", "globex"])
+        for method, path, body in (
+            ("GET", "agents?tenant=initech", None),
+            ("GET", "agents/d1?tenant=initech", None),
+            ("GET", "agents/d1", None),
+            ("GET", "agents/d1/services", None),
+            ("DELETE", "agents/d1", None),
+            ("DELETE", "agents/d1?tenant=initech", None),
+            ("PATCH", "agents/d1?tenant=initech", {"labels": {"a": "b"}}),
+            ("PUT", "agents/d1/services/db?tenant=initech", {"address": "tcp://localhost:1"}),
+            ("POST", "agents/d1/checks?tenant=initech", {}),
+            ("POST", "invitations", {"endpoints": ["*"]}),
+            ("POST", "invitations", {"endpoints": ["*"], "tenant": "initech"}),
+            ("POST", "notify/test", None),
+            ("POST", "database/accept", None),
+        ):
+            self.assert_refused(self.fleet.api(method, f"/fleet/{path}", body, token=token), 403, "not permitted")
+        self.assertEqual(len(self.fleet.names()), 5)
+
+    def test_an_invitation_of_another_tenant_does_not_exist(self):
+        ids = {each["tenant"]: each["id"] for each in self.fleet.call("/fleet/invitations")["invitations"]}
+        token = token_for(["acme", "globex"])
+        statuses = [self.fleet.api("DELETE", f"/fleet/invitations/{ids[each]}", token=token).status for each in ids]
+        self.assertEqual(dict(zip(ids, statuses, strict=True)), {"acme": 200, "globex": 200, "initech": 404, "": 404})
+
+    def test_a_change_needs_its_right(self):
+        path = "/fleet/agents/d1?tenant=globex"
+        self.assert_refused(self.fleet.api("DELETE", path, token=token_for(ALL, "status")), 401, "not permitted")
+        self.assertEqual(self.fleet.api("DELETE", path, token=token_for(ALL, "fleet")).status, 200)
+
+    def test_the_token_cannot_operate_a_node_or_read_its_status(self):
+        token = token_for(ALL, "operate", "status")
+        for method, path in (("POST", "/drain"), ("GET", "/status/cluster/nodes"), ("GET", "/metrics")):
+            self.assertEqual(self.fleet.api(method, path, token=token).status, 401, path)
+
+    def test_a_client_can_ask_what_it_may_do(self):
+        grant = {"tenants": ["acme", "b"], "untenanted": False, "endpoints": ["db"], "rights": ["expose"]}
+        token = token_for(["b", "acme"], "expose", "serve", endpoints=["db"])
+        self.assertEqual(self.read(token, "me"), {"subject": "backend", "grants": [grant]})
+
+
+class RolloutTests(RolloutTestCase):
+    def setUp(self):
+        self.start()
+        for tenant in ("acme", "globex", "initech", ""):
+            self.add("hq", tenant=tenant)
+        self.wait()
+
+    def test_a_rollout_takes_only_the_agents_of_the_tokens_tenants(self):
+        token = token_for(["acme", "globex"])
+        rollout = self.update(token)
+        self.assertEqual(self.asked(), self.plants[:2])
+        self.assertEqual(self.rollouts(token_for(["initech", "other"])), [])
+        self.assert_refused(self.steer(rollout, "back", token_for(["initech", "other"])), 404, "no such rollout")
+        self.assert_refused(self.steer(rollout, "back", token_for(["acme", "initech"])), 403, "not permitted")
+        self.assertEqual(self.go_back(token).status, 201)
+        self.assertEqual({each.version for each in self.plants}, {OLD})
+
+    def test_a_rollout_of_all_agents_shows_only_the_tokens_agents_and_cannot_be_steered(self):
+        rollout = self.update()
+        for claim, count in ((["acme", "other"], 1), (ALL, 3)):
+            (shown,) = self.rollouts(token_for(claim))
+            self.assertEqual(sum(shown["agents"].values()), count)
+            self.assert_refused(self.steer(rollout, "pause", token_for(claim)), 403, "not permitted")
