@@ -179,7 +179,7 @@ class ImportTests(SynchronousTestCase):
         found = {
             module.rpartition(".")[0]
             for module, name in _own_imports()
-            if _is_in(module, "pico.node") and _is_in(name, "pico.agent")
+            if _is_in(module, "pico.node") and _is_in(name, "pico.agent", "pico.dialing")
         }
         self.assertEqual(found, {"pico.node.ssh"})
 

@@ -194,7 +194,8 @@ class Gate(Filter):
                 exchange.rule = "device, dry run" if settings.dry_run else "device"
                 return None if settings.dry_run else found
             device = found
-        if link and self._links.paths and not settings.dry_run and visitor.secure and head.method in (b"GET", b"HEAD"):
+        may_follow_link = link and not settings.dry_run and visitor.secure and head.method in (b"GET", b"HEAD")
+        if may_follow_link and self._links.paths:
             # The page that it leads to may ask for nothing, but others do.
             return self._sessions.follow_link(exchange, link, scope, map(link_secret, self._links.paths))
         if decision.verdict is Verdict.ALLOW and device is None:
@@ -242,7 +243,10 @@ class Gate(Filter):
         scope = Scope(settings.tenant or key.tenant, settings.endpoint or key.endpoint, visitor.host)
         for gate in former:
             known = gate._visits.get(exchange)
-            if known is None or known.scope != scope or (known.admission is None and not gate.is_verifying(exchange)):
+            if known is None or known.scope != scope:
+                continue
+            was_refused = known.admission is None and not gate.is_verifying(exchange)
+            if was_refused:
                 continue
             if known.device is not None and known.admission is known.device.admission:
                 if known.device.path in self._links.paths_of(decision.rule):

@@ -188,7 +188,8 @@ class Rules:
             return _NO_ADDRESS
         rule, *others = _candidates(self.rules, request, Rule.match)
         # An authentication service has path rules of its own, and may take /public/../admin for a public path.
-        if (not request.path.prefix and rule.asks_for((CheckAuth,))) or not all(_agree(rule, each) for each in others):
+        may_mislead_service = not request.path.prefix and rule.asks_for((CheckAuth,))
+        if may_mislead_service or not all(_agree(rule, each) for each in others):
             return _AMBIGUOUS
         if rule is _DENY_THE_REST:
             return _NO_RULE

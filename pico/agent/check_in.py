@@ -36,7 +36,7 @@ from pico.dialing.identity import reason_of
 from pico.dialing.listener import Listener, Watcher
 from pico.dialing.token import FleetToken
 from pico.wire.check_in import CHECK_IN, MAX_SERVICES_BYTES, Instructions, Report
-from pico.wire.fleet import IssuedToken
+from pico.wire.fleet import JoinResponse
 
 _log = Logger(namespace="client")
 
@@ -343,7 +343,7 @@ class CheckIn(Service):
             report = handler.add_to(report)
         return report
 
-    def granted(self, grant: IssuedToken) -> None:
+    def granted(self, grant: JoinResponse) -> None:
         stored = self._stored if grant.id == self._stored.agent else StoredInstructions(agent=grant.id)
         new = grant.instructions
         if new is not None and new.now > 0:

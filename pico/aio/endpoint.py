@@ -245,7 +245,7 @@ class Listener:
         task = asyncio.create_task(self._watch(tunnel))
         self._watching.add(task)
         task.add_done_callback(self._watching.discard)
-        tunnel.on_protected = self._bar
+        tunnel.became_protected.subscribe(self._bar)
         if tunnel.is_protected:
             self._bar()
 

@@ -11,6 +11,7 @@ from typing import cast
 
 from pico.aio.transport import StreamHost, StreamTransport
 from pico.base.names import CLIENTS, NO_REQUESTS
+from pico.base.notifier import Notifier
 from pico.config.addresses import NodeURL
 from pico.dialing.core import NoticeFilter
 from pico.net.congestion import prefer_bbr, rely_on_pings, round_trip_of
@@ -74,7 +75,7 @@ class AsyncioTunnel(asyncio.Protocol, StreamHost):
         self.leaving = asyncio.Event()
         self.loop = asyncio.get_running_loop()
         self.lost: str | None = None
-        self.on_protected: Callable[[], None] = lambda: None
+        self.became_protected: Notifier[[]] = Notifier()
         self.url = url.text
 
     @property
@@ -134,7 +135,7 @@ class AsyncioTunnel(asyncio.Protocol, StreamHost):
                 notice = part.text.decode("utf-8", "replace")
                 if notice.startswith(NO_REQUESTS):
                     self.is_protected = True
-                    self.on_protected()
+                    self.became_protected.notify()
                 elif notice in self.handlers:
                     self.handlers[notice]()
                 elif self._notices.is_new("", notice):

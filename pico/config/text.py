@@ -93,6 +93,18 @@ def format_duration(seconds: float) -> str:
     return "".join(out)
 
 
+def format_age(seconds: float) -> str:
+    """Format a duration in its two largest units."""
+    whole = max(0, int(seconds))
+    if whole < 60:
+        return f"{whole}s"
+    if whole < 3600:
+        return f"{whole // 60}m{whole % 60:02}s"
+    if whole < 86_400:
+        return f"{whole // 3600}h{whole % 3600 // 60:02}m"
+    return f"{whole // 86_400}d{whole % 86_400 // 3600:02}h"
+
+
 def format_time(moment: datetime | float) -> str:
     """Format a UTC ``datetime`` or a Unix time like ``2026-12-03T14:00:00Z``."""
     return f"{moment if isinstance(moment, datetime) else datetime.fromtimestamp(moment, UTC):%Y-%m-%dT%H:%M:%SZ}"

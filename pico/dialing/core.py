@@ -369,7 +369,7 @@ class RenewalPlan:
         self._not_before = self._backoff_end = self.deadline = inf
 
     def renewed(self, renew_after: float, now: float, jitter: float) -> None:
-        """Record that the renewal has succeeded; see :attr:`pico.wire.fleet.IssuedToken.renew_after`."""
+        """Record that the renewal has succeeded; see :attr:`pico.wire.fleet.JoinResponse.renew_after`."""
         if not self._follows_refusal:
             self._backoff.reset()
         self._not_before = now + self._backoff.next_delay(jitter)

@@ -44,7 +44,7 @@ from pico.wire.fleet import (
     UNKNOWN_AGENT,
     Challenge,
     InvitationText,
-    IssuedToken,
+    JoinResponse,
     Proof,
     encode,
     signed_text,
@@ -78,7 +78,7 @@ class Reporter(Protocol):
     def report(self, agent: str) -> Report:
         """Return the report for the agent with this ID, which is empty for a join."""
 
-    def granted(self, grant: IssuedToken) -> None:
+    def granted(self, grant: JoinResponse) -> None:
         """Take the response to that report. The new token is already in use."""
 
 
@@ -178,7 +178,7 @@ class JoinedAgent:
     async def renew(self) -> float:
         """Get a new token. Join first if the agent has an invitation and is not a member.
 
-        :return: see :attr:`pico.wire.fleet.IssuedToken.renew_after`.
+        :return: see :attr:`pico.wire.fleet.JoinResponse.renew_after`.
         :raises PicoError: there is no new token.
         """
         self._read_file()
@@ -279,7 +279,7 @@ class JoinedAgent:
         if self.reporter is not None:
             self.reporter.granted(grant)
 
-    def _granted(self, identity: Identity, grant: IssuedToken, connect: Connect) -> Identity:
+    def _granted(self, identity: Identity, grant: JoinResponse, connect: Connect) -> Identity:
         """Return the identity with the content of a node's response."""
         digests = [digest_of(self._invitation)] if self._invitation is not None else []
         return replace(
@@ -296,7 +296,7 @@ class JoinedAgent:
 
     # The nodes
 
-    async def _ask_any(self, identity: Identity, connect: Connect, secret: str = "") -> tuple[Identity, IssuedToken]:
+    async def _ask_any(self, identity: Identity, connect: Connect, secret: str = "") -> tuple[Identity, JoinResponse]:
         """Ask one node after the other, until a node grants a token or refuses for good.
 
         :return: the identity, with a new key if it had none, and the node's response.
@@ -314,7 +314,7 @@ class JoinedAgent:
 
     async def _ask(
         self, identity: Identity, connect: Connect, secret: str, dialled: str
-    ) -> tuple[Identity, IssuedToken]:
+    ) -> tuple[Identity, JoinResponse]:
         challenge = _decode(await self._send(connect, CHALLENGE_PATH, b""), Challenge).challenge
         if not identity.key and self._invitation is not None:
             identity = replace(identity, key=self._next_key(self._invitation))
@@ -339,7 +339,7 @@ class JoinedAgent:
         except DialError as error:
             # The next attempt has a new challenge.
             raise DialError(str(error)) if error.status == 401 else error from None
-        grant = _decode(body, IssuedToken)
+        grant = _decode(body, JoinResponse)
         if not (grant.id and grant.token and is_valid_header_value(grant.token)):
             raise DialError("the node's response has no valid token")
         return identity, grant

@@ -74,7 +74,8 @@ def refuse_foreign(head: RequestHead, is_same_site: Callable[[bytes], bool]) -> 
 
 def _refusal(head: RequestHead) -> Response:
     destination = head.fields.value(b"sec-fetch-dest")
-    if not (destination == b"document" or (not destination and wants_page(head.headers))) or head.upgrade is not None:
+    is_navigation = destination == b"document" or (not destination and wants_page(head.headers))
+    if not is_navigation or head.upgrade is not None:
         return error_response(403, "foreign page", "a page of another site cannot use this forwarder")
     text = "Another site has sent you here. Even a link can change a device, so continue only if you expected this."
     return _link_page(head, 403, "Open this page?", text, b"http://%b%b" % (head.host or b"", head.path))

@@ -163,7 +163,7 @@ def signed_text(database: str, challenge: str) -> bytes:
     return f"pico fleet 1\n{database}\n{challenge}".encode()
 
 
-class IssuedToken(msgspec.Struct, frozen=True, kw_only=True):
+class JoinResponse(msgspec.Struct, frozen=True, kw_only=True):
     """The response to an agent that has joined or asked for a new token.
 
     :ivar id: the agent's ID, which is the subject of its tokens.

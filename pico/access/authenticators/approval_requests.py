@@ -108,7 +108,8 @@ class AccessRequests:
         replies = {each: self._replies_of(each) for each in {request.scope for request in recent}}
         waiting = [request for request in recent if request.reply_in(replies[request.scope]) is None]
         own = network_of(client)
-        if len(waiting) >= MAX_WAITING or (own and any(network_of(request.client) == own for request in waiting)):
+        client_waits_already = bool(own) and any(network_of(request.client) == own for request in waiting)
+        if len(waiting) >= MAX_WAITING or client_waits_already:
             return None
         if len(self._requests) >= MAX_KEPT:
             self._requests.popitem(last=False)

@@ -45,10 +45,11 @@ class Accounts(Authenticator[LoginAuth]):
     async def verify(self, visit: Visit, auth_method: LoginAuth, body: bytes | None) -> Response | None:
         person = self._person(visit)
         people = _allowed_accounts(auth_method)
-        alone = len(visit.auth_methods) == 1
-        if LOGIN_PARAMETER in visit.exchange.head.path or (alone and (person is None or people.asks_more(person))):
+        is_only_method = len(visit.auth_methods) == 1
+        needs_provider = is_only_method and (person is None or people.asks_more(person))
+        if LOGIN_PARAMETER in visit.exchange.head.path or needs_provider:
             return self._begin(visit.exchange, sorted(people.groups))
-        if not alone or person is None:
+        if not is_only_method or person is None:
             return None
         page = account_page(visit.scope.host, person.label, _login_url(visit))
         detail = f"{person.label} has no access; use another account"

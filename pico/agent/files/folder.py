@@ -146,7 +146,10 @@ class View:
             parts = [] if relative == os.curdir else relative.split(os.sep)
             shown = _without_versions(parts)
             # A path outside the root begins with "..", which is not visible either.
-            if not all(map(_is_visible, shown)) or (shown != list(names) and self.folder.bypasses_rules(names, shown)):
+            if not all(map(_is_visible, shown)):
+                return None
+            is_alias = shown != list(names)
+            if is_alias and self.folder.bypasses_rules(names, shown):
                 return None
             found: Found | None = Found(self.root, (), os.lstat(self.root))
             for name in parts:
@@ -205,7 +208,8 @@ class View:
             or self.private.has_inode(found.status)
             or self.private.has_name(path, directory.status, found.is_directory)
         )
-        if not is_private and (found.is_directory or stat.S_ISREG(found.status.st_mode)):
+        is_servable = found.is_directory or stat.S_ISREG(found.status.st_mode)
+        if is_servable and not is_private:
             return found
         return None
 

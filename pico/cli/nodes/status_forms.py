@@ -13,9 +13,8 @@ import attrs
 import yaml
 
 from pico.cli.admin_client import Reply
-from pico.config.text import format_time
+from pico.config.text import format_age, format_time
 from pico.errors import PicoError
-from pico.node.admin.problems import age
 from pico.runtime.terminal import printable
 from pico.wire.throughput import format_rate, format_round_trip
 
@@ -353,7 +352,7 @@ def _span(begin: object, end: object) -> str:
         )
     except (ValueError, OverflowError):
         return "-"
-    return age(last - first)
+    return format_age(last - first)
 
 
 def _caption(record: Mapping[str, object], **names: str) -> str:

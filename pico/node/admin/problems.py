@@ -8,6 +8,8 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
+from pico.config.text import format_age
+
 #: What to do about nodes that are not active.
 _ADVICE = {
     "unreachable": "check that it runs, and the network between the nodes",
@@ -73,18 +75,6 @@ def problems_in(metrics: str, now: float) -> Sequence[str]:
     for port, end in _EXPIRY.findall(metrics):
         left = float(end) - now
         if left < EXPIRES_SOON:
-            when = f"expires in {age(left)}" if left > 0 else "has expired"
+            when = f"expires in {format_age(left)}" if left > 0 else "has expired"
             found.append(f"the certificate of the {port} port {when}; renew it")
     return found
-
-
-def age(seconds: float) -> str:
-    """Format a duration in its two largest units."""
-    whole = max(0, int(seconds))
-    if whole < 60:
-        return f"{whole}s"
-    if whole < 3600:
-        return f"{whole // 60}m{whole % 60:02}s"
-    if whole < 86_400:
-        return f"{whole // 3600}h{whole % 3600 // 60:02}m"
-    return f"{whole // 86_400}d{whole % 86_400 // 3600:02}h"

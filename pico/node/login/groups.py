@@ -35,7 +35,8 @@ def groups_problem(claims: Mapping[str, object], name: str) -> str:
     """Explain why the claims say nothing about groups, or return an empty string if they do."""
     found = find_claim(claims, name)
     elsewhere = claims.get("_claim_names")
-    if found is None and (claims.get("hasgroups") or (isinstance(elsewhere, dict) and name in elsewhere)):
+    has_too_many = claims.get("hasgroups") or (isinstance(elsewhere, dict) and name in elsewhere)
+    if found is None and has_too_many:
         return (
             f"the provider left out the claim {name!r}, because the person is in too many groups; let it send only "
             "the groups that are assigned to the application, or use roles and set login.groups_claim to roles"

@@ -142,7 +142,8 @@ class LoginPages:
         path, _, query = head.path.decode("ascii", "replace").partition("?")
         host = (head.host or b"").partition(b":")[0].removesuffix(b".").decode("ascii", "replace").lower()
         central = host == urlsplit(self._flow.callback).hostname
-        if path not in (ENTER_PATH, LOGOUT_PATH) and not (central and path in (LOGIN_PATH, CALLBACK_PATH)):
+        is_login_host_page = central and path in (LOGIN_PATH, CALLBACK_PATH)
+        if path not in (ENTER_PATH, LOGOUT_PATH) and not is_login_host_page:
             return None
         if head.method != b"GET":
             return make_error(exchange, 405, "method not allowed", "open this address in a browser")

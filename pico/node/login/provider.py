@@ -142,7 +142,8 @@ class OpenIDProvider(IdentityProvider):
     async def identify_with_token(self, login: PendingLogin, code: str, issuer: str) -> tuple[Person, str]:
         config = self._config
         metadata = await self._discover()
-        if issuer != metadata.issuer and (issuer or metadata.authorization_response_iss_parameter_supported):
+        must_name_issuer = issuer or metadata.authorization_response_iss_parameter_supported
+        if must_name_issuer and issuer != metadata.issuer:
             raise LoginFailed(f"the answer is from {issuer!r}, not from {metadata.issuer!r} (iss)")
         tokens = await self._exchange(metadata, login, code)
         claims = parse_claims(await self._verify(tokens.id_token.encode("utf-8", "replace")))

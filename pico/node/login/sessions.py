@@ -64,7 +64,9 @@ class LoginSessions:
         :param from_any_page: whether to accept the session even if a page of another host has sent the request.
         """
         text = next(iter(cookies_in(exchange.head, SESSION_COOKIE)), "")
-        if not text or (not from_any_page and is_foreign(exchange.head, scope.host)):
+        if not text:
+            return None
+        if not from_any_page and is_foreign(exchange.head, scope.host):
             return None
         session = self._opened.get((text, scope))
         if session is None:

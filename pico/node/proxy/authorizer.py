@@ -230,8 +230,10 @@ class Authorizer:
         if optional is None or attempt.token is not None:
             return None
         found = optional.verify(route.tenant, attempt.header)
-        if isinstance(found, Identity) and found.grants is not None and not found.may_use(route.endpoints[0]):
-            return self._logged(attempt, refusal_for(not_permitted(found)))
+        if isinstance(found, Identity):
+            is_outside_grants = found.grants is not None and not found.may_use(route.endpoints[0])
+            if is_outside_grants:
+                return self._logged(attempt, refusal_for(not_permitted(found)))
         if isinstance(found, TokenExpired | TokenRevoked | TenantNotCovered) or _has_grants(found):
             return self._logged(attempt, refusal_for(cast(RequestError, found)))
         if isinstance(found, RequestError) and has_token_of_tenant(attempt.header):
@@ -268,8 +270,10 @@ class Authorizer:
         optional = self.policy.optional
         owner = attempt.route.tenant
         name = attempt.route.endpoints[0]
-        if optional is None or (owner and not self._needs_token(attempt)):
+        if optional is None:
             return True
+        if owner and not self._needs_token(attempt):
+            return True  # The host has chosen the tenant, and the endpoint is open.
         found = optional.verify(owner, attempt.header)
         if found is None:
             return True

@@ -177,7 +177,8 @@ class Domains:
         for host in filter(None, candidates):
             route = self.find(host)
             name = name_of_host(host)
-            if route.tenant == key.tenant and (key.endpoint == route.literal or key.endpoint in route.endpoints):
+            names_endpoint = key.endpoint == route.literal or key.endpoint in route.endpoints
+            if route.tenant == key.tenant and names_endpoint:
                 name = name if route.literal in (None, key.endpoint) else split_device_host(name)[0]
                 port = host.partition(b":")[2]
                 if _HOST_NAME.fullmatch(name):
@@ -204,7 +205,8 @@ class Domains:
         if not key or name in self._exact:
             return route
         found = self._find_name(plain)
-        if not found.endpoints or (route.endpoints and route.tenant != found.tenant):
+        belongs_to_other_tenant = bool(route.endpoints) and route.tenant != found.tenant
+        if not found.endpoints or belongs_to_other_tenant:
             return route
         literal = "" if route.any_host else next(iter(route.endpoints), "")
         return HostRoute(found.tenant, found.endpoints, any_host=found.any_host, literal=literal)

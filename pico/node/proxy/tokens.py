@@ -100,7 +100,8 @@ def identify(verifier: IVerifier, owner: TenantId, header: HeaderLookup) -> Iden
             raise
         sender = error.sender
     else:
-        if identity.tenant == owner or not (identity.tenant or identity.authorization):
+        is_anonymous = not identity.tenant and not identity.authorization
+        if identity.tenant == owner or is_anonymous:
             return identity
         sender = identity
     detail = "this host belongs to another tenant than the token; use a host of its tenant, or another token"

@@ -20,7 +20,7 @@ def import_all() -> None:
     """Import the modules that a node otherwise imports on first use. Call this once the node is assembled."""
     if sys.platform == "linux":  # Some of the modules exist only for Linux.
         has_ssh = _SSH[0] in sys.modules
-        for package in (*_PACKAGES, "pico.agent") if has_ssh else _PACKAGES:
+        for package in (*_PACKAGES, "pico.agent", "pico.dialing") if has_ssh else _PACKAGES:
             _import_tree(package, _NEVER if has_ssh else _NEVER + _SSH)
 
 

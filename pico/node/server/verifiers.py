@@ -141,8 +141,12 @@ def make_port_verifiers(
 
     agents = override or make_with_tenants("upstream.auth", config.upstream.auth, "serve")
     # Clients need tokens only if the port itself has a key.
-    with_tenants = make_with_tenants if _is_set(config.proxy.auth) else lambda *args: make(*args)[0]
-    clients = override or with_tenants("proxy.auth", config.proxy.auth, "connect")
+    if override:
+        clients = override
+    elif _is_set(config.proxy.auth):
+        clients = make_with_tenants("proxy.auth", config.proxy.auth, "connect")
+    else:
+        clients = AllowAll()
     status, operate, *for_fleet = make("admin.auth", config.admin.auth, "status", "operate", *FLEET_RIGHTS)
     fleet = dict(zip(FLEET_RIGHTS, for_fleet, strict=True))
     # If the proxy port has no keys, the upstream port's keys verify the clients that have a token.

@@ -237,7 +237,8 @@ def _parse_line(line: str) -> AuthorizedKey:
         pos = option.end() + 1
     key = _parse_key(line[pos:], options)
     last = _last_of(options, "restrict", "port-forwarding", "no-port-forwarding")
-    if last == "no-port-forwarding" or (last == "restrict" and key.listens is None):
+    forbids_forwarding = last == "no-port-forwarding" or (last == "restrict" and key.listens is None)
+    if forbids_forwarding:
         raise ValueError(f'with {last}, the key can serve no endpoint; write restrict,permitlisten="shop-*:80"')
     return key
 

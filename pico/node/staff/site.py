@@ -147,7 +147,9 @@ class StaffSite(Middleware):
         origin = value(b"origin").decode("latin-1")
         site = value(b"sec-fetch-site")
         needs_origin = origin or exchange.head.method not in (b"GET", b"HEAD")
-        if (site and site not in SAME_ORIGIN) or (needs_origin and parse_origin(origin) != own):
+        is_from_other_site = site and site not in SAME_ORIGIN
+        has_wrong_origin = needs_origin and parse_origin(origin) != own
+        if is_from_other_site or has_wrong_origin:
             raise RemoteProtocolError(403, "not permitted", "only the console can use a session; programs need a token")
 
     # Middleware

@@ -150,7 +150,9 @@ class AuthorizedConnections(Generic[_Connection]):
             return None
         if found.joined is None or found.subject != former.subject:
             return None
-        if (key.endpoint and not found.may_use(key.endpoint)) or (former.ports and not found.ports):
+        has_lost_endpoint = key.endpoint and not found.may_use(key.endpoint)
+        has_lost_ports = former.ports and not found.ports
+        if has_lost_endpoint or has_lost_ports:
             self._on_revoked(connection, "endpoint not permitted")
             return None
         self._renewing.pop(connection, None)
@@ -230,13 +232,15 @@ class AuthorizedConnections(Generic[_Connection]):
         except TokenExpired:
             return True  # Already reported, or allowed to outlive its token.
         except RequestError as error:
-            if error.code == 503 or (isinstance(error, TokenOutdated) and self._awaits_renewal(connection)):
+            is_temporary = error.code == 503 or (isinstance(error, TokenOutdated) and self._awaits_renewal(connection))
+            if is_temporary:
                 self._postponed[connection] = None
                 self._retry.set(RETRY_INTERVAL)
                 return error.code != 503
             reason = f"{error.reason}: {error.detail}" if error.detail else error.reason
         else:
-            if found.tenant == key.tenant and (not key.endpoint or found.may_use(key.endpoint)):
+            still_covers = found.tenant == key.tenant and (not key.endpoint or found.may_use(key.endpoint))
+            if still_covers:
                 if self._renewing.pop(connection, None) is not None:
                     self._on_outdated(connection, False)
                 if found.joined is not None and found.joined.has_former_key:

@@ -343,9 +343,10 @@ class UpstreamPort(Application):
         :raises RemoteProtocolError: the node is starting or draining, or a limit is reached.
         """
         settings = self._settings
-        if self._stage is _Stage.STARTING or (self._stage is _Stage.DRAINING and not is_internal):
-            error = "node is starting" if self._stage is _Stage.STARTING else "node is draining"
-            raise Unavailable(error, _ELSEWHERE)
+        if self._stage is _Stage.STARTING:
+            raise Unavailable("node is starting", _ELSEWHERE)
+        if self._stage is _Stage.DRAINING and not is_internal:
+            raise Unavailable("node is draining", _ELSEWHERE)
         if key.tenant and key.endpoint:
             self.open_tunnels.tenants.check(key, agent, settings.tenants.get(key.tenant, settings.tenant_defaults))
         if self.open_tunnels.count_with_controls >= settings.max_tunnels:

@@ -13,7 +13,7 @@ from pico.config.connect import Connect
 from pico.dialing.identity import Identity
 from pico.dialing.joined_agent import JoinedAgent
 from pico.tunnel.handshake import DialError
-from pico.wire.fleet import CHALLENGE_PATH, InvitationText, IssuedToken, Proof
+from pico.wire.fleet import CHALLENGE_PATH, InvitationText, JoinResponse, Proof
 
 INVITATION = InvitationText("https://fleet.example.com", "database", "secret").format()
 
@@ -41,7 +41,7 @@ class Fleet:
             self.keys.append(key)
         if self.fault == "lost":
             raise DialError("it did not respond in time")
-        return msgspec.json.encode(IssuedToken(id=key, tenant="", name="n", endpoints=[], token="t", renew_after=60))
+        return msgspec.json.encode(JoinResponse(id=key, tenant="", name="n", endpoints=[], token="t", renew_after=60))
 
 
 class JoiningTests(SynchronousTestCase):

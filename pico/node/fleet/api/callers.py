@@ -227,7 +227,8 @@ class Callers:
     def _offer_key(self, request: PageRequest) -> str:
         """Return the path of the operator's key if the client is on this machine, and make sure that the key exists."""
         is_direct = not (request.header("x-forwarded-for") or request.header("forwarded") or request.header("origin"))
-        if self._key is None or not is_direct or not (request.own or is_local(request.peer)) or is_rebound(request):
+        is_on_this_machine = is_direct and (request.own or is_local(request.peer))
+        if self._key is None or not is_on_this_machine or is_rebound(request):
             return ""
         try:
             read_or_create(self._key)

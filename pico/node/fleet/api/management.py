@@ -151,7 +151,8 @@ class Management:
         """Let agents join and renew again after a backup was restored. This withdraws all open invitations, and
         disconnects the agents that the backup lacks.
         """
-        if caller.is_confined or not caller.covers("", ["*"], ports=True):
+        is_unbounded = not caller.is_confined and caller.covers("", ["*"], ports=True)
+        if not is_unbounded:
             detail = "this needs a token without a tenant, for the endpoint * and with the rights fleet and ports"
             raise RemoteProtocolError(403, "not permitted", detail)
         if not (self._ledger.mark.changes or self._ledger.health is DatabaseHealth.RESTORED):

@@ -241,7 +241,8 @@ def _choose_name(transaction: Transaction, invitation: InvitationRecord, host: s
             if find_agent(transaction, tenant, name) is None:
                 return name, None
     present = find_agent(transaction, tenant, name)
-    if invitation.replaces and (present is None or present.id != invitation.replaces):
+    replaces_present = present is not None and present.id == invitation.replaces
+    if invitation.replaces and not replaces_present:
         detail = f"the agent that the invitation replaces has been removed or replaced meanwhile; {_ASK}"
         raise RemoteProtocolError(403, "invitation withdrawn", detail)
     if present is not None and not invitation.replaces:

@@ -46,7 +46,7 @@ from pico.wire.fleet import (
     TOKEN_PATH,
     UNKNOWN_AGENT,
     Challenge,
-    IssuedToken,
+    JoinResponse,
     Proof,
     encode,
     signed_text,
@@ -165,7 +165,7 @@ class Joining:
         # The proof follows the challenge on the same connection.
         return attrs.evolve(response, close=request.path != CHALLENGE_PATH or response.status != 200)
 
-    async def _answer(self, request: PageRequest) -> Challenge | IssuedToken:
+    async def _answer(self, request: PageRequest) -> Challenge | JoinResponse:
         if request.method != "POST":
             raise RemoteProtocolError(405, "method not allowed", "use POST")
         if not (self._ledger.keeps_records and self._is_ready()):
@@ -173,7 +173,7 @@ class Joining:
         if request.path == CHALLENGE_PATH:
             return Challenge(self._tokens.make_challenge())
         agent, _, instructions = await self._enqueue(self._check(request), request.peer)
-        return IssuedToken(
+        return JoinResponse(
             id=agent.id,
             tenant=agent.tenant,
             name=agent.name,

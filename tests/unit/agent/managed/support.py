@@ -17,7 +17,7 @@ from pico.net.http.headers import header_value
 from pico.runtime.sources import gather
 from pico.testing import MemoryNetwork, RecordingProtocol
 from pico.wire.check_in import CheckRequest, Instructions, ManagedService
-from pico.wire.fleet import CHALLENGE_PATH, IssuedToken, Proof
+from pico.wire.fleet import CHALLENGE_PATH, JoinResponse, Proof
 from pico.wire.link_streams import EndpointKey, Kind, Preamble, encode_preamble
 from pico.wire.releases import RELEASES_PATH
 from tests.log_events import keep_log_events
@@ -72,7 +72,7 @@ class PlayedNode(Node):
         instructions = self.instructions and msgspec.structs.replace(self.instructions, now=now)
         names = {"id": self.agent, "tenant": "", "name": "a", "token": f"token{len(self.reports)}"}
         return 200, msgspec.json.encode(
-            IssuedToken(**names, endpoints=["*"], renew_after=DAY, instructions=instructions)
+            JoinResponse(**names, endpoints=["*"], renew_after=DAY, instructions=instructions)
         )
 
     def download(self, request):

@@ -20,7 +20,6 @@ from pico.cli.nodes.status_forms import (
     Form,
     Rates,
     Table,
-    age,
     as_json,
     as_yaml,
     nodes_form,
@@ -28,6 +27,7 @@ from pico.cli.nodes.status_forms import (
     size,
     summarize,
 )
+from pico.config.text import format_age
 from pico.errors import PicoError
 
 FORMS = (NODES, NODE, UPSTREAM_ENDPOINTS, PROXY_ENDPOINTS, TUNNELS, GOSSIP_NODES, GOSSIP_NODE)
@@ -328,7 +328,7 @@ class TableTests(SynchronousTestCase):
             (3600 * 3 + 120.0, "3h02m"),
             (86_400 * 12 + 3600 * 4.0, "12d04h"),
         ]:
-            self.assertEqual(age(seconds), text)
+            self.assertEqual(format_age(seconds), text)
 
 
 def node(name: str, status: str = "active", endpoints: int = 1) -> dict[str, object]:
