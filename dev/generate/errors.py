@@ -32,6 +32,7 @@ _MODULES = {
 #: Functions and classes that take a status and texts.
 _REFUSING = {
     "RemoteProtocolError",
+    "RequestError",
     "Refusal",
     "TokenExpired",
     "TokenRevoked",
@@ -46,8 +47,8 @@ _REFUSING = {
     "request_malformed",
 }
 
-#: Those that take texts, and a status only if it is not 401.
-_OFFERING = {"Challenge", "_challenge"}
+#: Those that take texts, with the status that they have unless a keyword argument gives another.
+_DEFAULT_STATUSES = {"Challenge": 401, "_challenge": 401, "Unavailable": 503}
 
 #: An error in responses from services. Clients get a 502 with ``upstream unreachable`` instead.
 _OF_RESPONSES = (502, "status line too long")
@@ -114,16 +115,20 @@ class _Reading:
     def __init__(self, function: ast.FunctionDef | ast.Module, constants: Mapping[str, ast.expr]) -> None:
         self._function = function
         self._nodes = list(_walk(function))
-        assigned = {_name(node.targets[0]): node.value for node in self._nodes if isinstance(node, ast.Assign)}
-        self._values = {**constants, **assigned}
+        assigned: dict[str, list[ast.expr]] = {}
+        for node in self._nodes:
+            if isinstance(node, ast.Assign):
+                assigned.setdefault(_name(node.targets[0]), []).append(node.value)
+        self._values = {name: [value] for name, value in constants.items()} | assigned
 
     def texts(self) -> Iterator[ErrorText]:
         for node in self._nodes:
             if isinstance(node, ast.Call) and _name(node.func) in _REFUSING:
                 yield from self._wordings(node.args)
-            elif isinstance(node, ast.Call) and _name(node.func) in _OFFERING:
+            elif isinstance(node, ast.Call) and _name(node.func) in _DEFAULT_STATUSES:
                 status = [each.value for each in node.keywords if each.arg == "status"]
-                yield from self._wordings([*(status or [ast.Constant(401)]), *node.args])
+                default = ast.Constant(_DEFAULT_STATUSES[_name(node.func)])
+                yield from self._wordings([*(status or [default]), *node.args])
             elif isinstance(node, ast.Tuple):
                 if any(_constant_status(each) for each in node.elts):
                     yield from self._wordings(node.elts)
@@ -151,8 +156,10 @@ class _Reading:
         if isinstance(node, ast.IfExp):
             return [*self._strings(node.body), *self._strings(node.orelse)]
         if isinstance(node, ast.Name) and node.id in self._values:
-            value = self._values[node.id]
-            return [] if isinstance(value, ast.Name) else self._strings(value)
+            values = [value for value in self._values[node.id] if not isinstance(value, ast.Name)]
+            if len(values) > 1:  # Of several assignments, the nearest one above comes first.
+                values = [value for value in reversed(values) if value.lineno < node.lineno]
+            return [text for value in values for text in self._strings(value)]
         return []
 
 

@@ -15,22 +15,22 @@ PROXY = "192.0.2.200"
 class ShareTests(HTTP2TestCase):
     def setUp(self) -> None:
         super().setUp()
-        self.gateway.shares = ClientShares(self.gateway.deadlines, 8, lambda host: host == PROXY, slots=3)
-        self.client = self.gateway.http2_client()
+        self.intermediary.shares = ClientShares(self.intermediary.deadlines, 8, lambda host: host == PROXY, slots=3)
+        self.client = self.intermediary.http2_client()
 
     def ask(self, client: HTTP2Client, count: int) -> list[Answer]:
         answers = [client.ask() for _ in range(count)]
-        self.gateway.pump()
+        self.intermediary.pump()
         return answers
 
     def review(self, times: int) -> None:
         for _ in range(times):
-            self.gateway.clock.advance(REVIEW * 1.5)
-            self.gateway.pump()
+            self.intermediary.clock.advance(REVIEW * 1.5)
+            self.intermediary.pump()
 
     @property
     def forwarded(self) -> int:
-        return len(self.gateway.services[0].peers)
+        return len(self.intermediary.services[0].peers)
 
     def test_requests_beyond_the_slots_wait_and_are_all_answered(self) -> None:
         answers = self.ask(self.client, 6)
@@ -42,7 +42,7 @@ class ShareTests(HTTP2TestCase):
     def test_waiting_request_keeps_its_body(self) -> None:
         self.ask(self.client, 3)
         self.client.ask(b"/", (b"content-length", b"4"), method=b"PUT", body=b"body")
-        self.gateway.pump()
+        self.intermediary.pump()
         self.respond(OK, 0)
         self.assertEqual(self.peer(3).take(), b"PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 4\r\n\r\nbody")
 
@@ -50,7 +50,7 @@ class ShareTests(HTTP2TestCase):
         self.ask(self.client, 4)
         self.client.h2.reset_stream(self.client.last, 8)
         self.client.flush()
-        self.gateway.pump()
+        self.intermediary.pump()
         self.respond(OK, 0)
         self.assertEqual(self.forwarded, 3)
 
@@ -61,7 +61,7 @@ class ShareTests(HTTP2TestCase):
             self.respond(LARGE, number)
         self.review(3)
         self.assertEqual(self.forwarded, 3)
-        answers = self.ask(self.gateway.http2_client(), 2)
+        answers = self.ask(self.intermediary.http2_client(), 2)
         self.assertEqual(self.forwarded, 4)
         self.respond(OK, 3)
         self.respond(OK, 4)
@@ -75,10 +75,10 @@ class ShareTests(HTTP2TestCase):
 
     def test_slots_of_a_lost_connection_go_to_other_connections_after_an_interval(self) -> None:
         self.ask(self.client, 4)
-        self.ask(self.gateway.http2_client(), 4)
+        self.ask(self.intermediary.http2_client(), 4)
         self.assertEqual(self.forwarded, 4)
         self.client.transport.abortConnection()
-        self.gateway.pump()
+        self.intermediary.pump()
         self.assertEqual(self.forwarded, 4)
         self.review(1)
         self.assertEqual(self.forwarded, 6)
@@ -88,14 +88,14 @@ class ShareTests(HTTP2TestCase):
             self.ask(self.client, 6)
             self.assertEqual(self.forwarded, forwarded)
             self.client.transport.abortConnection()
-            self.gateway.pump()
-            self.client = self.gateway.http2_client()
+            self.intermediary.pump()
+            self.client = self.intermediary.http2_client()
         self.review(1)
         self.ask(self.client, 6)
         self.assertEqual(self.forwarded, 8)
 
     def test_streams_beyond_the_limit_are_refused_except_for_the_first_of_a_connection(self) -> None:
-        answers = self.ask(self.client, 9) + self.ask(self.gateway.http2_client(), 2)
+        answers = self.ask(self.client, 9) + self.ask(self.intermediary.http2_client(), 2)
         refused = [number for number, answer in enumerate(answers) if answer.reset == ErrorCode.REFUSED_STREAM]
         self.assertEqual(refused, [8, 10])
 
@@ -108,6 +108,6 @@ class ShareTests(HTTP2TestCase):
             (PROXY, PROXY, 6),
         ):
             before = self.forwarded
-            self.ask(self.gateway.http2_client(first), 3)
-            self.ask(self.gateway.http2_client(second), 3)
+            self.ask(self.intermediary.http2_client(first), 3)
+            self.ask(self.intermediary.http2_client(second), 3)
             self.assertEqual(self.forwarded - before, expected, first)

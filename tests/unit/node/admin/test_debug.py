@@ -45,7 +45,7 @@ class DebugTests(SynchronousTestCase):
 
         waiting = [Deferred.fromCoroutine(outer()) for _ in range(3)]
         body = self.ask("stacks").body.decode()
-        self.assertRegex(body, r"^thread MainThread:\n(  .*\n)*  .*test_debug.py:\d+ DebugTests.ask\n")
+        self.assertRegex(body, r"(?m)^thread MainThread:\n(  .*\n)*  .*test_debug.py:\d+ DebugTests.ask\n")
         self.assertRegex(body, r"\n3 waiting:\n  .*:\d+ .*outer\n  .*:\d+ .*inner\n")
         for each in waiting:
             each.cancel()

@@ -206,8 +206,6 @@ class InheritedTests(SynchronousTestCase):
 
     def test_addresses_of_inherited_sockets_are_advertised(self) -> None:
         self.node("upstream", "proxy", "admin")
-        factory = self.reactor.adoptedPorts[1][2].factory
-        self.assertEqual(factory.proxy_port, self.ports["proxy"])
         self.reactor.pump([0.1] * 6)
         site = self.reactor.adoptedPorts[0][2]
         server = site.buildProtocol(IPv4Address("TCP", "127.0.0.1", 1))
@@ -219,6 +217,20 @@ class InheritedTests(SynchronousTestCase):
         (status,) = json.loads(operator.received.partition(b"\r\n\r\n")[2])
         self.assertEqual(status["proxy_addr"], f"127.0.0.1:{self.ports['proxy']}")
         self.assertEqual(status["admin_addr"], f"127.0.0.1:{self.ports['admin']}")
+
+    def test_agents_are_told_the_number_of_the_inherited_proxy_port(self) -> None:
+        self.node("upstream", "proxy")
+        server = self.reactor.adoptedPorts[0][2].buildProtocol(IPv4Address("TCP", "127.0.0.1", 1))
+        pipe = MemoryPipe(clock=self.reactor)
+        agent = Client()
+        pipe.connect(agent, server)
+        agent.transport.write(
+            b"GET /piko/v1/upstream/a HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n"
+            b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
+            b"x-pico-capabilities: goaway\r\n\r\n"
+        )
+        pipe.pump()
+        self.assertIn(b"x-pico-proxy-port: %d\r\n" % self.ports["proxy"], agent.received)
 
     def test_node_stopped_early_never_accepts_clients(self) -> None:
         node = self.node("upstream", "proxy")
