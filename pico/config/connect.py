@@ -1,5 +1,6 @@
 """The settings with which agents, forwarders and the commands for operators reach a node."""
 
+# No postponed annotations: msgspec would have to compile hundreds of them whenever a command starts.
 from typing import Annotated
 
 import msgspec

@@ -1,5 +1,6 @@
 """The configuration of ``pico forward`` and of its gateway."""
 
+# No postponed annotations: msgspec would have to compile hundreds of them whenever a command starts.
 from typing import Annotated
 
 import msgspec

@@ -1,5 +1,6 @@
 """The settings of a listener, which connects one endpoint of an agent with its services."""
 
+# No postponed annotations: msgspec would have to compile hundreds of them whenever a command starts.
 from collections.abc import Iterator, Sequence
 from typing import Annotated
 
