@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 _MODULES = {
     "pico.dialing.dialer": ("Dialer", "RoundRobinDialer", "Tunnel", "TunnelUser"),
     "pico.dialing.node_client": ("DialSettings", "NodeClient"),
-    "pico.forwarder.ports": ("ClientEndpoint",),
+    "pico.dialing.client_endpoint": ("ClientEndpoint",),
     "pico.client.functions": ("connect",),
     "pico.tunnel.handshake": ("DialError",),
     "pico.dialing.listener": ("Listener", "Watcher"),

@@ -106,7 +106,7 @@ class AddressBook:
     def open(self, key: EndpointKey) -> Address:
         """Return the address of an endpoint, and open it if necessary.
 
-        :raises RemoteProtocolError: it cannot be opened.
+        :raises RequestError: it cannot be opened.
         """
         if key not in self._ports:
             self._open(key)

@@ -1,8 +1,4 @@
-"""The local ports of ``pico forward``, whose clients reach TCP and UDP services through the proxy port of a node.
-
-:class:`ClientEndpoint` connects any Twisted protocol. :class:`Forwarder` makes services available on ports of this
-machine.
-"""
+"""The local ports of ``pico forward``, whose clients reach TCP and UDP services through the proxy port of a node."""
 
 from __future__ import annotations
 

@@ -110,7 +110,7 @@ class IVerifier(Interface):
         """Identify the sender by the request's headers.
 
         :param header: returns the value of a header by its lower-case name, or nothing.
-        :raises pico.errors.RemoteProtocolError: with the status of the response, usually 401; or 503 if the sender
+        :raises pico.errors.RequestError: with the status of the response, usually 401; or 503 if the sender
             should try again.
         """
 

@@ -53,7 +53,7 @@ _MAX_RETRY_AFTER = 7 * 86_400.0
 _TERMS = re.compile(r'<([^<>]*)>[^<]*\brel="?terms-of-service\b')
 
 
-class Unavailable(PicoError):
+class CAUnavailable(PicoError):
     """A CA responded with a server error, or with an error that is not an ACME problem document.
 
     :ivar retry_after: the seconds to wait before trying again; 0 if the CA did not say.
@@ -229,7 +229,7 @@ class Account:
 
         :param payload: the request's payload, or ``None`` to read a resource (POST-as-GET).
         :raises Refused: with the authority's reason.
-        :raises Unavailable: the authority asks to wait.
+        :raises CAUnavailable: the authority asks to wait.
         :raises PicoError: there is no response.
         """
         account = await self.saved()
@@ -299,7 +299,7 @@ def _checked(document: Document) -> Document:
         problem = Problem()
     if document.status >= 500 or not (problem.type or problem.detail):
         detail = f": {problem.reason}" if problem.detail else ""
-        raise Unavailable(f"it responded with status {document.status}{detail}", retry_after(document))
+        raise CAUnavailable(f"it responded with status {document.status}{detail}", retry_after(document))
     terms = _TERMS.search(", ".join(document.headers.getRawHeaders("link", [])))
     raise Refused(msgspec.structs.replace(problem, terms=terms[1] if terms else ""), retry_after(document))
 

@@ -18,7 +18,7 @@ from pico.config.server import ACME
 from pico.errors import ConfigError, PicoError
 from pico.net.tls_endpoint import make_trust
 from pico.net.web_client import MAX_REDIRECTS, WebClient
-from pico.node.acme.account import Account, AccountFiles, Refused, Unavailable, retry_after
+from pico.node.acme.account import Account, AccountFiles, CAUnavailable, Refused, retry_after
 from pico.node.acme.messages import (
     Authorization,
     CertificateFiles,
@@ -144,7 +144,7 @@ class Authority:
             wait = error.retry_after
             fault = Fault.LIMIT if error.problem.kind == "rateLimited" else Fault.NAME
         else:
-            asked = min(error.retry_after, _MAX_PAUSE) if isinstance(error, Unavailable) else 0
+            asked = min(error.retry_after, _MAX_PAUSE) if isinstance(error, CAUnavailable) else 0
             wait = max(asked, min(_MIN_BACKOFF * 2**self._failures, _MAX_BACKOFF))
             fault = Fault.AUTHORITY
             self._resume = self._clock.seconds() + wait

@@ -400,7 +400,7 @@ class Authorizer:
     def _decide_again(self, connection: Exchange | RawConnection) -> Refusal | None:
         """Return why an open connection has to end.
 
-        :raises RemoteProtocolError: the token of a long-lived connection cannot be verified at the moment.
+        :raises RequestError: the token of a long-lived connection cannot be verified at the moment.
         """
         attempt = _attempt_of(connection)
         refusal = self._check_endpoint(attempt, not isinstance(connection, Exchange))

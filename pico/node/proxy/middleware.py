@@ -1,7 +1,7 @@
 """Middleware: the steps that a request passes on a node before it reaches its endpoint.
 
 The proxy port calls its middleware in order, and has only the steps that the configuration needs, usually none. To add
-a step, subclass :class:`Middleware`, and create it in ``Clients._install_policy`` in
+a step, subclass :class:`Middleware`, and create it in ``ProxyPart._install_policy`` in
 :mod:`pico.node.server.proxy`.
 """
 

@@ -84,7 +84,7 @@ class ProtectedResource:
     def identify(self, head: RequestHead) -> Identity:
         """Verify the token of a request.
 
-        :raises RemoteProtocolError: the client is refused.
+        :raises RequestError: the client is refused.
         """
         return self.verifier.verify(_authorization_in(head))
 

@@ -83,7 +83,7 @@ def identify(verifier: IVerifier, owner: TenantId, header: HeaderLookup) -> Iden
 
     The tenant is the owner of the host, or else the tenant in the token. It never comes from a header alone.
 
-    :raises RemoteProtocolError: the token is invalid, or belongs to another tenant.
+    :raises RequestError: the token is invalid, or belongs to another tenant.
     """
     if owner == DEFAULT_TENANT:
         return verifier.verify(header)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from pico.access.auth_methods import LoginAuth, WebhookAuth
@@ -13,9 +12,6 @@ from pico.config.exposure import login_host
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError
 from pico.node.proxy.access import find_rules, make_tables
-
-if TYPE_CHECKING:
-    pass  # other nodes do not need PyJWT
 
 
 def find_conflicts(config: ServerConfig) -> Iterator[str]:

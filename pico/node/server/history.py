@@ -205,7 +205,7 @@ class HistoryPart(Part):
     async def flush(self) -> None:
         """Write what this process knows, so that a route reads it from the database.
 
-        :raises RemoteProtocolError: the node has no database that it shares with the other nodes.
+        :raises RequestError: the node has no database that it shares with the other nodes.
         """
         await self._create_database()
         if not self._is_running or self._writing.locked or self._ledger.health is DatabaseHealth.UNREACHABLE:

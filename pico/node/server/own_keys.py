@@ -16,7 +16,6 @@ import secrets
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
@@ -30,10 +29,6 @@ from pico.config.server import ServerConfig
 from pico.config.text import bare, decode_secret, encode_secret, readings
 from pico.errors import ConfigError
 from pico.node.server.verifiers import FLEET_RIGHTS
-
-if TYPE_CHECKING:
-    pass  # other nodes do not need PyJWT
-
 
 _log = Logger(namespace="server")
 

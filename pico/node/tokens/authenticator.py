@@ -64,7 +64,7 @@ class TokenHolders(Authenticator[TokenAuth]):
     def _identify(self, visit: Visit) -> Identity:
         """Verify the token of a request.
 
-        :raises RemoteProtocolError: there is no valid token of the endpoint's tenant.
+        :raises RequestError: there is no valid token of the endpoint's tenant.
         """
         head = visit.exchange.head
         tenant = visit.scope.tenant

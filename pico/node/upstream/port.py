@@ -340,7 +340,7 @@ class UpstreamPort(Application):
     def _check_capacity(self, key: EndpointKey, agent: ConnectingAgent, *, is_internal: bool) -> None:
         """Check whether another tunnel can be accepted.
 
-        :raises RemoteProtocolError: the node is starting or draining, or a limit is reached.
+        :raises RequestError: the node is starting or draining, or a limit is reached.
         """
         settings = self._settings
         if self._stage is _Stage.STARTING:

@@ -94,7 +94,7 @@ class Protection:
         """Refuse an agent without access rules if the node cannot tell whether its endpoint is protected, or if
         it is a standby for agents with rules.
 
-        :raises RemoteProtocolError: with status 503 if records of protection were lost or there are too many, else 409.
+        :raises RequestError: with status 503 if records of protection were lost or there are too many, else 409.
         """
         if any(self._facts.get(FactKey(_KIND, tenant, CATCH_ALL)) for tenant in (key.tenant, None)):
             detail = "for up to six minutes, this node accepts only agents with access rules; its log says why"

@@ -4,7 +4,7 @@ The node that changes an instruction need not hold the agent's tunnel, so the in
 
 1. A route, such as :meth:`pico.node.fleet.api.services.Services.expose`, calls :func:`.instructions.instruct`. That
    stores a new revision, and raises the database's count of changes.
-2. Each node learns the count, from its own transaction or by gossip, in ``Fleet._database_changed`` of
+2. Each node learns the count, from its own transaction or by gossip, in ``FleetPart._database_changed`` of
    :mod:`pico.node.server.fleet`. That calls :meth:`.announcer.Announcer.database_changed`.
 3. The announcer reads which revisions have changed, and sends each to its agent as a notice in the tunnel.
 4. At the agent, :meth:`pico.agent.check_in.CheckIn.revision_announced` starts a check-in, which is a request
