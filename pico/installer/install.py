@@ -13,7 +13,6 @@ from typing import Final
 
 import attrs
 
-import pico
 from pico.base.standalone import RUNTIME, lasting_command
 from pico.base.state_files import FORMAT_FILE
 from pico.config.directories import configuration_directory
@@ -172,7 +171,7 @@ def warnings_about(plan: ServicePlan) -> Iterator[str]:
 
 def _check_ownership(files: Sequence[str]) -> None:
     trees = [
-        str(RUNTIME or Path(pico.__file__).parent),
+        str(RUNTIME or Path(__file__).parents[1]),
         *(path for path in sys.path if path.startswith((sys.prefix, sys.base_prefix))),
     ]
     writable = find_writable([sys.executable, os.path.join(sys.prefix, "pyvenv.cfg"), *files], trees)
