@@ -93,6 +93,7 @@ CONDITIONAL_IMPORTS = {
     "pico/dialing/settings.py",
     "pico/client/strings.py",
     "pico/config/load.py",
+    "pico/node/server/conflicts.py",
     "pico/client/embedded.py",
     "pico/net/blocking_tls.py",
     "pico/net/process.py",

@@ -24,7 +24,7 @@ Pico requests the scopes `openid` and `email`. It reads the ID token, and asks t
 
 {addresses}
 
-If Pico does not accept a provider's email addresses by default, visitors can log in only through `group:` rules. If
+If Pico does not accept a provider's email addresses by default, people can log in only through `group:` rules. If
 people cannot choose their own address at the provider, you can list your domains in `login.trusted_email_domains`.
 
 ## Groups

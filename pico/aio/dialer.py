@@ -40,6 +40,7 @@ from pico.tunnel.handshake import (
     is_valid_header_value,
 )
 from pico.wire.http1.headers import HeaderCache
+from pico.wire.jwt import only_tenant
 from pico.wire.websocket.connection import END, GOING_AWAY, Bytes, ByteStream, Notice, Side
 from pico.wire.websocket.handshake import KEY_SIZE, make_key
 
@@ -205,6 +206,9 @@ class NodeClient:
         tenant = self.settings.tenant
         if not is_tenant(tenant):
             raise ConfigError(f"the tenant must be {TENANT_RULE}")
+        if path.startswith(TCP_PATH):
+            # A node that refuses the token would otherwise offer the public endpoint of the same name.
+            tenant = tenant or only_tenant(token)
 
         async def ask(url: NodeURL, attempt: DialAttempt) -> _Opened:
             head = head_lines(url, offered, token=token, tenant=tenant, version=__version__, machine=machine_name())

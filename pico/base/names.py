@@ -117,6 +117,12 @@ def key_of_host(host: str) -> EndpointKey | None:
     return None
 
 
+def has_capitals_in_tenant(host: str) -> bool:
+    """Return whether a hostname such as ``db.Acme`` may be meant for another tenant than :func:`key_of_host` finds."""
+    _, dot, tenant = host.removesuffix(".").rpartition(".")
+    return bool(dot) and tenant != tenant.lower() and not tenant.lower().startswith(_ENCODED)
+
+
 def split_name(name: str) -> EndpointKey:
     """Split ``TENANT/ENDPOINT``, or take ``ENDPOINT`` without a tenant. The names are not checked."""
     tenant, _, endpoint = name.rpartition("/")
@@ -194,6 +200,8 @@ FORWARDER_HEADER = b"sec-pico-forwarder"
 #: The headers that name a tenant.
 TENANT_HEADERS = (b"x-pico-tenant-id", b"x-piko-tenant-id")
 
+#: The header with which a client says that its user has written the tenant's name with capital letters.
+CAPITALS_HEADER = b"x-pico-tenant-capitals"
 
 #: The rule that :func:`is_tenant` checks, for error messages.
 TENANT_RULE = f"at most {MAX_NAME} bytes of printable text, without a slash"

@@ -123,6 +123,13 @@ def _words_of(node: Section, separator: str) -> Listing:
     )
 
 
+def _port_in_short(item: Node) -> Node:
+    """Convert the item ``- 5432: acme/db`` of a list of ports into its short form, and return other items unchanged."""
+    if isinstance(item, Section) and len(item.items) == 1 and next(iter(item.items))[-1:].isdigit():
+        return _words_of(item, "/").items[0]
+    return item
+
+
 class _FileReader:
     """Reads the sections of a file.
 
@@ -199,6 +206,8 @@ class _FileReader:
         items = leaf.setting.items
         if kind in (Kind.CLIENT_PORTS, Kind.FORWARDS) and isinstance(node, Section):
             node = _words_of(node, "/")
+        elif kind in (Kind.CLIENT_PORTS, Kind.FORWARDS) and isinstance(node, Listing):
+            node = Listing([*map(_port_in_short, node.items)], node.line)
         elif kind is Kind.HEADERS and isinstance(node, Section):
             node = _words_of(node, ": ")
         elif items is EndpointRules and _lists_bare_rules(node):

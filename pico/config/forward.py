@@ -8,7 +8,7 @@ import msgspec
 from pico.config.addresses import parse_local
 from pico.config.connect import ForwardConnect
 from pico.config.fields import Traits
-from pico.config.kinds import Count, Kind, parse_full_name
+from pico.config.kinds import Bool, Count, Kind, parse_full_name
 from pico.config.sections import Log
 from pico.config.text import quoted
 
@@ -28,6 +28,16 @@ class ForwardedPort(msgspec.Struct, frozen=True, kw_only=True):
     protocol: Annotated[
         str, Kind.PROTOCOL, "Protocol of the endpoint: http, udp, or tcp for any other protocol that runs over TCP."
     ] = "tcp"
+
+    def overlaps(self, other: "ForwardedPort") -> bool:
+        """Return whether the two cannot both listen, or a client could take one for the other."""
+        first = parse_local(self.addr)
+        second = parse_local(other.addr)
+        if not first.port or first.port != second.port or (self.protocol == "udp") != (other.protocol == "udp"):
+            return False
+        hosts = {first.host, second.host}
+        is_loopback = "localhost" in hosts and hosts <= {"localhost", "127.0.0.1", "::1"}
+        return len(hosts) == 1 or is_loopback or not hosts.isdisjoint(("0.0.0.0", "::"))
 
 
 def parse_forward(text: str) -> ForwardedPort:
@@ -59,5 +69,10 @@ class ForwardConfig(msgspec.Struct, frozen=True, kw_only=True):
         Traits(items=ForwardedPort, short_form=parse_forward),
     ] = ()
     gateway: GatewayConfig = GatewayConfig()
+    trust_address_bar: Annotated[
+        Bool,
+        "Open every page that a browser reports as typed, without asking. This is for automated browsers, because it "
+        "also lets a page redirect the browser to another customer's device.",
+    ] = False
     connect: ForwardConnect = ForwardConnect()
     log: Log = Log()

@@ -60,6 +60,8 @@ _MAX_NAME = 255
 _NEXT_URL = re.compile(r",(?=\s*\w+://)")
 _HOSTS = re.compile(r"\s*(?:\w+://)?[^/?#@]*(?=[/?#]|$)")
 _HEADER_NAME = re.compile("[!#$%&'*+.^_`|~0-9A-Za-z-]+")
+_LDAP_ATTRIBUTE = re.compile(r"\s*[A-Za-z]+=[^@]*\Z")
+_LDAP_GROUP = re.compile(r"\s*group:\s*[A-Za-z]+=")
 _RATE = re.compile("([1-9][0-9]{0,8}) */ *([smh])")
 
 #: Headers that belong to a connection or to Pico.
@@ -205,10 +207,8 @@ def _parse_tenant(text: str) -> str:
     return text
 
 
-def _parse_all(text: str) -> str:
-    if text != ALL:
-        raise ValueError(f"{quoted(text)} must be {ALL}, or a list of tenants such as [acme, globex]")
-    return text
+def _parse_tenants(text: str) -> str | tuple[str, ...]:
+    return ALL if text == ALL else tuple(map(_parse_tenant, parse_word_list(text)))
 
 
 def _parse_public_key(text: str) -> str:
@@ -336,12 +336,24 @@ def _parse_visitors(text: str) -> tuple[str, ...]:
         raise ValueError(f"{error}; may also be {EVERYONE}") from None
 
 
+def _parse_accounts(text: str) -> tuple[str, ...]:
+    """Parse a comma-separated list of accounts, in which a group may be a distinguished name of LDAP."""
+    words: list[str] = []
+    for word in text.split(","):
+        is_in_name = bool(words) and _LDAP_GROUP.match(words[-1]) is not None
+        if is_in_name and (_LDAP_ATTRIBUTE.match(word) or words[-1].endswith("\\")):
+            words[-1] += f",{word}"
+        else:
+            words.append(word)
+    return tuple(_parse_account(word.strip()) for word in words if word.strip())
+
+
 def _parse_account(word: str) -> str:
     """Parse an email address, ``*@DOMAIN`` or ``group:NAME``."""
     name, at, domain = word.removeprefix("*").partition("@")
     group = word.removeprefix("group:")
     if group != word and group:
-        return word
+        return f"group:{group.lstrip()}"
     if not at or bool(name) is word.startswith("*") or not domain.strip(".") or set(domain) & set("@*"):
         raise ValueError(f"{quoted(word)} is not an account such as ada@example.com, *@example.org or group:NAME")
     return word
@@ -585,13 +597,13 @@ class Kind(enum.Enum):
     PUBLIC_URL = "URL such as https://*.example.com", _optional(_as_written(parse_public_url))
     SEEDS = "hosts, with or without ports", _parse_seeds
     TENANT = "name without a slash", _parse_tenant
-    TENANTS = "all, or a list of tenants", _parse_all
+    TENANTS = "all, or a list of tenants", _parse_tenants
     PORT = "port, or range such as 20000-20099", parse_port
     LOCAL = "port, or host:port", _as_written(parse_local)
     INSPECTOR = "port, host:port or none", _parse_inspector
     CLIENTS = "addresses, networks, private or all", _each(_parse_client)
     VISITORS = "everyone, or addresses, networks", _parse_visitors
-    ACCOUNTS = "email addresses, *@DOMAIN, group:NAME", _each(_parse_account)
+    ACCOUNTS = "email addresses, *@DOMAIN, group:NAME", _parse_accounts
     CHECK = "URL", _optional(_parse_check)
     WEBHOOK = _one_of("github", "shopify", "slack", "standard", "stripe", "twilio")
     URL_PATHS = "paths; /static/* for all below", _each(parse_rule_path)

@@ -14,6 +14,7 @@ at all, so that its token never travels to another node.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import combinations
 from typing import Generic, TypeVar, cast
 
 import attrs
@@ -24,13 +25,15 @@ from pico.config.addresses import complete_url
 from pico.config.agent import AgentConfig
 from pico.config.connect import OperatorConfig
 from pico.config.directories import state_directory
+from pico.config.doubts import doubt_target
 from pico.config.faults import Fault, InvalidConfig
 from pico.config.fields import Path, Tree
 from pico.config.file_reader import EMPTY_KEY, Node, Section, from_file
-from pico.config.forward import ForwardConfig
+from pico.config.forward import ForwardConfig, ForwardedPort
 from pico.config.keys import FILE_LEAVES, PROFILE, Keys, SourcedValue, Values, keys_of
 from pico.config.kinds import Kind
 from pico.config.listener import ListenerConfig, dropped_rules
+from pico.config.login import StaffRule
 from pico.config.named_paths import private_paths_in
 from pico.config.secret_files import ReadSecret, SecretFiles
 from pico.config.sources import build, check_values, complete_protocol, conflicts, from_environment, from_flags
@@ -202,7 +205,8 @@ def load(
     environment = environment or {}
     faults: list[Fault] = []
     warnings: list[str] = []
-    secrets = SecretFiles(read_secret, warnings)
+    # Without its token, a forwarder would reach a public endpoint in place of a tenant's.
+    secrets = SecretFiles(read_secret, warnings, needs_token=tree is ForwardConfig)
     from_yaml: Values = {}
     if yaml_text is not None:
         root = _read_yaml(yaml_text, yaml_source, faults, environment if expand_env else None)
@@ -226,6 +230,9 @@ def load(
     secrets.load(keys, sources, values, faults)
     warnings += _odd_names(values)
     warnings += _tenant_patterns(values)
+    if not faults:  # Otherwise some values are incomplete.
+        warnings += _doubtful_rules(values)
+        faults += _ports_used_twice(values)
     faults += _overridden_rules(from_yaml, values)
     for leaf in keys.leaves:
         given = values.get(leaf.path)
@@ -300,6 +307,29 @@ def _odd_names(values: Values) -> Iterator[str]:
             name = str(item if path[-1] == "endpoint_id" else getattr(item, "endpoint_id", ""))
             if typed(name) != name:
                 yield f"{given.origin}: the endpoint {name!r} has a dash that is not -; did you mean {typed(name)}?"
+
+
+def _doubtful_rules(values: Values) -> Iterator[str]:
+    """Yield a warning for each rule for staff, and each target, that probably matches nothing."""
+    if (staff := values.get(("login", "staff"))) is not None:
+        for number, rule in enumerate(cast("Sequence[StaffRule]", staff.value)):
+            name = f"login.staff[{number}]"
+            origin = staff.below.get(f"{name}.allow", staff.origin)
+            yield from (f"{origin}: {name}.{doubt}" for doubt in rule.doubts)
+    if (targets := values.get(("targets",))) is not None:
+        doubts = map(doubt_target, cast("Sequence[str]", targets.value))
+        yield from (f"{targets.origin}: the target {doubt}" for doubt in doubts if doubt)
+
+
+def _ports_used_twice(values: Values) -> Iterator[Fault]:
+    """Yield an error for each local port of a forwarder at which an earlier entry listens too."""
+    given = values.get(("ports",))
+    if given is None:
+        return
+    for first, second in combinations(cast("Sequence[ForwardedPort]", given.value), 2):
+        if first.overlaps(second):
+            problem = f"{first.endpoint_id} and {second.endpoint_id} both use {second.addr}; give each its own port"
+            yield Fault(given.source, given.line, "ports" if given.line else "", problem)
 
 
 def _tenant_patterns(values: Values) -> Iterator[str]:

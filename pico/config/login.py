@@ -1,10 +1,12 @@
 """How people log in at a node: a section of its configuration."""
 
 # No postponed annotations: msgspec would have to compile hundreds of them whenever a command starts.
+from hashlib import sha256
 from typing import Annotated
 
 import msgspec
 
+from pico.config.doubts import doubt_endpoint, doubt_tenant
 from pico.config.fields import Traits
 from pico.config.kinds import ALL, Duration, Kind, Text, Words
 from pico.config.text import quoted
@@ -42,6 +44,22 @@ class StaffRule(msgspec.Struct, frozen=True, kw_only=True):
             if "/" in endpoint:
                 return f"endpoints: {quoted(endpoint)} has a slash; name the tenant in tenants"
         return ""
+
+    @property
+    def doubts(self) -> list[str]:
+        """Describe the parts of the rule that are valid, but probably match nothing."""
+        tenants = () if isinstance(self.tenants, str) else self.tenants
+        found = [
+            f"tenants: {doubt}; for all tenants, write tenants: {ALL}" for doubt in map(doubt_tenant, tenants) if doubt
+        ]
+        found += [f"endpoints: {doubt}" for doubt in map(doubt_endpoint, self.endpoints) if doubt]
+        for endpoint in self.endpoints:
+            name, _, tenant = endpoint.rpartition(".")
+            if name and tenant in tenants:
+                found.append(f"endpoints: {quoted(endpoint)} looks like a hostname; write only {name}")
+        if set(self.rights) == {"ports"}:
+            found.append("rights: ports permits nothing by itself; add fleet or expose to the same rule")
+        return found
 
 
 class Login(msgspec.Struct, frozen=True, kw_only=True):
@@ -84,3 +102,12 @@ class Login(msgspec.Struct, frozen=True, kw_only=True):
     staff_time: Annotated[
         Duration, "How long a member of staff stays signed in. Connections end at that time.", Traits(least=60)
     ] = 43_200.0
+
+    @property
+    def staff_hash(self) -> str:
+        """A short text that is the same for all nodes which give staff the same rights, in whatever order."""
+        rules = sorted(
+            [sorted(rule.allow), sorted(rule.tenants), sorted(rule.endpoints), sorted(rule.rights)]
+            for rule in self.staff
+        )
+        return sha256(repr((rules, self.staff_time if rules else 0)).encode()).hexdigest()[:16]

@@ -39,8 +39,11 @@ class SecretFiles:
     :ivar paths: the paths of the files that were read, by the dotted path of the setting that names them.
     """
 
-    def __init__(self, read: ReadSecret | None, warnings: list[str]) -> None:
-        """:param read: reads the file of a secret. If it is ``None``, a setting that names such a file is an error."""
+    def __init__(self, read: ReadSecret | None, warnings: list[str], *, needs_token: bool = False) -> None:
+        """:param read: reads the file of a secret. If it is ``None``, a setting that names such a file is an error.
+        :param needs_token: whether an empty token file is an error, and not only a warning.
+        """
+        self._needs_token = needs_token
         self._read = read
         self._warnings = warnings
         self.paths: dict[str, str] = {}
@@ -100,7 +103,9 @@ class SecretFiles:
                 where = file.dotted if named.line else ""
                 faults.append(Fault(named.source, named.line, where, f"{context}{error}", elsewhere=bool(context)))
                 return None, ""
-            if not value and secret.setting.kind.protects:
+            if not value and (
+                secret.setting.kind.protects or (self._needs_token and secret.setting.kind is Kind.TOKEN)
+            ):
                 faults.append(Fault(named.source, named.line, file.dotted if named.line else "", f"{path} is empty"))
                 return None, ""
             if not value and secret.setting.kind is Kind.TOKEN:

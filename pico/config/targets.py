@@ -27,6 +27,10 @@ _SEVERAL: Final = re.compile(r"(?:[0-9]+\.){3}[0-9]+ *-[ 0-9.]+|[0-9]+(?:\.[0-9x
 #: The forms of a target with ports: in brackets, a network, and a name or an IPv4 address.
 _WITH_PORTS: Final = re.compile(r"(\[.*\](?:/[0-9]+)?|.*/[0-9]+|[^:]*):([^:/]*)")
 
+#: The address of a service, as an operator writes it, and the ports that its scheme implies.
+_SERVICE: Final = re.compile(r"(https?|tcp|udp)://(\[[^\]]*\]|[^:/@]+)(?::([0-9]+))?/?")
+_DEFAULT_PORTS: Final = {"http": "80", "https": "443"}
+
 #: Addresses that stand for this machine or for many machines. Nothing permits them.
 _NEVER: Final = tuple(map(ip_network, ("0.0.0.0/8", "224.0.0.0/4", "255.255.255.255", "::", "ff00::/8")))
 
@@ -134,13 +138,23 @@ def _parse_ports(word: str, whole: str) -> range:
     return range(int(found[1]), int(found[2] or found[1]) + 1)
 
 
+def without_scheme(text: str) -> str:
+    """Turn a service's address, such as ``tcp://10.0.7.5:22``, into its target. Any other text stays as it is."""
+    found = _SERVICE.fullmatch(text)
+    if found is None:
+        return text
+    scheme, host, port = found.groups()
+    port = port or _DEFAULT_PORTS.get(scheme)
+    return f"{host}:{port}" if port else text
+
+
 def split_targets(text: str) -> tuple[str, ...]:
     """Check and split a comma-separated list of targets. A port after a comma belongs to the ports before it.
 
     :raises ValueError: a target is invalid.
     """
     targets: list[str] = []
-    for word in filter(None, map(str.strip, text.split(","))):
+    for word in filter(None, (without_scheme(each.strip()) for each in text.split(","))):
         if _PORTS.fullmatch(word) and targets and parse_target(targets[-1]).ports:
             word = f"{targets.pop()},{word}"
         elif _PORTS.fullmatch(word):

@@ -219,14 +219,21 @@ def bare(text: str) -> str:
 
 
 def token_in(text: str) -> str:
-    """Return the token in the text of a file, without comment lines, and with wrapped lines joined."""
-    lines = [line.strip(_AROUND) for line in bare(text).split("\n")]
+    """Return the token in the text of a file, without comment lines, and with wrapped lines joined. The file may assign
+    the token to a variable.
+    """
+    lines = [_without_variable(line.strip(_AROUND)) for line in bare(text).split("\n")]
     if len(lines) == 1 and not lines[0].startswith("# "):
         return lines[0]
     kept = [line for line in lines if line and not line.startswith("#")]
     joined = bare("".join(kept))
     # Anything but one JSON Web Token keeps its line breaks, and is refused.
     return joined if re.fullmatch(r"[\w-]+\.[\w-]+\.[\w-]+", joined) else bare("\n".join(kept))
+
+
+def _without_variable(line: str) -> str:
+    found = re.fullmatch(r"""(?:export +)?[A-Za-z_]\w* *= *(["']?)(eyJ[\w.-]+)\1""", line)
+    return found[2] if found else line
 
 
 def decode_config(data: bytes) -> str:

@@ -12,10 +12,12 @@ from twisted.internet.interfaces import IProtocol, IProtocolFactory, IStreamClie
 from zope.interface import implementer
 
 from pico.base.names import HALF_CLOSE, split_name
+from pico.config.text import quoted
 from pico.dialing.node_client import NodeClient
 from pico.net.addresses import connection_id
 from pico.net.websocket import HalfCloseableWebSocket, WebSocketTransport
 from pico.tunnel.handshake import TCP_PATH, Accepted, DialError
+from pico.wire.jwt import only_tenant
 from pico.wire.websocket.connection import ByteStream
 
 #: The statuses after which the next node is tried: no response at all, or a node that is draining or overloaded.
@@ -26,6 +28,39 @@ _NO_ENDPOINT: Final = "502: no available upstreams"
 
 
 _T = TypeVar("_T")
+
+
+class BoundName:
+    """The name of an endpoint, which never comes to mean another tenant's endpoint.
+
+    A name without a tenant gets the tenant of the first token that it is used with. Every request names that tenant, so
+    a node that refuses the token does not offer a public endpoint of the same name instead.
+    """
+
+    def __init__(self, name: str, default_tenant: str = "", *, is_complete: bool = False) -> None:
+        """:param is_complete: whether a name without a tenant means the endpoint that has no tenant."""
+        key = split_name(name)
+        self.name = name
+        self.endpoint = key.endpoint
+        self._is_named = bool(key.tenant or default_tenant)
+        self._tenant = (key.tenant or default_tenant) if self._is_named or is_complete else None
+
+    def tenant_for(self, token: str) -> str:
+        """Return the tenant to name beside a token.
+
+        :raises DialError: the token is for another tenant than the name has meant so far.
+        """
+        claimed = only_tenant(token)
+        if self._tenant is None:
+            self._tenant = claimed
+        if claimed and claimed != self._tenant and not self._is_named:
+            former = f"the tenant {quoted(self._tenant)}" if self._tenant else "the endpoint without a tenant"
+            raise DialError(
+                f"this address leads to {former}, but the token is now for the tenant {quoted(claimed)}; restore the "
+                "token, or open another address",
+                409,
+            )
+        return self._tenant
 
 
 class NodeChoice:
@@ -41,13 +76,13 @@ class ClientEndpoint:
     If a node is unreachable or overloaded, the next node is tried, and is used from then on.
     """
 
-    def __init__(self, name: str, nodes: Sequence[NodeClient], choice: NodeChoice | None = None) -> None:
+    def __init__(self, name: str | BoundName, nodes: Sequence[NodeClient], choice: NodeChoice | None = None) -> None:
         """:param name: ``ENDPOINT`` or ``TENANT/ENDPOINT``.
         :param nodes: clients for the proxy ports of the nodes of one cluster.
         :param choice: is shared by the endpoints of one process, so that only one of them waits for a failed node.
         """
-        self.name = name
-        self._key = split_name(name)
+        self._bound = BoundName(name, nodes[0].settings.tenant_id) if isinstance(name, str) else name
+        self.name = self._bound.name
         self._nodes = nodes
         self._choice = choice or NodeChoice()
 
@@ -86,12 +121,12 @@ class ClientEndpoint:
             self._choice.index = (first + attempt) % count
             try:
                 return await self._nodes[self._choice.index].request(
-                    path + quote(self._key.endpoint, safe=""),
+                    path + quote(self._bound.endpoint, safe=""),
                     frozenset({HALF_CLOSE}),
                     start,
                     with_detail=True,
                     lines=lines,
-                    tenant=self._key.tenant,
+                    tenant=self._bound.tenant_for,
                 )
             except DialError as error:
                 if str(error).startswith(_NO_ENDPOINT):

@@ -230,7 +230,7 @@ class NodeClient:
         *,
         with_detail: bool = False,
         lines: Sequence[bytes] = (),
-        tenant: str = "",
+        tenant: str | Callable[[str], str] = "",
     ) -> _T:
         """Open a WebSocket. If the node rejects the token and a newer token is available, try once more.
 
@@ -239,17 +239,18 @@ class NodeClient:
             connection.
         :param with_detail: see :class:`~pico.tunnel.handshake.Upgrade`.
         :param lines: further header lines.
-        :param tenant: replaces the tenant of the settings.
+        :param tenant: replaces the tenant of the settings. A function gets the token that is about to be sent.
         :raises DialError: the node refuses, or does not respond.
         """
 
         def attempt(token: str) -> Coroutine[Deferred[Any], Any, _T]:
             settings = self.settings
+            named = tenant if isinstance(tenant, str) else tenant(token)
             all_lines = head_lines(
                 settings.url,
                 offered,
                 token=token,
-                tenant=tenant or settings.tenant_id,
+                tenant=named or settings.tenant_id,
                 version=settings.version,
                 machine=settings.machine,
                 agent=process_agent_id(os.getpid()),

@@ -3,6 +3,9 @@
 A pool of database connections keeps an address for weeks, while the gateway restarts and may lose its files. A driver
 sends its password to whatever answers, so an address must never lead to another endpoint later. Therefore addresses are
 not assigned, but derived from the nodes' URLs, the tenant and the endpoint, and a collision is refused.
+
+Without its files, the gateway cannot know that an address was another name's. That has to be rare, so there are as many
+addresses as possible: 5.4e11.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 import errno
 import json
 from collections.abc import Iterator, Sequence
+from functools import partial
 from hashlib import sha256
 from math import inf
 from pathlib import Path
@@ -33,6 +37,7 @@ from zope.interface import implementer
 from pico.base.names import EndpointKey, split_name
 from pico.base.state_files import json_file
 from pico.config.addresses import Address
+from pico.dialing.client_endpoint import BoundName
 from pico.errors import ListenError, RemoteProtocolError, RequestError, Unavailable
 from pico.forwarder.browsers import is_browser_stream
 from pico.forwarder.ports import ForwardedPort, LocalConnection, errno_of
@@ -42,8 +47,15 @@ from pico.net.splice import SpliceEnd
 
 _log: Final = Logger(namespace="forwarder")
 
-#: The ports of addresses. No other program can listen on all interfaces at a port that an address has, so they are few.
-_PORTS: Final = range(20_000, 22_000)
+#: The ports of addresses. No other program can listen on all interfaces at a port that an address has. Servers avoid
+#: these ports anyway, because Linux uses most of them for outgoing connections.
+PORTS: Final = range(32_768, 65_536)
+
+#: The ports of the addresses that version 0.4.0 has opened. They stay open, but no other endpoint gets such an address.
+FORMER_PORTS: Final = range(20_000, 22_000)
+
+#: The end of the name of the file that remembers the open addresses, for each range of ports.
+_FILE_SUFFIXES: Final = {FORMER_PORTS: ".json", PORTS: ".2.json"}
 
 #: The number of addresses that are tried for an endpoint, in case other programs have their ports.
 _CANDIDATES: Final = 4
@@ -56,27 +68,28 @@ _HTTP_MEMORY: Final = 60.0
 _OTHER_PROTOCOL: Final = "speaks another protocol"
 
 
-def derive_addresses(urls: Sequence[str], key: EndpointKey) -> Iterator[Address]:
+def derive_addresses(urls: Sequence[str], key: EndpointKey, ports: range = PORTS) -> Iterator[Address]:
     """Yield the addresses that an endpoint may have, the preferred one first. None of them begins with 127.0."""
     for number in range(_CANDIDATES):
         digest = sha256(json.dumps([sorted(urls), key.tenant, key.endpoint, number]).encode()).digest()
         first, second, third, port = (int.from_bytes(digest[start : start + 8]) for start in (0, 8, 16, 24))
-        yield Address(f"127.{1 + first % 254}.{second % 256}.{1 + third % 254}", _PORTS[port % len(_PORTS)])
+        yield Address(f"127.{1 + first % 254}.{second % 256}.{1 + third % 254}", ports[port % len(ports)])
 
 
 class AddressBook:
     """Opens and closes addresses, and opens them again after a restart."""
 
-    def __init__(self, nodes: Nodes, limit: int, file: Path | None, reactor: IReactorTCP) -> None:
-        """:param file: remembers the names of the open addresses."""
+    def __init__(self, nodes: Nodes, limit: int, stem: Path | None, reactor: IReactorTCP) -> None:
+        """:param stem: the beginning of the paths of the files that remember the names of the open addresses."""
         self._nodes = nodes
         self._limit = limit
-        self._file = json_file(file, list[str]) if file is not None else None
+        suffixes = _FILE_SUFFIXES if stem is not None else {}
+        self._files = {ports: json_file(Path(f"{stem}{suffix}"), list[str]) for ports, suffix in suffixes.items()}
         self._reactor = reactor
         self._ports: dict[EndpointKey, tuple[_AddressPort, IListeningPort]] = {}
         self._keys: dict[Address, EndpointKey] = {}
-        #: The remembered names that could not be opened at the start. They are tried again at the next start.
-        self._unopened: set[str] = set()
+        #: The remembered names that could not be opened at the start, with their ports. The next start tries again.
+        self._unopened: dict[str, range] = {}
         self._saving: IDelayedCall | None = None
 
     @property
@@ -85,16 +98,17 @@ class AddressBook:
         return {key.name: port.address for key, (port, _) in self._ports.items()}
 
     def start(self) -> None:
-        try:
-            names = (self._file.read() if self._file is not None else None) or ()
-        except OSError as error:
-            _log.warn("cannot read the remembered addresses: {reason}", reason=str(error))
-            return
-        for name in names:
+        remembered: dict[str, range] = {}
+        for ports, file in self._files.items():
             try:
-                self._open(split_name(name))
+                remembered |= dict.fromkeys(file.read() or (), ports)
+            except OSError as error:
+                _log.warn("cannot read the remembered addresses: {reason}", reason=str(error))
+        for name, ports in remembered.items():
+            try:
+                self._open(split_name(name), ports)
             except RequestError as error:
-                self._unopened.add(name)
+                self._unopened[name] = ports
                 _log.warn("{name}: {reason}", name=name, reason=error.detail)
 
     def stop(self) -> Deferred[None]:
@@ -109,7 +123,7 @@ class AddressBook:
         :raises RequestError: it cannot be opened.
         """
         if key not in self._ports:
-            self._open(key)
+            self._open(key, PORTS)
             self._changed(key)
         return self._ports[key][0].address
 
@@ -121,12 +135,12 @@ class AddressBook:
         self._close(key)
         return True
 
-    def _open(self, key: EndpointKey) -> None:
+    def _open(self, key: EndpointKey, ports: range) -> None:
         if len(self._ports) >= self._limit:
             detail = f"{self._limit} addresses are open; close one with DELETE, or raise gateway.max_addresses"
             raise RemoteProtocolError(409, "too many addresses", detail)
         detail = ""
-        for address in derive_addresses(self._nodes.urls, key):
+        for address in derive_addresses(self._nodes.urls, key, ports):
             if self._keys.get(address) == key:  # Its port is still bound, so the next candidate would be chosen.
                 raise Unavailable("address is closing", "another request has just closed it; ask again")
             if address in self._keys:
@@ -153,15 +167,22 @@ class AddressBook:
         return closing.addCallback(lambda _: self._keys.pop(port.address))
 
     def _changed(self, key: EndpointKey) -> None:
-        self._unopened.discard(key.name)
+        self._unopened.pop(key.name, None)
         if self._saving is None:
             self._saving = self._nodes.deadlines.clock.callLater(_SAVE_DELAY, self._save)
 
     def _save(self) -> None:
         self._saving = None
-        if self._file is not None:
-            names = sorted({*self.addresses, *self._unopened})
-            self._file.save(lambda _: names, "programs have to ask for their addresses again after a restart")
+        for ports, file in self._files.items():
+            names = [name for name, address in self.addresses.items() if address.port in ports]
+            names += [name for name, former in self._unopened.items() if former == ports]
+            if names or file.path.exists():
+                consequence = "programs have to ask for their addresses again after a restart"
+                file.save(partial(_replace_with, sorted(names)), consequence)
+
+
+def _replace_with(names: list[str], former: list[str] | None) -> list[str]:
+    return names
 
 
 class _AddressPort(ForwardedPort):
@@ -171,15 +192,15 @@ class _AddressPort(ForwardedPort):
     """
 
     def __init__(self, nodes: Nodes, key: EndpointKey, address: Address) -> None:
-        super().__init__(nodes.endpoint(key.name), address)
+        self._bound = BoundName(key.name, is_complete=True)
+        super().__init__(nodes.endpoint(self._bound), address)
         self.http_until = -inf
         self._nodes = nodes
-        self._key = key
         self._web: ForwardedWebPort | None = None
         self._is_closed = False
 
     def serve_http(self) -> IProtocol:
-        self._web = self._web or ForwardedWebPort(self._nodes, self.name, self.address)
+        self._web = self._web or ForwardedWebPort(self._nodes, self._bound, self.address)
         return self._web.buildProtocol(None)
 
     def learn_http(self) -> None:
@@ -193,9 +214,6 @@ class _AddressPort(ForwardedPort):
 
     def buildProtocol(self, addr: IAddress | None) -> Protocol | None:  # type: ignore[override]  # Twisted allows None
         if self._is_closed:
-            return None
-        if self._nodes.complete(self._key) != self._key:
-            _log.error("{name}: this address has no tenant, but the token now has one; ask again", name=self.name)
             return None
         is_http = self._nodes.deadlines.clock.seconds() < self.http_until
         if is_http:

@@ -18,15 +18,16 @@ from twisted.internet.defer import Deferred, gatherResults
 from twisted.internet.interfaces import IListeningPort, IReactorTCP
 
 from pico.access.page import entry_page
-from pico.base.names import EndpointKey, host_of_key, key_of_host, split_name
+from pico.base.names import CAPITALS_HEADER, EndpointKey, has_capitals_in_tenant, host_of_key, key_of_host, split_name
 from pico.config.addresses import Address
 from pico.config.forward import GatewayConfig
 from pico.config.kinds import parse_full_name
 from pico.errors import ListenError, RemoteProtocolError, RequestError
 from pico.forwarder.addresses import AddressBook
-from pico.forwarder.browsers import OWN_PAGE_LINES, is_from_browser, refuse_foreign, split_host
+from pico.forwarder.browsers import OWN_PAGE_LINES, is_from_browser, split_host
 from pico.forwarder.ports import Forwarder, LocalPort
-from pico.forwarder.web import Nodes, WebForwarder
+from pico.forwarder.web import Nodes, WebForwarder, no_token_response
+from pico.net.http.exchange import Exchange
 from pico.net.http.responses import Response, error_response
 from pico.net.listening import listen_tcp
 from pico.net.pages.routes import json_page
@@ -69,13 +70,26 @@ class _GatewayPort(WebForwarder):
             return error_response(421, "unknown host", detail, headers=head.headers)
         key = self.nodes.complete(named)
         port = (head.host or b"")[len(host) :]
-        if refusal := refuse_foreign(head, lambda other: other.endswith(port) and _is_of_tenant(other, named)):
+
+        def is_same_site(other: bytes) -> bool:
+            return other.endswith(port) and _is_of_tenant(other, named)
+
+        if refusal := self.nodes.browsers.check_request(head, is_same_site):
             return refusal
+        if not key.tenant and self.nodes.awaits_token():
+            return no_token_response(head)
         if key != named and is_from_browser(head) and host_of_key(key):
             # The token may later be another tenant's, whose service must not get this host's cookies.
             location = b"http://%b%b%b" % ((host_of_key(key) + _SUFFIX).encode(), port, head.path)
             return Response(307, lines=(b"Location: " + location, b"Cache-Control: no-store"))
         return key
+
+    def rewrite_request(self, exchange: Exchange) -> tuple[bytes, list[bytes]]:
+        path, lines = super().rewrite_request(exchange)
+        host = exchange.head.host or b""
+        if not host.islower() and has_capitals_in_tenant(host.decode("latin-1").rpartition(".")[0]):
+            lines.append(CAPITALS_HEADER + b": 1")
+        return path, lines
 
     def _own_page(self, head: RequestHead) -> Response:
         path = head.path.partition(b"?")[0]
@@ -105,6 +119,8 @@ class _GatewayPort(WebForwarder):
         except ValueError as error:
             raise RemoteProtocolError(400, "invalid name", str(error)) from None
         key = self.nodes.complete(split_name(name))
+        if not key.tenant and self.nodes.awaits_token():
+            return no_token_response(head)
         if head.method == b"DELETE" and not self._book.close(key):
             raise RemoteProtocolError(404, "no such address", f"{key.name} has no open address")
         if head.method == b"PUT":
@@ -138,8 +154,8 @@ class GatewayService(Forwarder):
     ) -> None:
         """:param state_directory: where the open addresses are remembered; empty for nowhere."""
         name = sha256(repr((sorted(nodes.urls), config.port)).encode()).hexdigest()[:8]
-        file = Path(state_directory, f"gateway-{name}.json") if state_directory else None
-        self._book = AddressBook(nodes, config.max_addresses, file, reactor)
+        stem = Path(state_directory, f"gateway-{name}") if state_directory else None
+        self._book = AddressBook(nodes, config.max_addresses, stem, reactor)
         super().__init__([_GatewayPort(nodes, config.port, self._book)], reactor, on_open)
 
     def taken_on_ipv6(self, error: ListenError) -> None:

@@ -33,15 +33,14 @@ from pico.base.names import (
     TOKEN_HEADERS,
     EndpointKey,
     TenantId,
-    split_name,
     tenant_header_value,
 )
 from pico.config.addresses import Address, is_ip
-from pico.dialing.client_endpoint import ClientEndpoint, NodeChoice
+from pico.dialing.client_endpoint import BoundName, ClientEndpoint, NodeChoice
 from pico.dialing.node_client import NodeClient
 from pico.dialing.token import RenewingToken
 from pico.errors import PicoError
-from pico.forwarder.browsers import hold_redirect, refuse_foreign, split_host
+from pico.forwarder.browsers import BrowserGuard, split_host
 from pico.forwarder.ports import SETTING
 from pico.net.attempts import DialAttempt
 from pico.net.deadlines import Deadlines
@@ -54,7 +53,7 @@ from pico.net.listening import listen_tcp
 from pico.tunnel.handshake import DialError, shown
 from pico.wire.http1.events import RequestHead, ResponseHead
 from pico.wire.http1.headers import HeaderCache
-from pico.wire.jwt import tenant_claim
+from pico.wire.jwt import only_tenant
 
 _log: Final = Logger(namespace="forwarder")
 
@@ -113,7 +112,9 @@ class _Node:
 class Nodes:
     """The nodes of one cluster, and the token with which a forwarder uses them. When a node fails, the next is used."""
 
-    def __init__(self, clients: Sequence[NodeClient], clock: IReactorTime) -> None:
+    def __init__(self, clients: Sequence[NodeClient], clock: IReactorTime, *, trust_address_bar: bool = False) -> None:
+        """:param trust_address_bar: see :class:`.BrowserGuard`."""
+        self.browsers = BrowserGuard(trust_address_bar=trust_address_bar)
         self.cache = HeaderCache(header_rule)
         self.deadlines = Deadlines(clock)
         nodes = [_Node(each, self.cache, self.deadlines) for each in clients]
@@ -137,16 +138,37 @@ class Nodes:
         token = self._settings.token
         if isinstance(token, RenewingToken):
             token.watch(lambda: None)
-            ensureDeferred(token.get()).addErrback(lambda reason: reason.trap(PicoError))  # It has been logged.
+            _get_soon(token)
+
+    def awaits_token(self) -> bool:
+        """Return whether the first token is missing, and ask for it again. Without the token, a name that is meant for
+        a tenant's endpoint would lead to a public endpoint.
+        """
+        token = self._settings.token
+        if isinstance(token, str) or token.text:
+            return False
+        _get_soon(token)
+        return True
 
     def complete(self, key: EndpointKey) -> EndpointKey:
         """Give an endpoint without a tenant the tenant of the settings, or the token's only tenant."""
-        claim = tenant_claim(self.token)
-        tenant = key.tenant or self._settings.tenant_id or (claim if isinstance(claim, str) else "")
+        tenant = key.tenant or self._settings.tenant_id or only_tenant(self.token)
         return EndpointKey(TenantId(tenant), key.endpoint)
 
-    def endpoint(self, name: str) -> ClientEndpoint:
+    def bind(self, name: str) -> BoundName:
+        return BoundName(name, self._settings.tenant_id)
+
+    def endpoint(self, name: str | BoundName) -> ClientEndpoint:
         return ClientEndpoint(name, self._clients, self.choice)
+
+
+def _get_soon(token: RenewingToken) -> None:
+    ensureDeferred(token.get()).addErrback(lambda reason: reason.trap(PicoError))  # It has been logged.
+
+
+def no_token_response(head: RequestHead) -> Response:
+    detail = "connect.token_command has not printed one yet; try again, or see the forwarder's log"
+    return error_response(503, "no token", detail, headers=head.headers)
 
 
 @implementer(IProtocolFactory)
@@ -200,7 +222,7 @@ class WebForwarder(Intermediary):
     def request_malformed(self, server: HTTPServerProtocol, status: int, reason: str) -> Response:
         return error_response(status, reason)
 
-    # Gateway
+    # Intermediary
 
     def route(self, exchange: Exchange) -> Backend | Response:
         found = self.endpoint_for(exchange.head)
@@ -223,14 +245,15 @@ class WebForwarder(Intermediary):
         lines += [b"x-pico-endpoint: " + key.endpoint.encode(), FORWARDER_HEADER + b": 1"]
         if key.tenant:
             lines.append(TENANT_HEADERS[0] + b": " + tenant_header_value(key.tenant).encode())
-        if token:
+        # While a request without a tenant was waiting for a connection, the token may have become a tenant's.
+        if token and (key.tenant or not only_tenant(token)):
             lines.append(TOKEN_HEADERS[0] + b": Bearer " + token.encode())
         return node.url.path.encode() + exchange.head.path, lines
 
     def rewrite_response(self, exchange: Exchange, head: ResponseHead) -> list[bytes] | Response:
         lines = uncached_response_lines(head, cast(HostRewriter, exchange.attempt), exchange.head)
         locations = (line[9:].strip() for line in lines if line[:9].lower() == b"location:")
-        held = (hold_redirect(exchange.head, each) for each in locations)
+        held = (self.nodes.browsers.check_redirect(exchange.head, each) for each in locations)
         return next(filter(None, held), lines) if 300 <= head.status < 400 else lines
 
     def failure_response(self, exchange: Exchange, kind: FailureKind) -> Response:
@@ -262,11 +285,11 @@ class WebForwarder(Intermediary):
 class ForwardedWebPort(WebForwarder):
     """Makes the HTTP service of one endpoint available on a local port; see :class:`.LocalPort`."""
 
-    def __init__(self, nodes: Nodes, name: str, address: Address) -> None:
+    def __init__(self, nodes: Nodes, name: BoundName, address: Address) -> None:
         super().__init__(nodes)
         self.address = address
-        self.name = name
-        self._key = split_name(name)
+        self.name = name.name
+        self._bound = name
 
     def listen(self, reactor: IReactorTCP, host: str = "") -> IListeningPort:
         return listen_tcp(reactor, host or self.address.host, self.address.port, self, setting=SETTING)
@@ -276,4 +299,11 @@ class ForwardedWebPort(WebForwarder):
         host = split_host(head.host)
         if "." in host and not is_ip(host) and host != self.address.host.lower():
             return error_response(421, "unknown host", "use localhost or an IP address in the URL")
-        return refuse_foreign(head, lambda other: False) or self.nodes.complete(self._key)
+        if refusal := self.nodes.browsers.check_request(head, lambda other: False):
+            return refusal
+        if self.nodes.awaits_token():
+            return no_token_response(head)
+        try:
+            return EndpointKey(TenantId(self._bound.tenant_for(self.nodes.token)), self._bound.endpoint)
+        except DialError as error:
+            return error_response(409, "other tenant", str(error), headers=head.headers)

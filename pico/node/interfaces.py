@@ -28,6 +28,8 @@ class SeenToken:
     expires: float | None
     #: Describes the tenants of a token for several tenants, which itself has no ``tenant``.
     tenants: str = ""
+    #: For a member of staff, the names by which an operator can revoke the token, in lower case.
+    names: tuple[str, ...] = attrs.field(default=(), kw_only=True)
     last_used: float = attrs.field(default=0.0, eq=False)
 
 

@@ -21,7 +21,7 @@ from pico.config.load import Loaded
 from pico.dialing.settings import find_file
 from pico.errors import ConfigError, PicoError
 from pico.node.parent.reloads import Outcome
-from pico.runtime.reload_socket import AGENT_NAME, listen_for_reloads
+from pico.runtime.reload_socket import AGENT_NAME, describe_warnings, listen_for_reloads
 from pico.runtime.sources import gather
 
 _log = Logger(namespace="main")
@@ -103,9 +103,7 @@ class AgentReloader(Service):
                 "newer setting, so restart it once while you can watch"
             )
         _log.info("{text}", text=text)
-        if loaded.warnings:
-            text += "; the agent's log has warnings about the configuration"
-        return Outcome(True, text)
+        return Outcome(True, text + describe_warnings(loaded.warnings))
 
 
 def _protected_in(listeners: Sequence[ListenerConfig]) -> set[str]:

@@ -58,13 +58,14 @@ def run_forwarder(
             config.connect, changing_token_file(loaded.files, os.environ), clock=clock, time_of_day=time.time
         )
         all_settings = make_dial_settings(config.connect, token, os.environ, port=PROXY_PORT)
-        nodes = Nodes([NodeClient(settings, reactor=tcp, clock=clock) for settings in all_settings], clock)
+        clients = [NodeClient(settings, reactor=tcp, clock=clock) for settings in all_settings]
+        nodes = Nodes(clients, clock, trust_address_bar=config.trust_address_bar)
         if streams:
             sys.exit(_run_streams(nodes.endpoint(streams), reactor, log))
 
         def make_port(protocol: str, address: Address, name: str) -> LocalPort:
             if protocol == "http":
-                return ForwardedWebPort(nodes, name, address)
+                return ForwardedWebPort(nodes, nodes.bind(name), address)
             service = nodes.endpoint(name)
             return ForwardedUDPPort(service, address, clock) if protocol == UDP else ForwardedPort(service, address)
 

@@ -15,7 +15,7 @@ from pico.errors import ConfigError, NeedsRestart, StateUnavailable
 from pico.net.process import raise_open_files_limit
 from pico.node.parent.reloads import NAME, Outcome, has_terminal
 from pico.runtime.foreground import Reactor
-from pico.runtime.reload_socket import listen_for_reloads
+from pico.runtime.reload_socket import describe_warnings, listen_for_reloads
 from pico.runtime.sources import Sources, gather
 from pico.tools.doctor.finding import Level
 from pico.tools.doctor.machine import files_of_node, fit_connections, limits_on_connections
@@ -93,7 +93,9 @@ def make_reload(
         raises that error too.
     """
 
-    from pico.node.tokens.audit import log_reload  # agents do not need it
+    # Agents do not need these.
+    from pico.node.server.conflicts import mistakes_in_keys
+    from pico.node.tokens.audit import log_reload
 
     def reload() -> Outcome:
         try:
@@ -126,9 +128,10 @@ def make_reload(
             advice = f"restart the node to apply changes of {', '.join(applied.needs_restart)}"
             _log.warn("{advice}", advice=advice)
             text += f"; {advice}"
-        if loaded.warnings:
-            text += "; the node's log has warnings about the configuration"
-        return Outcome(True, f"configuration reloaded; {text}")
+        if loaded.config.ssh.authorized_keys:
+            text += "; the authorized keys were read again"
+        warnings = [*loaded.warnings, *mistakes_in_keys(loaded.config)]
+        return Outcome(True, f"configuration reloaded; {text}{describe_warnings(warnings)}")
 
     return reload
 

@@ -49,6 +49,18 @@ _PORTS: Final = "reload"
 _KEY_TIMEOUT: Final = 5
 _MAX_CLIENTS: Final = 8
 
+#: The number of warnings in the answer to a reload, and the maximum length of each.
+_SHOWN_WARNINGS: Final = 5
+_MAX_WARNING: Final = 400
+
+
+def describe_warnings(warnings: Sequence[str]) -> str:
+    """Return the end of the answer to a reload, with the first few warnings about the configuration."""
+    text = "".join(f"; warning: {each[:_MAX_WARNING]}" for each in warnings[:_SHOWN_WARNINGS])
+    if len(warnings) > _SHOWN_WARNINGS:
+        text += f"; 'pico config check' shows all {len(warnings)} warnings"
+    return text
+
 
 def listen_for_reloads(name: str, reload: Callable[[], Outcome], reactor: object) -> IListeningPort | None:
     """Call ``reload`` for each request of ``pico reload``.

@@ -32,6 +32,12 @@ def tenant_claim(token: str) -> object:
     return grant.get("tenant") if isinstance(grant, dict) else None
 
 
+def only_tenant(token: str) -> str:
+    """Return the tenant of a token for one tenant, without verifying the token; otherwise an empty string."""
+    claim = tenant_claim(token)
+    return claim if isinstance(claim, str) else ""
+
+
 def is_for_several_tenants(token: str) -> bool:
     """Return whether a token must never reach a service, not even through a node that cannot verify it."""
     return not isinstance(tenant_claim(token), str | None)

@@ -138,7 +138,7 @@ class ReadmeTests(PlatformTestCase):
         self.assertEqual(output, "hello from acme\n")
 
         self.assertIn("connect", server.try_run(f"curl -sS http://{_PRIVATE_HOST}:{_PRIVATE_PORT}").stderr)
-        self.assertNotIn("hello", server.run("curl -s -H 'x-pico-endpoint: api' https://example.com/"))
+        self.assertNotIn("hello", server.run("curl -s -H 'x-pico-endpoint: hq-api' https://example.com/"))
         self.assertEqual(server.run("systemctl is-enabled pico-server"), "enabled\n")
         self.assertIn("/usr/local/lib/pico/", server.run("systemctl show --property=ExecStart pico-server"))
         self.assertTrue(json.loads(server.run("pico version -o json"))["compiled"])

@@ -34,7 +34,7 @@ def recipe(language: str, gateway: Gateway, customer: str) -> str:
     """Return the guide's recipe for PostgreSQL in a language, with another gateway port and customer."""
     guide = (DOCS / "howto/reach-all-customers.md").read_text(encoding="utf-8")
     (text,) = re.findall(rf"<!-- test: skip \S+ runs it -->\n```{language}\n(.*?)```", guide, re.S)
-    text = text.replace("localhost:7000/addresses/acme/", f"localhost:{gateway.port}/addresses/{customer}/")
+    text = text.replace("localhost:7000/addresses/acme/hq-", f"localhost:{gateway.port}/addresses/{customer}/")
     return re.sub(r"(?m)^\$ ", "", text)
 
 

@@ -134,4 +134,6 @@ for _command in (tcp, udp, http, gateway, start):
         _unused.append(f"{PREFIX}ports")
     if _command is not gateway:
         _unused.append(f"{PREFIX}gateway")
+    if _command in (tcp, udp):
+        _unused.append(f"{PREFIX}trust")
     _command.params = [param for param in _command.params if not str(param.name).startswith(tuple(_unused))]

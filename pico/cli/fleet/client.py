@@ -30,6 +30,17 @@ _T = TypeVar("_T")
 PAGE = 1000
 
 
+class APIRefusal(PicoError):
+    """The API has refused a request.
+
+    :ivar answer: the fields of :class:`~pico.node.fleet.model.Problem`.
+    """
+
+    def __init__(self, refusal: RequestRefused) -> None:
+        super().__init__(refusal.reason if "detail" in refusal.answer else str(refusal))
+        self.answer = refusal.answer
+
+
 class FleetCommand(AdminCommand):
     """A command for the fleet's API, which can also find the admin port in the configuration file of a node."""
 
@@ -63,7 +74,7 @@ def call(url: AdminURL, method: str, path: str, result: type[_T], body: object =
     except RequestRefused as refusal:
         if refusal.status == 404 and refusal.answer.get("error") == "not found":
             raise PicoError(f"{url} has no such route; is it the admin port of a node of this version?") from None
-        raise PicoError(refusal.reason if "detail" in refusal.answer else str(refusal)) from None
+        raise APIRefusal(refusal) from None
     except msgspec.ValidationError:
         raise PicoError(f"{url}{path}: unexpected response; is this the admin port of a node?") from None
 

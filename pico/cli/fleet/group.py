@@ -2,24 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 import click
+import msgspec
 
+from pico.base.names import OWN_NAME
 from pico.cli.admin_client import AdminURL, route
 from pico.cli.command import Decorated, Group, argument, option, output_flag, read_duration
-from pico.cli.fleet.client import PAGE, FleetCommand, call, print_json, split_name, table
+from pico.cli.fleet.client import PAGE, APIRefusal, FleetCommand, call, print_json, split_name, table
 from pico.cli.fleet.connections import connections
 from pico.cli.fleet.console import console
 from pico.cli.fleet.listing import list_agents, show
 from pico.cli.fleet.publish import publish
+from pico.cli.fleet.replicas import can_ask, choose, is_unknown_to_node, replicas, strict_flag, wants_replicas
 from pico.cli.fleet.reports import events, notify, usage
 from pico.cli.fleet.services import as_url, check, expose, unexpose
 from pico.cli.fleet.updates import update, updates
 from pico.cli.options import warn
+from pico.config.doubts import doubt_endpoint, doubt_target
 from pico.config.text import format_duration, format_time
 from pico.errors import PicoError
 from pico.node.fleet.model import (
+    SHARED_NAME,
+    SIMILAR_TENANT,
     Agent,
     CreatedInvitation,
     Invitation,
@@ -48,6 +55,7 @@ def fleet() -> None:
 
 for _command in (list_agents, show, expose, unexpose, check, update, updates, events, connections, notify, usage):
     fleet.add_command(_command)
+fleet.add_command(replicas)
 fleet.add_command(publish)
 fleet.add_command(console)
 
@@ -102,6 +110,13 @@ _agent_argument = argument("agent", explanation="The agent, as NAME or TENANT/NA
     common=False,
     help="Private service with which a managed agent starts, as for 'pico fleet expose'; the flag can be repeated.",
 )
+@option(
+    "--replica",
+    is_flag=True,
+    common=False,
+    help="Let the agent share its services, and the endpoints without * and {name}, with copies at other agents.",
+)
+@strict_flag
 @option("--ports", is_flag=True, help="Let the agent get public TCP and UDP ports.")
 @option(
     "--uses",
@@ -168,6 +183,8 @@ def invite(
     labels: dict[str, str],
     private: bool,
     services: dict[str, str],
+    replica: bool,
+    strict: bool,
     ports: bool,
     uses: int,
     expires: float,
@@ -207,7 +224,14 @@ def invite(
     terms |= {"install": install} if any(install.values()) else {}
     exposed = [{"endpoint": endpoint, "address": as_url(text)} for endpoint, text in services.items()]
     terms |= {"services": exposed} if exposed else {}
-    made = call(url, "POST", route("fleet", "invitations"), CreatedInvitation, {**wanted, **terms})
+    terms |= {flag: True for flag, is_set in (("replica", replica), ("strict", strict)) if is_set}
+    warn(f"--endpoint: {doubt}" for each in endpoints if (doubt := doubt_endpoint(each.replace(OWN_NAME, "*"))))
+    warn(f"--target {doubt}" for doubt in map(doubt_target, targets) if doubt)
+    if not strict and can_ask(output):
+        made = _invite_asking(url, {**wanted, **terms})
+    else:
+        made = _invite(url, {**wanted, **terms})
+    warn(map(printable, made.warnings))
     if output == "json":
         print_json(made)
         return
@@ -229,6 +253,42 @@ def invite(
         )
     click.echo(printable(f"The agent connects to {made.url}, and may serve {_scope(made)}."))
     click.echo(printable(made.explanation))
+
+
+def _invite(url: AdminURL, request: Mapping[str, object]) -> CreatedInvitation:
+    return call(url, "POST", route("fleet", "invitations"), CreatedInvitation, request)
+
+
+def _invite_asking(url: AdminURL, request: dict[str, Any]) -> CreatedInvitation:
+    """Create an invitation, and let the user decide about each name that could lead to two places."""
+    while True:
+        try:
+            return _invite(url, {**request, "strict": True})
+        except APIRefusal as refusal:
+            if is_unknown_to_node(refusal):
+                return _invite(url, request)
+            error = refusal.answer.get("error")
+            if error not in (SHARED_NAME, SIMILAR_TENANT):
+                raise
+            problem = str(refusal.answer["detail"])
+            name = str(refusal.answer["name"])
+        if error == SIMILAR_TENANT:
+            choices = {"existing": f"invite an agent of {name}", "new": f"add the customer {request['tenant']}"}
+            if choose(f"{problem}.", choices) == "new":
+                return msgspec.structs.replace(_invite(url, request), warnings=[])
+            request["tenant"] = name
+        elif wants_replicas(problem, f"{OWN_NAME}-{name}"):
+            _service_named(request, name)["replica"] = True
+        else:
+            service = _service_named(request, name)
+            former = service["endpoint"]
+            service["endpoint"] = f"{OWN_NAME}-{name}"
+            request["endpoints"] = [service["endpoint"] if each == former else each for each in request["endpoints"]]
+
+
+def _service_named(request: Mapping[str, Any], endpoint: str) -> dict[str, Any]:
+    services: list[dict[str, Any]] = request["services"]
+    return next(each for each in services if each["endpoint"].replace(OWN_NAME, request["name"] or "") == endpoint)
 
 
 def _scope(record: Invitation | Agent) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Mapping, Sequence
 from urllib.parse import urlencode
@@ -35,8 +36,8 @@ _RECENT_EVENTS = 10
 )
 @option(
     "--state",
-    type=click.Choice(["online", "offline", "failing"]),
-    help="List only online or offline agents; failing selects online agents with a failing service. [default: both]",
+    type=click.Choice(["online", "offline", "failing", "shared"]),
+    help="List only the agents that are online, are offline, have a failing service, or share a name. [default: all]",
 )
 @option("--dials", metavar="ADDRESS", default="", help="List only the agents that dial this address. [default: all]")
 @option("--version", metavar="VERSION", default="", help="List only the agents of this version. [default: all]")
@@ -96,7 +97,9 @@ def _row(agent: ListedAgent) -> list[str]:
 def _state(agent: ListedAgent) -> str:
     copies = f", on {agent.machines} machines" if agent.is_copied else ""
     failing = f"; failing: {', '.join(agent.failing)}" if agent.failing else ""
-    return describe_state(agent.state, agent.since, time.time()) + copies + failing
+    shared = f"; shares the name {', '.join(agent.shared)}" if agent.shared else ""
+    hidden = "; has services that you cannot see" if agent.hidden else ""
+    return describe_state(agent.state, agent.since, time.time()) + copies + failing + shared + hidden
 
 
 @click.command("show", cls=FleetCommand)
@@ -139,11 +142,16 @@ def show(agent: str, tenant: str, url: AdminURL, output: str) -> None:
         "joined": format_time(found.joined) if found.joined else "",
         "may serve": may_serve,
         "private": "yes, so only clients with a token reach its endpoints" if found.private else "",
+        "replica of": ", ".join(found.replicas),
         "targets": targets,
         "labels": ", ".join(f"{name}={value}" for name, value in found.labels.items()),
         "id": found.id,
     }
     click.echo("\n".join(f"{name:<11}{printable(value)}" for name, value in facts.items() if value))
+    for endpoint in found.shared:
+        command = shlex.join(["pico", "fleet", "replicas", full_name(found.tenant, endpoint)])
+        advice = f"give each service its own name, or run: {command}"
+        click.echo(printable(f"\nRequests to {endpoint} alternate between this agent and others; {advice}"))
     if found.services:
         rows = map(describe_service, msgspec.to_builtins(found.services))
         click.echo("\n" + table([each.upper() for each in SERVICE_COLUMNS], rows, spare=["BY"]).rstrip())

@@ -6,7 +6,7 @@ import re
 import shlex
 import sys
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from math import ceil
 from typing import BinaryIO
@@ -17,12 +17,14 @@ import msgspec
 from pico.base.names import OWN_NAME
 from pico.cli.admin_client import AdminURL, route
 from pico.cli.command import Decorated, argument, option, output_flag, read_duration, refuse_empty
-from pico.cli.fleet.client import FleetCommand, call, print_json, split_name, table
+from pico.cli.fleet.client import APIRefusal, FleetCommand, call, print_json, split_name, table
 from pico.cli.fleet.listing import fetch_agents
+from pico.cli.fleet.replicas import can_ask, is_unknown_to_node, strict_flag, wants_replicas
+from pico.cli.options import warn
 from pico.config.addresses import Address, parse_service
 from pico.config.text import format_time
 from pico.errors import PicoError
-from pico.node.fleet.model import ServiceOutcome, ServiceOutcomes, ServiceStatus, full_name
+from pico.node.fleet.model import SHARED_NAME, ServiceOutcome, ServiceOutcomes, ServiceStatus, full_name
 from pico.node.fleet.sentences import describe_terms, duration
 from pico.runtime.terminal import is_terminal, printable
 from pico.wire.check_in import MAX_SERVICES_BYTES, CheckResult, Diagnosis
@@ -123,6 +125,8 @@ def as_url(address: str) -> str:
     default=0,
     help="Maximum number of connections to an HTTP service, behind which requests wait. [default: no limit]",
 )
+@option("--replica", is_flag=True, help="Share the endpoint with other agents that serve copies of this service.")
+@strict_flag
 @_selection_flags
 def expose(
     words: Sequence[str],
@@ -134,6 +138,8 @@ def expose(
     insecure: bool,
     legacy: bool,
     max_conns: int,
+    replica: bool,
+    strict: bool,
     tenant: str,
     labels: Sequence[str],
     yes: bool,
@@ -146,7 +152,7 @@ def expose(
 
     \b
     Examples:
-      pico fleet expose acme/headquarters db tcp://10.0.5.7:5432
+      pico fleet expose acme/headquarters "{name}-db" tcp://10.0.5.7:5432
       pico fleet expose acme/headquarters ssh tcp://localhost:22 --for 1h
       pico fleet expose --label model=cam2 "{name}" http://localhost:80
     """
@@ -164,7 +170,43 @@ def expose(
     # Nodes of 0.3.0 refuse these two.
     terms |= {"response_timeout": ceil(response_timeout)} if response_timeout else {}
     terms |= {"ca": _read_ca(ca)} if ca is not None else {}
-    _change(url, _select(url, words[0], tenant, labels, yes), words[-2], terms, output, is_single=not labels)
+    terms |= {name: True for name, is_set in (("replica", replica), ("strict", strict)) if is_set}
+    agents = _select(url, words[0], tenant, labels, yes)
+    endpoint = words[-2]
+    if not (replica or strict) and can_ask(output):
+        outcomes = _expose_asking(url, agents, endpoint, terms)
+    else:
+        outcomes = _change(url, agents, endpoint, terms)
+    _report(url, outcomes, endpoint, output, is_single=not labels)
+
+
+def _expose_asking(
+    url: AdminURL, agents: Sequence[tuple[str, str]], endpoint: str, terms: Mapping[str, object]
+) -> list[ServiceOutcome]:
+    """Expose a service, and let the user decide about the agents that would share its name."""
+    separate = f"{OWN_NAME}-{endpoint}"
+    if OWN_NAME not in endpoint and len({tenant for tenant, _ in agents}) < len(agents):
+        outcomes = []
+        undecided = agents
+        problem = f"several agents of one tenant would have a service {endpoint}, so requests alternate between them"
+    else:
+        try:
+            tried = _change(url, agents, endpoint, {**terms, "strict": True})
+        except APIRefusal as refusal:
+            if not is_unknown_to_node(refusal):
+                raise
+            return _change(url, agents, endpoint, terms)
+        shared = [each for each in tried if each.error == SHARED_NAME]
+        if not shared:
+            return tried
+        outcomes = [each for each in tried if each.error != SHARED_NAME]
+        undecided = [(each.tenant, each.name) for each in shared]
+        problem = shared[0].detail
+    if outcomes:
+        click.echo(f"{len(outcomes):,} agents are done, and {len(undecided):,} would share the name.", err=True)
+    if wants_replicas(problem, separate.replace(OWN_NAME, undecided[0][1]) if len(undecided) == 1 else separate):
+        return outcomes + _change(url, undecided, endpoint, {**terms, "replica": True})
+    return outcomes + _change(url, undecided, separate, terms)
 
 
 def _read_ca(file: BinaryIO) -> str:
@@ -191,7 +233,12 @@ def unexpose(words: Sequence[str], tenant: str, labels: Sequence[str], yes: bool
     """
     if len(words) != (1 if labels else 2):
         raise click.UsageError("give an AGENT or --label, and then an ENDPOINT")
-    _change(url, _select(url, words[0], tenant, labels, yes), words[-1], None, output, is_single=not labels)
+    outcomes = _change(url, _select(url, words[0], tenant, labels, yes), words[-1], None)
+    if labels:
+        outcomes = [
+            ServiceOutcome(each.tenant, each.name) if each.error == "no such service" else each for each in outcomes
+        ]
+    _report(url, outcomes, words[-1], output, is_single=not labels)
 
 
 def _select(url: AdminURL, agent: str, tenant: str, labels: Sequence[str], yes: bool) -> list[tuple[str, str]]:
@@ -211,9 +258,7 @@ def _select(url: AdminURL, agent: str, tenant: str, labels: Sequence[str], yes: 
     return found
 
 
-def _change(
-    url: AdminURL, agents: Sequence[tuple[str, str]], endpoint: str, terms: object, output: str, *, is_single: bool
-) -> None:
+def _change(url: AdminURL, agents: Sequence[tuple[str, str]], endpoint: str, terms: object) -> list[ServiceOutcome]:
     outcomes: list[ServiceOutcome] = []
     for start in range(0, len(agents), _BATCH):
         batch = [{"tenant": tenant, "name": name} for tenant, name in agents[start : start + _BATCH]]
@@ -221,12 +266,19 @@ def _change(
         try:
             outcomes += call(url, "POST", route("fleet", "services"), ServiceOutcomes, body).outcomes
         except PicoError as error:
-            done = f"; at least {start:,} agents were changed before, so run the command again" if start else ""
-            raise PicoError(f"{error}{done}") from None
-    if terms is None and not is_single:
-        outcomes = [
-            ServiceOutcome(each.tenant, each.name) if each.error == "no such service" else each for each in outcomes
-        ]
+            if not start:
+                raise
+            raise PicoError(
+                f"{error}; at least {start:,} agents were changed before, so run the command again"
+            ) from None
+    return outcomes
+
+
+def _report(url: AdminURL, outcomes: Sequence[ServiceOutcome], endpoint: str, output: str, *, is_single: bool) -> None:
+    warnings = [printable(each.warning) for each in outcomes if each.warning]
+    warn(warnings[:1])
+    if len(warnings) > 1:
+        warn([f"{len(warnings) - 1:,} more agents share a name; 'pico fleet list --state shared' lists them"])
     bad = [each for each in outcomes if _kind(each) not in ("connected", "closed", "offline")]
     if output == "json":
         print_json(outcomes[0] if is_single else {"outcomes": outcomes})
@@ -308,7 +360,7 @@ def _sentence(outcome: ServiceOutcome, endpoint: str) -> str:
 def check(agent: str, address: str | None, endpoint: str, tenant: str, url: AdminURL, output: str) -> None:
     """Have a managed agent test its services now: name, connection, TLS and HTTP status.
 
-    The exit status is 1 if a test fails. A token needs the right expose.
+    The exit status is 1 if a test fails. A token needs the right connect for a service, or expose for an address.
 
     Do not poll a MySQL server this way: it bans the agent's host after 100 connections in a row without a login.
 

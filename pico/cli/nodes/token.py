@@ -22,6 +22,7 @@ from pico.base.state_files import create_private
 from pico.cli.command import Command, Group, argument, option, output_flag, print_result, read_duration
 from pico.cli.nodes.token_admin import list_tokens, revoke
 from pico.cli.options import warn
+from pico.config.doubts import doubt_endpoint, doubt_tenant
 from pico.config.server import ServerConfig
 from pico.config.text import bare, decode_secret, encode_secret
 from pico.errors import PicoError, RemoteProtocolError
@@ -192,6 +193,8 @@ def issue(
     print_result(output, signed, {"token": signed, "claims": claims})
     if "" in tenants:
         warn(["--tenant is empty, so the token is not limited to a tenant"])
+    warn(f"--tenant {doubt}; for all tenants, use --all-tenants" for doubt in map(doubt_tenant, tenants) if doubt)
+    warn(f"--endpoint: {doubt}" for doubt in map(doubt_endpoint, endpoints) if doubt)
     config = _local_config()
     if subject and subject in config.revoked_tokens:
         warn([f"revoked_tokens lists {subject!r}, so nodes refuse this token; remove the entry, or change --subject"])

@@ -180,6 +180,8 @@ def _suggestion(result: _Result, other: _Similar) -> str:
     if other.subject == result.subject:
         where = f"of tenant {other.tenant}" if other.tenant else "without a tenant"
         return f"{other.subject} has tokens {where}; to revoke those, run: {shlex.join(words)}"
+    if other.subject.lower() == result.subject.lower():
+        return f"{other.subject} has tokens, and case matters; to revoke those, run: {shlex.join(words)}"
     advice = f", or revoke all tokens of its subject with: {shlex.join(words)}" if other.subject else ""
     return f"{result.subject} is the ID of a token; list that ID in revoked_tokens{advice}"
 

@@ -90,7 +90,7 @@ def check(which: Sequence[str], production: bool, output: str, **values: object)
       pico config check --production etc/pico.yaml
     """
     from pico.config.exposure import open_client_ports, open_ports, with_addresses
-    from pico.node.server.conflicts import find_conflicts
+    from pico.node.server.conflicts import find_conflicts, mistakes_in_keys
     from pico.node.server.node import with_ssh
     from pico.tools.doctor.machine import check_unit
     from pico.tools.doctor.ports import certificate_warnings, check_domains
@@ -105,7 +105,7 @@ def check(which: Sequence[str], production: bool, output: str, **values: object)
         warn(f"{finding.text}; {finding.advice}" for finding in check_domains(loaded.config))
         warn(f"{each.subject}: {each.text}; {each.advice}" for each in certificate_warnings(loaded.config))
         warn(find_conflicts(loaded.config))
-        warn(_problems_of_keys(loaded.config.ssh.authorized_keys))
+        warn(mistakes_in_keys(loaded.config))
     warn(f"{each.subject}: {each.text}; {each.advice}" for each in check_unit(program, sources.path, loaded))
     if (
         sources.is_blank
@@ -149,18 +149,6 @@ def _check_start(config: msgspec.Struct) -> None:
 
         token = make_token(config.connect, "", clock=reactor, time_of_day=time.time)
         make_dial_settings(config.connect, token, os.environ, port=PROXY_PORT)
-
-
-def _problems_of_keys(path: str) -> Sequence[str]:
-    """Return a message for each entry of an authorized keys file that cannot be used to log in."""
-    if not path:
-        return ()
-    from pico.node.ssh.login import read_keys
-
-    try:
-        return read_keys(path)[1]
-    except ConfigError as error:
-        return [str(error)]
 
 
 def _port_record(port: OpenPort) -> dict[str, object]:

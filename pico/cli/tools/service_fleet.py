@@ -16,7 +16,8 @@ import click
 from pico.cli.command import Command, argument, option
 from pico.cli.options import TreeCommand, settings_in, warn
 from pico.config.agent import AgentConfig
-from pico.config.targets import overlap, parse_target
+from pico.config.doubts import doubt_target
+from pico.config.targets import overlap, parse_target, without_scheme
 from pico.config.text import format_duration, parse_duration
 from pico.errors import ConfigError, PicoError
 from pico.installer.systemd import Manager, has_systemd
@@ -79,6 +80,7 @@ def _wait_for(
 
 
 def _check_target(ctx: click.Context, _: click.Parameter, text: str) -> str:
+    text = without_scheme(text)
     try:
         if not ctx.resilient_parsing:
             parse_target(text)
@@ -138,6 +140,8 @@ def allow(target: str, duration: str | None) -> None:
             raise ValueError(f"{duration!r} must be from 1s to {MAX_DURATION // 86_400}d, as in 2h")
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--for") from None
+    if doubt := doubt_target(target):
+        warn([doubt])
     command = f"allow {target}"
     if seconds:
         command += f" --for {format_duration(seconds)}"

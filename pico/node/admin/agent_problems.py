@@ -13,6 +13,7 @@ from pico.node.fleet.api.summary import COPIED, FAILING, MISSED
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.presence import open_tunnels
 from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.membership.names import find_shared
 from pico.node.fleet.model import DatabaseHealth, full_name
 
 #: The number of agents that are named for each kind of problem.
@@ -35,7 +36,7 @@ async def find_problems(ledger: Ledger, tenant: str) -> Sequence[Problem]:
         return [Problem(unknown, "the database is unavailable", urgent=False)] if tenant else []
     try:
         return await ledger.read(
-            tenant, lambda read: [*_offline(read), *_failing(read), *_copied(read)], timeout=_TIMEOUT
+            tenant, lambda read: [*_offline(read), *_failing(read), *_shared(read), *_copied(read)], timeout=_TIMEOUT
         )
     except RequestError:
         return [Problem(unknown, "the database has not responded", urgent=False)]
@@ -76,6 +77,16 @@ def _failing(transaction: Transaction) -> list[Problem]:
         link = "See the list of agents", f"{AGENTS}?state=failing"
         found.append(Problem(what, "'pico fleet list --state failing' lists them", urgent=False, link=link))
     return found
+
+
+def _shared(transaction: Transaction) -> list[Problem]:
+    names = sorted({name for names in find_shared(transaction).values() for name in names})
+    advice = "give each service its own name, or mark them with 'pico fleet replicas'"
+    link = "See the agents", f"{AGENTS}?state=shared"
+    return [
+        Problem(f"requests to {full_name(*name)} alternate between several agents", advice, urgent=False, link=link)
+        for name in names[:_NAMED]
+    ]
 
 
 def _copied(transaction: Transaction) -> list[Problem]:

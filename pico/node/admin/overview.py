@@ -89,6 +89,7 @@ class NodeOverview(msgspec.Struct, frozen=True):
     :ivar last_errors: the most recent failed requests, newest first.
     :ivar agents: for each endpoint, the agent ID of each of its tunnels. Tunnels without an ID are left out.
     :ivar speeds: for each endpoint, the speeds of its :func:`slowest` tunnels.
+    :ivar staff_rules: see :attr:`pico.config.login.Login.staff_hash`; empty if the node does not report it.
     """
 
     id: str
@@ -103,6 +104,7 @@ class NodeOverview(msgspec.Struct, frozen=True):
     certificates: Sequence[Certificate] = ()
     agents: Mapping[str, Sequence[str]] = {}
     speeds: Mapping[str, Sequence[TunnelSpeed]] = {}
+    staff_rules: str = ""
 
 
 @attrs.frozen
@@ -327,6 +329,7 @@ def combine(
             {node.id: node.status for node in nodes},
             ready=ready,
             own={node: report.problems for node, report in found.items()},
+            staff_rules={node: report.staff_rules for node, report in found.items() if report.staff_rules},
         ),
         nodes=[]
         if tenant

@@ -41,7 +41,12 @@ EXPIRES_SOON = 3 * 86_400
 
 
 def problems_of(
-    node: str, statuses: Mapping[str, str], *, ready: bool, own: Mapping[str, Sequence[str]]
+    node: str,
+    statuses: Mapping[str, str],
+    *,
+    ready: bool,
+    own: Mapping[str, Sequence[str]],
+    staff_rules: Mapping[str, str] | None = None,
 ) -> Sequence[str]:
     """List the problems of a cluster.
 
@@ -49,10 +54,17 @@ def problems_of(
     :param statuses: the status of every node, keyed by ID.
     :param ready: whether ``node`` accepts traffic.
     :param own: the problems that each node reports about itself; see :func:`problems_in`.
+    :param staff_rules: the hash of each node's rules for staff, if it has reported one.
     """
     found = [f"node {each} is {status}; {_ADVICE[status]}" for each, status in statuses.items() if status in _ADVICE]
     if not ready and statuses.get(node) not in _ADVICE:
         found.insert(0, f"node {node} is not ready; its log says why")
+    hashes = staff_rules or {}
+    if others := sorted(each for each in hashes if hashes[each] != hashes.get(node, hashes[each])):
+        found.append(
+            f"login.staff of node {node} differs from that of {', '.join(others)}, so people's rights depend on the "
+            "node that they reach; give all nodes the same rules, and reload them"
+        )
     return found + [f"node {each}: {problem}" for each, problems in own.items() for problem in problems]
 
 

@@ -51,6 +51,12 @@ class Problem(msgspec.Struct, omit_defaults=True):
     error: Annotated[str, msgspec.Meta(description="A fixed text that programs can compare.")]
     detail: Annotated[str, msgspec.Meta(description="What is wrong, and what to do about it.")] = ""
     key_file: Annotated[str, msgspec.Meta(description="The file with which `pico fleet` authenticates locally.")] = ""
+    name: Annotated[str, msgspec.Meta(description="With `strict`, the endpoint or tenant that exists already.")] = ""
+
+
+#: The errors that a client gets in place of warnings, if it asks for that.
+SHARED_NAME: Final = "name is shared"
+SIMILAR_TENANT: Final = "similar tenant"
 
 
 class GrantDetails(msgspec.Struct):
@@ -281,6 +287,13 @@ _STATES: Final = (
 )
 
 
+# New fields are unset by default, because the secret of an invitation with an Idempotency-Key depends on all fields.
+_Strict = Annotated[
+    bool | UnsetType,
+    msgspec.Meta(description=f"Whether to refuse with `{SHARED_NAME}` or `{SIMILAR_TENANT}` instead of warning."),
+]
+
+
 class ServiceTerms(Arguments, frozen=True):
     """A service that an agent should expose."""
 
@@ -303,6 +316,11 @@ class ServiceTerms(Arguments, frozen=True):
     insecure_skip_verify: Annotated[bool, msgspec.Meta(description="Whether to accept any certificate.")] = False
     legacy_tls: Annotated[bool, msgspec.Meta(description="Whether to accept obsolete TLS versions.")] = False
     max_conns: Annotated[int, msgspec.Meta(ge=0, le=10_000, description="Limits connections to an HTTP service.")] = 0
+    replica: Annotated[
+        bool | UnsetType,
+        msgspec.Meta(description="Whether this and the other services with its endpoint are replicas of each other."),
+    ] = UNSET
+    strict: _Strict = UNSET
 
 
 class InvitedService(ServiceTerms, frozen=True, kw_only=True):
@@ -384,6 +402,7 @@ class ServiceOutcome(msgspec.Struct):
     targets: list[str] = []
     service: Annotated[ServiceStatus | None, msgspec.Meta(description="`null` once the service is closed.")] = None
     installed: Installed = False
+    warning: Annotated[str, msgspec.Meta(description="Says that other agents have the endpoint too.")] = ""
 
     @property
     def is_awaited(self) -> bool:
@@ -394,6 +413,19 @@ class ServiceOutcomes(msgspec.Struct):
     """The outcome of a change for each agent, in the order of the request."""
 
     outcomes: list[ServiceOutcome]
+
+
+class NamedEndpoint(Arguments, frozen=True):
+    endpoint: PlainText
+    tenant: TenantName = ""
+
+
+class Replicas(msgspec.Struct):
+    """The agents that have an endpoint."""
+
+    tenant: str
+    endpoint: str
+    agents: list[str]
 
 
 class CheckTerms(Arguments, frozen=True):
@@ -597,6 +629,11 @@ class InvitationRequest(Arguments, frozen=True):
         list[InvitedService] | UnsetType,
         msgspec.Meta(description="The managed services with which each agent starts. They need the right `expose`."),
     ] = UNSET
+    replica: Annotated[
+        bool | UnsetType,
+        msgspec.Meta(description="Whether to mark all services and `endpoints` that have fixed names as replicas."),
+    ] = UNSET
+    strict: _Strict = UNSET
 
 
 class Invitation(msgspec.Struct, kw_only=True):
@@ -626,6 +663,7 @@ class CreatedInvitation(Invitation, kw_only=True):
     reachable_by: Annotated[Reach, msgspec.Meta(description="Who will be able to reach the agent's endpoints.")]
     explanation: str
     install: Annotated[InstallLines | None, msgspec.Meta(description="`null` if the node has no release.")] = None
+    warnings: Annotated[list[str], msgspec.Meta(description="About shared names and similar tenants.")] = []
 
 
 class InvitationPage(msgspec.Struct):
@@ -715,6 +753,10 @@ class ListedAgent(AgentFields, kw_only=True):
     refused: Annotated[
         list[str], msgspec.Meta(description="The managed services that wait for the agent's owner.")
     ] = []
+    shared: Annotated[
+        list[str], msgspec.Meta(description="The endpoints that other agents have too, without being replicas.")
+    ] = []
+    hidden: Annotated[bool, msgspec.Meta(description="Whether it has services that the client may not see.")] = False
 
     @property
     def progress(self) -> str:
@@ -760,6 +802,7 @@ class AgentDetails(ListedAgent, kw_only=True):
     hostnames: Annotated[
         dict[str, str], msgspec.Meta(description="Each endpoint's name at the gateway and in SSH; empty if too long.")
     ] = {}
+    replicas: Annotated[list[str], msgspec.Meta(description="The endpoints that are marked as replicas.")] = []
 
 
 class AgentPage(msgspec.Struct):
@@ -775,9 +818,10 @@ class AgentFilter(Arguments, frozen=True):
         list[PlainText], msgspec.Meta(max_length=20, description="`NAME=VALUE`, or `NAME` for any value.")
     ] = []
     state: Annotated[
-        Literal["", "offline", "online", "failing", "refused", "updating"],
+        Literal["", "offline", "online", "failing", "refused", "shared", "updating"],
         msgspec.Meta(
-            description="`failing` and `refused` are online with such a service. `updating` includes failures."
+            description="`failing` and `refused` are online with such a service, and `shared` has such an endpoint. "
+            "`updating` includes failures."
         ),
     ] = ""
     healthy: Annotated[bool, msgspec.Meta(description="Whether to leave out the agents that need attention.")] = False
@@ -850,7 +894,10 @@ class FleetSummary(msgspec.Struct, kw_only=True):
     refused: int
     updating: Annotated[int, msgspec.Meta(description="The updates that are in progress.")]
     invited: Annotated[int, msgspec.Meta(description="The open invitations.")]
-    attention: Annotated[int, msgspec.Meta(description="Those that have gone offline, fail, refuse or were copied.")]
+    shared: int = 0
+    attention: Annotated[
+        int, msgspec.Meta(description="Those that have gone offline, fail, refuse, share a name or were copied.")
+    ]
     problems: Annotated[list[ListedAgent], msgspec.Meta(description=f"Up to {SHOWN_PROBLEMS} of them for each reason.")]
 
 

@@ -46,6 +46,10 @@ def address_problem(claims: Mapping[str, object], issuer: str, trusted: Collecti
     if not isinstance(email, str) or not is_address(email):
         return "the provider sent no valid email address; let it add the claim email (see login.scopes)"
     domain = email.partition("@")[2]
+    # Entra's optional claim says whether the owner of the address's domain is verified.
+    owner = claims.get("xms_edov")
+    if owner is not None and not (_is_true(owner) or owner in (1, "1")):
+        return f"the provider says that the address {email} is not verified (xms_edov is not true)"
     if "*" in trusted or fold_case(domain) in map(fold_case, trusted):
         return ""
     doubt = _doubt(claims, issuer, domain, trusted)
@@ -60,11 +64,8 @@ def address_problem(claims: Mapping[str, object], issuer: str, trusted: Collecti
 def _doubt(claims: Mapping[str, object], issuer: str, domain: str, trusted: Collection[str]) -> str:
     verified = claims.get("email_verified")
     if verified is None and _ENTRA.fullmatch(issuer):
-        # This optional claim says whether the owner of the address's domain is verified.
-        owner = claims.get("xms_edov")
-        if owner is not None:
-            return "" if _is_true(owner) or owner in (1, "1") else "xms_edov is not true"
-        return "" if is_trusted_by_default(issuer, trusted) else "Entra does not verify addresses"
+        is_accepted = claims.get("xms_edov") is not None or is_trusted_by_default(issuer, trusted)
+        return "" if is_accepted else "Entra does not verify addresses"
     if not _is_true(verified):
         return "email_verified is missing" if verified is None else "email_verified is not true"
     if issuer == _GOOGLE and not claims.get("hd") and fold_case(domain) not in _GOOGLE_DOMAINS:

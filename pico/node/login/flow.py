@@ -71,6 +71,9 @@ MAX_CARRIED: Final = 200
 #: The maximum total length of the group names that an endpoint's rules may ask about.
 MAX_GROUPS: Final = 600
 
+#: The same for the groups of one member of staff, which have to fit into a cookie. The rules may name any number.
+MAX_STAFF_GROUPS: Final = 1600
+
 _INCOMPLETE: Final = "This address is incomplete."
 _TOO_LONG: Final = "This login took too long."
 _OTHER_BROWSER: Final = "This login did not begin in this browser, or the browser keeps no cookies."
@@ -442,14 +445,12 @@ class Flow:
         return self._sealer.seal_text(kind, content, random(NONCE_SIZE), *context)
 
 
-def few_groups(groups: Iterable[str]) -> Iterator[str]:
-    """Yield the leading group names whose JSON encodings together fit within :data:`MAX_GROUPS` characters, and drop
-    the rest.
-    """
+def few_groups(groups: Iterable[str], limit: int = MAX_GROUPS) -> Iterator[str]:
+    """Yield the leading group names whose JSON encodings together have at most ``limit`` characters."""
     size = 0
     for group in groups:
         size += len(json.dumps(group))
-        if size <= MAX_GROUPS:
+        if size <= limit:
             yield group
 
 

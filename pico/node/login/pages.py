@@ -7,11 +7,13 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any, Final, Literal
 from urllib.parse import parse_qsl, urlsplit
 
+from msgspec.structs import replace
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from pico.access.authenticators.login import login_required
+from pico.access.authenticators.login_accounts import Person
 from pico.access.gate_responses import cookies_in, make_answer, make_error, navigates, without_parameter
 from pico.access.page import PAGE_LINES, PageLink, account_page, link_page
 from pico.access.sealed import Scope
@@ -28,6 +30,7 @@ from pico.node.login.flow import (
     LOGGED_OUT,
     LOGIN_COOKIE,
     LOGIN_PATH,
+    MAX_STAFF_GROUPS,
     MAX_URL,
     SESSION_COOKIE,
     TOKEN_COOKIE,
@@ -35,6 +38,7 @@ from pico.node.login.flow import (
     VISIT_COOKIE,
     Flow,
     LoginState,
+    PendingLogin,
     RandomBytes,
     Refused,
     Session,
@@ -72,14 +76,17 @@ class LoginPages:
         *,
         client_of: Callable[[Exchange], str],
         scopes_of: Callable[[bytes], Sequence[Scope]],
+        staff_groups: Sequence[str] = (),
         answer: Callable[[Exchange, Response], None],
         time_of_day: Callable[[], float],
         random_bytes: RandomBytes,
     ) -> None:
         """:param client_of: returns the IP address of a request's client.
         :param scopes_of: returns the scopes of the endpoints that a hostname selects without any routing header.
+        :param staff_groups: the groups that ``login.staff`` names.
         :param answer: sends the response to a pending exchange, if its client is still connected.
         """
+        self._staff_groups = tuple(staff_groups)
         self._accounts = accounts
         self._answer = answer
         self._client_of = client_of
@@ -187,7 +194,10 @@ class LoginPages:
                 raise PicoError(f"{self._accounts.name} answered {error[0] if error is not None else 'without a code'}")
             code = arguments["code"]
             issuer = arguments.get("iss", "")
-            person, id_token = await self._accounts.identify_with_token(login, code, issuer)
+            if login.note.endpoint:
+                person, id_token = await self._accounts.identify_with_token(login, code, issuer)
+            else:
+                person, id_token = await self._identify_staff(login, code, issuer)
         except PicoError as error:
             _log.warn("{host}: a login has failed: {reason}", host=login.note.host, reason=str(error))
             other = self._flow.other_account_url(login.note, self._time_of_day(), self._random_bytes)
@@ -211,6 +221,21 @@ class LoginPages:
         # The page names the host that has asked, not its own.
         page = link_page(found.host, f"Continue as {found.email}?", text, links)
         return _page(200, page, cookies)
+
+    async def _identify_staff(self, login: PendingLogin, code: str, issuer: str) -> tuple[Person, str]:
+        """Ask about all groups of the rules, which may not fit into the login's state, and keep the person's own."""
+        asking = replace(login, note=replace(login.note, groups=self._staff_groups))
+        person, id_token = await self._accounts.identify_with_token(asking, code, issuer)
+        own = [group for group, belongs in person.groups.items() if belongs]
+        kept = list(few_groups(own, MAX_STAFF_GROUPS))
+        if kept != own:
+            _log.warn(
+                "{email} is in {count} groups of login.staff, but only the first {kept} count; use fewer groups",
+                email=person.label,
+                count=len(own),
+                kept=len(kept),
+            )
+        return replace(person, groups=dict.fromkeys(kept, True)), id_token
 
     async def _enter(self, exchange: Exchange, arguments: Mapping[str, str], host: str) -> Response:
         cookie = _cookie(exchange, VISIT_COOKIE)

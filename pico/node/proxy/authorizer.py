@@ -10,13 +10,13 @@ The only ways to an agent are :class:`~pico.node.proxy.request_checks.RequestChe
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from math import inf
 from typing import Final, Protocol, cast
 
 from twisted.logger import Logger
 
-from pico.base.names import DEFAULT_TENANT, EndpointKey, TenantId, tenant_header
+from pico.base.names import CAPITALS_HEADER, DEFAULT_TENANT, EndpointKey, TenantId, tenant_header
 from pico.errors import RemoteProtocolError, RequestError, TenantNotCovered, TokenExpired, TokenRevoked
 from pico.net.deadlines import Deadlines
 from pico.net.http.exchange import Exchange, Stage
@@ -53,6 +53,10 @@ _log: Final = Logger(namespace="proxy")
 
 _ANONYMOUS: Final = Identity(DEFAULT_TENANT)
 _NOT_LISTED: Final = "the allow list of this endpoint's port does not contain your address; send a token"
+_AMBIGUOUS: Final = (
+    "a hostname cannot tell tenants apart whose names differ only in case; write TENANT/ENDPOINT, or the hostname that "
+    "'pico fleet show' gives"
+)
 _RULES_CHANGED: Final = "the rules of this endpoint do not permit this request any more"
 
 
@@ -117,6 +121,7 @@ class Authorizer:
         with_rules: set[EndpointKey],
         is_known: Callable[[EndpointKey], bool],
         port_refusal: Callable[[EndpointKey, Kind, str], str],
+        namesakes: Container[str],
         deadlines: Deadlines,
     ) -> None:
         """:param private: the private endpoints of all nodes; see :class:`pico.node.upstream.privacy.Privacy`.
@@ -124,7 +129,9 @@ class Authorizer:
         :param is_known: returns whether an endpoint is served, or has only just lost its last upstream.
         :param port_refusal: returns the setting whose allow lists refuse a client's IP address at all public ports of
             an endpoint; empty if one allows it, or if there is no such port.
+        :param namesakes: see :class:`pico.node.proxy.namesakes.Namesakes`.
         """
+        self._namesakes = namesakes
         self._port_refusal = port_refusal
         self._private = private
         self.with_rules = with_rules
@@ -167,6 +174,8 @@ class Authorizer:
         token_chooses_tenant = attempt.token is not None and not route.tenant
         if has_credentials and not token_chooses_tenant and self._names_other_tenant(attempt):
             return HIDDEN
+        if token_chooses_tenant and attempt.header(CAPITALS_HEADER) and attempt.tenant in self._namesakes:
+            return self._logged(attempt, Refusal(403, "ambiguous tenant", _AMBIGUOUS))
         attempt.is_authenticated = True
         return None
 
@@ -400,7 +409,7 @@ class Authorizer:
     def _decide_again(self, connection: Exchange | RawConnection) -> Refusal | None:
         """Return why an open connection has to end.
 
-        :raises RequestError: the token of a long-lived connection cannot be verified at the moment.
+        :raises RequestError: the token of a long-lived connection has expired, or cannot be verified at the moment.
         """
         attempt = _attempt_of(connection)
         refusal = self._check_endpoint(attempt, not isinstance(connection, Exchange))
@@ -415,7 +424,7 @@ class Authorizer:
             if refusal is None and depends_on_token:
                 self._verify_again(attempt)
         except RequestError as error:
-            if error.code == 503 and attempt.is_watched:
+            if attempt.is_watched and not is_withdrawal(error):
                 raise
             refusal = refusal_for(error) if is_withdrawal(error) else None
         if refusal is not None:
@@ -447,12 +456,14 @@ class Authorizer:
         check_permitted(found, route.endpoints[0])
         if (route.tenant or found.tenant) != attempt.tenant:
             raise RemoteProtocolError(401, "unknown tenant", "the token is for another tenant now", found)
+        if token is not None and found.expires < token.expires:
+            attempt.token = found
 
     def _verify_watched(self, connection: Exchange | RawConnection, identity: Identity) -> Identity:
         refusal = self._decide_again(connection)
         if refusal is not None:
             raise RemoteProtocolError(refusal.status, _describe(refusal))
-        return identity
+        return _attempt_of(connection).token or identity
 
     def _token_expired(self, connection: Exchange | RawConnection) -> None:
         attempt = _attempt_of(connection)

@@ -248,6 +248,7 @@ class NodeReporter:
             agents=agents,
             speeds=speeds,
             certificates=self._certificates.listed(),
+            staff_rules=self._proxy_part.config.login.staff_hash,
         )
 
     def url_of(self, name: str, node: str) -> str:

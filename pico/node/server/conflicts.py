@@ -94,3 +94,12 @@ def check_revoked_tokens(config: ServerConfig) -> None:
             "revoked_tokens: has no effect, because no port requires tokens; set a key, such as "
             "upstream.auth.ecdsa_public_key_file"
         )
+
+
+def mistakes_in_keys(config: ServerConfig) -> Sequence[str]:
+    """Return a message for each entry of ``ssh.authorized_keys`` that is invalid, or probably has no effect."""
+    if not config.ssh.authorized_keys:
+        return ()
+    from pico.node.ssh.login import describe_mistakes  # it takes long to import
+
+    return describe_mistakes(config.ssh.authorized_keys)

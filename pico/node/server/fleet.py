@@ -29,6 +29,7 @@ from pico.node.fleet.history.events import record_membership
 from pico.node.fleet.history.presence import track_membership
 from pico.node.fleet.membership.joining import Destination, Joining
 from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.membership.names import CapitalizedTenants, inherit_marks
 from pico.node.fleet.membership.records import AgentRecord
 from pico.node.fleet.membership.tokens import AgentTokens
 from pico.node.fleet.model import DatabaseHealth, PublicSettings, Reach
@@ -94,13 +95,14 @@ class FleetPart(Part):
             address = parse_database(config.database.url, config.state_dir)
         except ValueError as error:
             raise ConfigError(f"database.url: {error}") from None
+        self.capitalized = CapitalizedTenants()
         self.ledger = ledger = Ledger(
             address,
             node.removals,
             is_default=not config.database.url,
             state_dir=config.state_dir,
-            triggers=[forget_removed, track_membership, record_membership],
-            chores=[close_expired, advance_all],
+            triggers=[forget_removed, track_membership, record_membership, inherit_marks],
+            chores=[close_expired, advance_all, self.capitalized.refresh],
             publish=self._database_changed,
             deadlines=node.deadlines,
             time_of_day=node.time_of_day,

@@ -8,6 +8,7 @@ from pico.node.fleet.api.inviting import Inviting
 from pico.node.fleet.api.listing import AgentListing
 from pico.node.fleet.api.management import Management
 from pico.node.fleet.api.releases import Releases
+from pico.node.fleet.api.replicas import ReplicaRoutes
 from pico.node.fleet.api.reports import ReportRoutes
 from pico.node.fleet.api.routes import API
 from pico.node.fleet.api.services import Services
@@ -42,6 +43,7 @@ class FleetAPI(Part):
             *AgentListing(ledger, flush).routes,
             *SummaryRoutes(ledger, flush, fleet.public_settings).routes,
             *Services(ledger, node.removals, flush, node.clock).routes,
+            *ReplicaRoutes(ledger, flush).routes,
             *ReportRoutes(ledger, flush, history.couriers, node.time_of_day).routes,
             *Connections(ledger, flush).routes,
         ]

@@ -71,15 +71,12 @@ class StaffSettings:
         """:raises ConfigError: the rules cannot be used."""
         if not config.login.staff:
             return None
-        from pico.node.login.flow import MAX_GROUPS, few_groups
         from pico.node.server.access import VisitorSecrets
         from pico.node.staff.tokens import StaffTokens
 
-        if any("*" in name for rule in config.login.staff for name in rule.tenants):
-            _log.warn("login.staff: * is no pattern in the name of a tenant; for all tenants, write tenants: all")
         node = self._node
         self._secrets = self._secrets or VisitorSecrets(node.config.state_dir)
-        tokens = StaffTokens(
+        return StaffTokens(
             config.login,
             str(login_address(config)).removeprefix("https://"),
             self._secrets.find(config),
@@ -90,11 +87,6 @@ class StaffSettings:
             now=node.clock.seconds,
             time_of_day=node.time_of_day,
         )
-        if tuple(few_groups(tokens.groups)) != tokens.groups:
-            raise ConfigError(
-                f"login.staff: the names of the groups have over {MAX_GROUPS} characters; use fewer groups"
-            )
-        return tokens
 
 
 class Logins(Part):
@@ -220,17 +212,18 @@ class Logins(Part):
                     random_bytes=os.urandom,
                 )
             self._sessions.configure(flow, config.revoked_tokens)
+            groups = self._staff.groups if self._staff is not None else ()
             pages = LoginPages(
                 flow,
                 accounts,
                 self._sessions,
                 client_of=self._client_of,
                 scopes_of=self._scopes_of,
+                staff_groups=groups,
                 answer=port.decided,
                 time_of_day=node.time_of_day,
                 random_bytes=os.urandom,
             )
-            groups = self._staff.groups if self._staff is not None else ()
             login = LoginMiddleware(address.host, pages, self._sessions, self._proxy_part.authorizer.with_rules, groups)
             self._serve_staff(str(address), sealer, pages, self._sessions)
             self._proxy_part.use_login([login, *filter(None, [self._site])], Accounts(login.person_of, login.begin))

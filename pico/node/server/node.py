@@ -204,6 +204,7 @@ def _assemble(
         upstream,
         port_refusal=lambda key, kind, client: raw_ports.port_refusal(key, kind, client),
         has_certificate=lambda host: client_listeners.has_certificate(host),
+        joined_tenants=lambda: fleet.capitalized.names,
     )
     history = HistoryPart(node, fleet, certificates, upstream, proxy_part)
     fleet_api = FleetAPI(node, verifiers, facts, fleet, history)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from itertools import chain
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -30,6 +31,7 @@ from pico.node.proxy.headers import TrustedProxies
 from pico.node.proxy.logout import Logouts
 from pico.node.proxy.metrics import ProxyMetrics
 from pico.node.proxy.middleware import HSTS, ErrorResponses, Middleware, TenantLimits
+from pico.node.proxy.namesakes import Namesakes
 from pico.node.proxy.pending import PendingRequests
 from pico.node.proxy.port import ProxyPort, ProxySettings
 from pico.node.proxy.responses import ErrorPages
@@ -74,9 +76,11 @@ class ProxyPart(Part):
         *,
         port_refusal: Callable[[EndpointKey, Kind, str], str],
         has_certificate: Callable[[str], bool],
+        joined_tenants: Callable[[], Iterable[str]],
     ) -> None:
         """:param port_refusal: see :class:`Authorizer`.
         :param has_certificate: returns whether a host has a certificate, or can get one.
+        :param joined_tenants: returns the tenants of the fleet, or at least those that have capital letters.
         """
         config = node.config
         self._node = node
@@ -101,6 +105,7 @@ class ProxyPart(Part):
             with_rules=self._protection.with_clients,
             is_known=self.pending.is_known,
             port_refusal=port_refusal,
+            namesakes=Namesakes(lambda: chain(joined_tenants(), self._known_tenants()), node.clock.seconds),
             deadlines=node.deadlines,
         )
         errors = ErrorResponses(self.metrics)
@@ -124,6 +129,16 @@ class ProxyPart(Part):
         node.facts.changed.subscribe(self._facts_changed)
         node.registry.endpoint_changed.subscribe(self._endpoint_changed)
         cluster.others_changed.subscribe(self._others_changed)
+
+    @property
+    def config(self) -> ServerConfig:
+        """The configuration whose tokens and rules for staff are in effect."""
+        return self._verifiers.config
+
+    def _known_tenants(self) -> list[str]:
+        """Return the tenants that have a tunnel to any node, or have had a private endpoint."""
+        remote = (key for entry in self._node.table.entries for key in entry.served)
+        return [key.tenant for key in chain(self._node.registry.keys(), remote, self._privacy.keys)]
 
     def _make_port(self, errors: ErrorResponses) -> ProxyPort:
         node = self._node

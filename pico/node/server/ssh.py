@@ -48,7 +48,15 @@ from pico.node.ssh.agents import AgentMaker, OwnNodeEndpoint
 from pico.node.ssh.authorized_keys import AuthorizedKey
 from pico.node.ssh.direct import Connector
 from pico.node.ssh.interfaces import SSHLimits
-from pico.node.ssh.login import AgentVerifier, CredentialChecker, KeyRing, LoginRules, fingerprint, read_keys
+from pico.node.ssh.login import (
+    AgentVerifier,
+    CredentialChecker,
+    KeyRing,
+    LoginRules,
+    describe_doubts,
+    fingerprint,
+    read_keys,
+)
 from pico.node.ssh.transport import SSHServerFactory
 from pico.node.upstream.port import UpstreamPort
 from pico.node.upstream.tunnel import StallCheck
@@ -100,7 +108,7 @@ def load_keys(config: ServerConfig) -> tuple[Sequence[AuthorizedKey], bool]:
     :raises ConfigError: the file cannot be read.
     """
     keys, problems = read_keys(config.ssh.authorized_keys)
-    for problem in problems[:_MAX_PROBLEMS]:
+    for problem in [*problems, *describe_doubts(config.ssh.authorized_keys, keys)][:_MAX_PROBLEMS]:
         _log.warn("{problem}", problem=problem)
     return keys, bool(problems)
 

@@ -137,8 +137,10 @@ class TokenRoutes:
         """
         now = self._node.time_of_day()
         last_used = now if tunnels or connections else token.last_used
-        is_revoked = self._node.revocations.covers(Subject(token.tenant, token.subject), token.issued)
-        if is_revoked or token.subject in listed or token.id in listed:
+        revocations = self._node.revocations
+        is_revoked = revocations.covers(Subject(token.tenant, token.subject), token.issued)
+        is_revoked = is_revoked or revocations.covers_person(token.names, token.issued or 0)
+        if is_revoked or not listed.isdisjoint((token.subject, token.id, *token.names)):
             status = "revoked"
         elif token.expires is not None and token.expires <= now and not (tunnels or connections):
             status = "expired"
@@ -165,9 +167,9 @@ class TokenRoutes:
     async def _match(self, request: PageRequest, subject: Subject) -> _Matches:
         now = self._node.time_of_day()
         used = _count([*self._tunnels(), *self._clients()])
-        named = [each for each in {*self._node.seen_tokens, *used} if subject.name in (each.subject, each.id)]
-        own = [each for each in named if (each.tenant, each.subject) == subject]
-        similar = [_Similar(each.tenant, each.subject) for each in named if (each.tenant, each.subject) != subject]
+        named = [each for each in {*self._node.seen_tokens, *used} if _resembles(each, subject.name)]
+        own = [each for each in named if _belongs_to(each, subject)]
+        similar = [_Similar(each.tenant, each.subject) for each in named if not _belongs_to(each, subject)]
         found = _Matches(now, [(each.id, each.issued) for each in own], sum(used[each] for each in own), similar)
         others = await self._ask(self._processes(request), request, subject, {_ALONE: "1"}, _PROCESS_TIMEOUT)
         return _combine([found, *filter(None, others.values())])
@@ -233,6 +235,14 @@ class TokenRoutes:
                 "time_is_certain": agreed.is_certain,
             }
         )
+
+
+def _resembles(token: SeenToken, name: str) -> bool:
+    return name == token.id or name.lower() in (token.subject.lower(), *token.names)
+
+
+def _belongs_to(token: SeenToken, subject: Subject) -> bool:
+    return token.tenant == subject.tenant and (token.subject == subject.name or subject.name.lower() in token.names)
 
 
 def _subject_of(request: PageRequest) -> Subject:

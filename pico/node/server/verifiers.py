@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from pico.node.tokens.key_set import KeySource  # other nodes do not need PyJWT
 
 #: The rights that routes of the fleet's API need.
-FLEET_RIGHTS = ("fleet", "expose", "update")
+FLEET_RIGHTS = ("fleet", "expose", "update", "connect")
 
 _ANONYMOUS = Identity(DEFAULT_TENANT)
 

@@ -21,6 +21,7 @@ from base64 import b64decode
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from ipaddress import ip_address, ip_network
+from math import inf
 from typing import Final
 
 import attrs
@@ -28,6 +29,7 @@ import attrs
 from pico.base.log.text import expression_of
 from pico.base.names import EndpointKey, TenantId, is_tenant, split_name
 from pico.config.addresses import is_ip
+from pico.config.doubts import doubt_endpoint, doubt_tenant
 from pico.config.kinds import Kind
 from pico.config.text import quoted
 from pico.errors import ConfigError
@@ -103,6 +105,7 @@ class AuthorizedKey:
     :ivar ports: whether the key's endpoints may get public TCP ports.
     :ivar needs_touch: whether a security key (FIDO) must confirm that its owner has touched it.
     :ivar connects: the tenants and endpoint patterns from ``connect``.
+    :ivar line: the number of the entry's line. It is ignored when entries are compared.
     """
 
     blob: bytes
@@ -115,6 +118,7 @@ class AuthorizedKey:
     ports: bool = False
     needs_touch: bool = True
     connects: tuple[EndpointKey, ...] = ()
+    line: int = attrs.field(default=0, eq=False)
 
     def allows(self, endpoint: str, port: int = 0) -> bool:
         """Return whether the key may serve an endpoint.
@@ -161,11 +165,38 @@ def parse_keys(text: str) -> tuple[Sequence[AuthorizedKey], Sequence[str]]:
             if key.command and any(_hides_command(earlier, key) for earlier in keys):
                 keys = [each for each in keys if each.blob != key.blob]
                 raise ValueError("an earlier line has the same key without this command, and would win; remove one")
-            keys.append(key)
+            keys.append(attrs.evolve(key, line=number))
         except ValueError as error:
             problems.append(f"line {number}: {error}")
         after_options = bool(_RESTRICTION.search(lines[0])) and "AAAA" not in lines[0]
     return keys, problems
+
+
+def find_doubts(keys: Sequence[AuthorizedKey]) -> Iterator[str]:
+    """Yield a warning for each valid entry that is never used, or whose ``connect`` probably matches nothing."""
+    earlier: dict[bytes, list[AuthorizedKey]] = {}
+    for key in keys:
+        winner = next((each for each in earlier.get(key.blob, ()) if _hides(each, key)), None)
+        if winner is not None and winner != key:
+            yield f"line {key.line}: has no effect, because line {winner.line} has the same key; merge their options"
+        earlier.setdefault(key.blob, []).append(key)
+        for each in key.connects:
+            if doubt := _doubt_connect(each):
+                yield f"line {key.line}: connect: {doubt}"
+
+
+def _hides(earlier: AuthorizedKey, later: AuthorizedKey) -> bool:
+    """Return whether an earlier entry for a key applies wherever and whenever a later entry would."""
+    return earlier.clients in ((), later.clients) and (earlier.expires or inf) >= (later.expires or inf)
+
+
+def _doubt_connect(key: EndpointKey) -> str:
+    name, _, tenant = key.endpoint.rpartition(".")
+    if name and not key.tenant:
+        return f'{quoted(key.endpoint)} is an endpoint without a tenant; for a tenant\'s, write "{tenant}/{name}"'
+    if doubt := doubt_tenant(key.tenant):
+        return f"{doubt}; name each tenant, or use a token for all tenants"
+    return doubt_endpoint(key.endpoint)
 
 
 def _hides_command(earlier: AuthorizedKey, later: AuthorizedKey) -> bool:
@@ -292,7 +323,7 @@ def _parse_key(text: str, options: Mapping[str, Sequence[str]]) -> AuthorizedKey
         comment.strip(),
         tenant=tenant,
         listens=tuple(map(_parse_listen, listens)) if listens or "connect" in options else None,
-        connects=tuple(_parse_connect(value, tenant) for value in options.get("connect", ())),
+        connects=tuple(_parse_connect(each, tenant) for value in options.get("connect", ()) for each in _names(value)),
         clients=tuple(_parse_client(each) for value in options.get("from", ()) for each in value.split(",")),
         expires=min(map(_parse_time, options.get("expiry-time", ())), default=None),
         command=_parse_command(options.get("command", ())),
@@ -316,6 +347,13 @@ def _parse_tenant(values: Sequence[str]) -> str:
     if len(values) > 1:
         raise ValueError("a key has only one tenant; write a line for each")
     return str(Kind.TENANT.parse(values[0])) if values else ""
+
+
+def _names(value: str) -> list[str]:
+    """Split the value of ``connect`` at its commas, except for a comma in the name of its only tenant."""
+    if value.count("/") == 1 and "," in value.partition("/")[0]:
+        return [value]
+    return [each.strip() for each in value.split(",")] if "," in value else [value]
 
 
 def _parse_connect(text: str, tenant: str) -> EndpointKey:

@@ -13,9 +13,11 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IAddress, IProtocol, IProtocolFactory
 
 from pico.base.names import (
+    CAPITALS_HEADER,
     DEFAULT_TENANT,
     EndpointKey,
     TenantId,
+    has_capitals_in_tenant,
     is_tenant,
     key_of_host,
     split_name,
@@ -66,12 +68,14 @@ class Connector(ConnectedClients):
             del own[client]
             self._remove(client)
 
-        key = _endpoint_of(request.fields.text())
+        name = request.fields.text()
+        key = _endpoint_of(name)
+        has_capitals = "/" not in name and has_capitals_in_tenant(name)
         owner = TenantId(user.tenant or user.name)
         if not self._reserve_slot(owner, self.max_connections):
             limit = f"too many connections: {self.max_connections} (proxy.http.max_connections)"
             raise ChannelRefused(limit, OpenFailure.SHORTAGE)
-        client = DirectClient(self, request, key, user, peer=peer, host=host, on_ended=ended)
+        client = DirectClient(self, request, key, user, has_capitals=has_capitals, peer=peer, host=host, on_ended=ended)
         own[client] = client
         self._add(owner, client)
         client.start()
@@ -98,14 +102,18 @@ class DirectClient(TCPClient):
         key: EndpointKey,
         user: SSHUser,
         *,
+        has_capitals: bool,
         peer: IAddress,
         host: IAddress,
         on_ended: Callable[[TCPClient], object],
     ) -> None:
+        """:param has_capitals: whether the client has written the tenant's name with capital letters."""
         headers = {
             b"authorization": b"Bearer " + user.token.encode("utf-8", "replace"),
             b"x-pico-tenant-id": tenant_header_value(key.tenant or user.connects_to).encode(),
         }
+        if has_capitals:
+            headers[CAPITALS_HEADER] = b"1"
         route = HostRoute(DEFAULT_TENANT, [key.endpoint])
         attempt = Attempt(Kind.TCP, route, "ssh", user.address, lambda name: headers.get(name, b""))
         attempt.verifier = connector.verifier

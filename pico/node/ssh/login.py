@@ -33,7 +33,7 @@ from pico.config.exposure import SSHAccess
 from pico.dialing.settings import MAX_CONFIG, read_text
 from pico.errors import ConfigError, RemoteProtocolError, RequestError, TenantNotCovered, TokenExpired
 from pico.node.interfaces import Identity, IVerifier
-from pico.node.ssh.authorized_keys import AuthorizedKey, parse_keys
+from pico.node.ssh.authorized_keys import AuthorizedKey, find_doubts, parse_keys
 from pico.node.ssh.interfaces import LoginRefused, SSHLogin, SSHUser
 from pico.node.tokens.authorized_connections import is_withdrawal
 from pico.node.tokens.verify import Endpoints
@@ -66,6 +66,19 @@ def read_keys(path: str) -> tuple[Sequence[AuthorizedKey], Sequence[str]]:
     except OSError as error:
         raise ConfigError(f"ssh.authorized_keys: cannot read {path}: {(error.strerror or '').lower()}") from None
     return keys, [f"ssh.authorized_keys: {path}, {problem}; this key cannot log in" for problem in problems]
+
+
+def describe_mistakes(path: str) -> list[str]:
+    """Return a message for each line of the authorized keys that cannot be used, or probably has no effect."""
+    try:
+        keys, problems = read_keys(path)
+    except ConfigError as error:
+        return [str(error)]
+    return [*problems, *describe_doubts(path, keys)]
+
+
+def describe_doubts(path: str, keys: Sequence[AuthorizedKey]) -> list[str]:
+    return [f"ssh.authorized_keys: {path}, {doubt}" for doubt in find_doubts(keys)]
 
 
 def _read_saved_text(path: str) -> str:

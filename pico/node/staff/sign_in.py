@@ -159,7 +159,7 @@ class SignIn:
             PageLink("Use another account", f"{ROOT}{SIGN_IN}?{query}&again=1", main=False),
             PageLink("Cancel", reply(error="you have cancelled signing in"), main=False),
         ]
-        return Response(200, link_page(self.host, f"Sign in the command line as {claims.sub}?", text, links), _LINES)
+        return Response(200, link_page(self.host, f"Sign in the command line as {claims.label}?", text, links), _LINES)
 
     def exchange_code(self, body: bytes) -> IssuedToken:
         """Return the token for a code. Repeating the request gives the same token, so it cannot undo a logout."""
@@ -172,7 +172,7 @@ class SignIn:
         if code is None or not is_valid or self._time_of_day() >= code.claims.iat + CODE_LIFETIME:
             raise RemoteProtocolError(403, "invalid code", "it is too old, or belongs to another command; try again")
         self.tokens.identify(code.claims)
-        return IssuedToken(self.tokens.sign(code.claims), code.claims.sub, code.claims.exp)
+        return IssuedToken(self.tokens.sign(code.claims), code.claims.label, code.claims.exp)
 
 
 def _query_of(arguments: Mapping[str, str]) -> str:

@@ -120,7 +120,7 @@ class StaffSite(Middleware):
 
     def _end_token(self, exchange: Exchange, request: PageRequest) -> Response:
         claims = self.sign_in.tokens.end(authorization_of(exchange.head.fields.value))
-        _log.info("{email} has signed out on the command line at {client}", email=claims.sub, client=request.peer)
+        _log.info("{email} has signed out on the command line at {client}", email=claims.label, client=request.peer)
         return json_page({"subject": claims.sub})
 
     def _call_api(self, exchange: Exchange, request: PageRequest) -> Deferred[Response]:
@@ -129,7 +129,7 @@ class StaffSite(Middleware):
         request = attrs.evolve(request, path=request.path.removeprefix(ROOT))
         if request.method not in ("GET", "HEAD"):
             log_command(f"{request.method} {request.path[:100]}", request.peer, identity, port="proxy")
-        return self._api(request, APICaller.of(identity))
+        return self._api(request, attrs.evolve(APICaller.of(identity), is_staff=True))
 
     # Authentication
 

@@ -9,14 +9,16 @@ from __future__ import annotations
 
 import hmac
 from collections.abc import Callable, Collection, Sequence
+from hashlib import sha256
 from math import inf
 from typing import Final, NamedTuple
+from urllib.parse import quote
 
 import attrs
 import msgspec
 from zope.interface import implementer
 
-from pico.access.authenticators.login_accounts import AllowedAccounts, Person, fold_case
+from pico.access.authenticators.login_accounts import AllowedAccounts, Person, fold_case, is_address
 from pico.base.bounded import BoundedDict
 from pico.base.names import DEFAULT_TENANT, authorization_of, tenant_header
 from pico.config.kinds import ALL
@@ -25,7 +27,7 @@ from pico.errors import RemoteProtocolError, TokenExpired, TokenRevoked
 from pico.node.facts import FactKind, Facts
 from pico.node.grants import Grant, Tenants
 from pico.node.interfaces import Identity, IVerifier, SeenToken
-from pico.node.tokens.revocations import Revocations, Subject
+from pico.node.tokens.revocations import Revocations
 from pico.node.tokens.seen import SeenTokens
 from pico.node.tokens.verifier import MAX_REMEMBERED, in_tenant
 from pico.node.tokens.verify import LEEWAY, MAX_TOKEN, Endpoints
@@ -39,13 +41,22 @@ _PREFIX: Final = f"Bearer {TOKEN_HEADER}.".encode()
 _STRANGER: Final = Identity(DEFAULT_TENANT, endpoints=(), grants=())
 
 
+#: Begins the subject of a person without a verified address. The rest is percent-encoded, so it never has an ``@``.
+_ACCOUNT: Final = "id:"
+
+#: The longest account ID that a subject contains in place of its hash, and the longest name that records show.
+_MAX_ACCOUNT: Final = 100
+_MAX_SHOWN_NAME: Final = 48
+
+
 class StaffClaims(msgspec.Struct, frozen=True):
     """Who a member of staff is. Times are in seconds since the epoch.
 
-    :ivar sub: the verified email address, in lower case.
+    :ivar sub: the verified email address in lower case, or else :func:`_subject_for` the account.
     :ivar account: the provider's ID of the account, which ``revoked_tokens`` may list.
     :ivar groups: the person's groups among those that the rules mentioned when the person signed in.
     :ivar pico: makes clients and nodes treat the token like one for several tenants, which never reaches a service.
+    :ivar name: the unverified address or user name of a person without a verified address. It never grants access.
     """
 
     sub: str
@@ -55,17 +66,35 @@ class StaffClaims(msgspec.Struct, frozen=True):
     account: str
     groups: tuple[str, ...]
     pico: dict[str, list[str]] = msgspec.field(default_factory=lambda: {"tenant": []})
+    name: str = ""
+
+    @property
+    def address(self) -> str:
+        """The verified email address; empty if there is none."""
+        return self.sub if is_address(self.sub) else ""
+
+    @property
+    def label(self) -> str:
+        """What records and pages show. People may choose their own name, so the mark follows it closely."""
+        return self.address or f"{self.name[:_MAX_SHOWN_NAME]} (unverified, {self.sub})".lstrip()
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """Everything by which an operator may know the person, in lower case."""
+        return tuple(each.lower() for each in dict.fromkeys((self.sub, self.name, self.label)) if each)
 
 
 class Verified(NamedTuple):
     """A token whose signature is valid.
 
     :ivar client: the same as ``identity``, with only the grants that have the right ``connect``.
+    :ivar names: :attr:`StaffClaims.names`, which each use of the token needs.
     """
 
     claims: StaffClaims
     identity: Identity
     client: Identity
+    names: Sequence[str]
 
 
 class StaffTokens:
@@ -112,7 +141,9 @@ class StaffTokens:
         """Describe a person who has logged in at the provider at the time ``began``."""
         groups = tuple(group for group in self.groups if person.groups.get(group))
         address = fold_case(person.email).decode("utf-8", "replace")
-        return StaffClaims(address, token_id, int(began), int(began) + self._lifetime, person.subject, groups)
+        subject = address or _subject_for(person.subject)
+        ends = int(began) + self._lifetime
+        return StaffClaims(subject, token_id, int(began), ends, person.subject, groups, name=person.name)
 
     def sign(self, claims: StaffClaims) -> str:
         text = f"{TOKEN_HEADER}.{encode(msgspec.json.encode(claims))}"
@@ -165,14 +196,16 @@ class StaffTokens:
         return msgspec.json.decode(decode_segment(text.partition(b".")[2]), type=StaffClaims)
 
     def _apply_rules(self, claims: StaffClaims, authorization: bytes) -> Verified:
-        person = Person(claims.sub, claims.account, dict.fromkeys(claims.groups, True))
-        grants = [grant for accounts, grant in self._rules if claims.sub and accounts.matches(person)]
+        person = Person(claims.address, claims.account, dict.fromkeys(claims.groups, True))
+        grants = [grant for accounts, grant in self._rules if accounts.matches(person)]
         patterns = tuple(dict.fromkeys(pattern for grant in grants for pattern in grant.patterns))[:10]
-        seen = self._seen.add(SeenToken("", claims.sub, claims.jti, patterns, claims.iat, claims.exp, "staff"))
+        token = SeenToken("", claims.label, claims.jti, patterns, claims.iat, claims.exp, "staff", names=claims.names)
+        seen = self._seen.add(token)
         expires = self._now() + self._end_of(claims) - self._time_of_day()
-        identity = Identity(DEFAULT_TENANT, None, expires, authorization, claims.sub, claims.jti, False, seen)
+        identity = Identity(DEFAULT_TENANT, None, expires, authorization, claims.label, claims.jti, False, seen)
         connecting = [grant for grant in grants if "connect" in grant.rights]
-        return Verified(claims, attrs.evolve(identity, grants=grants), attrs.evolve(identity, grants=connecting))
+        client = attrs.evolve(identity, grants=connecting)
+        return Verified(claims, attrs.evolve(identity, grants=grants), client, token.names)
 
     def _end_of(self, claims: StaffClaims) -> int:
         return min(claims.exp, claims.iat + self._lifetime)
@@ -181,14 +214,14 @@ class StaffTokens:
         claims = found.claims
         sender = found.identity
         now = self._time_of_day()
-        if self._revoked and not self._revoked.isdisjoint((claims.sub, claims.account, claims.jti)):
+        if self._revoked and not self._revoked.isdisjoint((*found.names, claims.account, claims.jti)):
             raise TokenRevoked(401, "invalid token", "revoked_tokens of the node lists you or this token", sender)
-        if self._revocations.covers(Subject(DEFAULT_TENANT, claims.sub), claims.iat):
+        if self._revocations.covers_person(found.names, claims.iat):
             raise TokenRevoked(401, "invalid token", f"an operator has revoked it; {self._again}", sender)
         if self._facts.applies(FactKind.ENDED_SESSION, DEFAULT_TENANT, claims.jti, claims.iat):
             raise TokenRevoked(401, "invalid token", f"you have signed out; {self._again}", sender)
         if not sender.grants:
-            raise RemoteProtocolError(403, "not permitted", _no_rule_for(claims.sub), sender)
+            raise RemoteProtocolError(403, "not permitted", _no_rule_for(claims), sender)
         if now >= self._end_of(claims):
             raise TokenExpired(401, "expired token", self._again, sender)
         if claims.iat > now + LEEWAY:
@@ -198,11 +231,18 @@ class StaffTokens:
         return found
 
 
-def _no_rule_for(address: str) -> str:
+def _subject_for(account: str) -> str:
+    """Return the subject of a person without a verified address, in a form that no node can take for an address."""
+    quoted = quote(account, safe="", errors="replace")
+    return _ACCOUNT + (quoted if len(quoted) <= _MAX_ACCOUNT else sha256(quoted.encode()).hexdigest())
+
+
+def _no_rule_for(claims: StaffClaims) -> str:
     """Tell a person why there is no access."""
-    if not address:
-        return "the identity provider has verified no email address for your account, and staff need one"
-    return f"no rule in login.staff matches {address} or its groups; ask the operator of this server to add one"
+    ask = "ask the operator of this server to add one"
+    if not claims.address:
+        return f"your address is not verified, and no rule in login.staff matches your groups; {ask}"
+    return f"no rule in login.staff matches {claims.address} or its groups; {ask}"
 
 
 def _grant_of(rule: StaffRule) -> Grant:

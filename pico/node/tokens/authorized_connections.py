@@ -230,7 +230,8 @@ class AuthorizedConnections(Generic[_Connection]):
         try:
             found = self._verify(connection, identity)
         except TokenExpired:
-            return True  # Already reported, or allowed to outlive its token.
+            self._shorten(connection, self._clock.seconds())
+            return True
         except RequestError as error:
             is_temporary = error.code == 503 or (isinstance(error, TokenOutdated) and self._awaits_renewal(connection))
             if is_temporary:
@@ -241,6 +242,7 @@ class AuthorizedConnections(Generic[_Connection]):
         else:
             still_covers = found.tenant == key.tenant and (not key.endpoint or found.may_use(key.endpoint))
             if still_covers:
+                self._shorten(connection, found.expires)
                 if self._renewing.pop(connection, None) is not None:
                     self._on_outdated(connection, False)
                 if found.joined is not None and found.joined.has_former_key:
@@ -249,6 +251,17 @@ class AuthorizedConnections(Generic[_Connection]):
             reason = "endpoint not permitted"
         self._on_revoked(connection, reason)
         return True
+
+    def _shorten(self, connection: _Connection, expires: float) -> None:
+        """Bring the end of a connection forward, if a setting has shortened its token's life.
+
+        :param expires: on the reactor's clock.
+        """
+        left = max(expires - self._clock.seconds(), 0.001)
+        end, former = self._ends.get(connection, (None, 0.0))
+        if end is not None and self._time_of_day() + left < former - CLOCK_INTERVAL:
+            end.set(left)
+            self._ends[connection] = end, self._time_of_day() + left
 
     def _awaits_renewal(self, connection: _Connection) -> bool:
         """Ask for a new token unless that was done before, and return whether it may still arrive in time."""

@@ -6,7 +6,7 @@ there are too many revocations, new ones are refused.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from statistics import median_low
 from typing import Final, NamedTuple
 
@@ -88,6 +88,8 @@ class Revocations:
         """:param facts: the table; without it, nothing is revoked."""
         self.version = 0
         self.changed: Notifier[[]] = Notifier()
+        #: The latest cutoff for each lower-case subject without a tenant; ``None`` until it is needed.
+        self._folded: dict[str, int] | None = None
         self._facts = facts or Facts(float)
         if facts is not None:
             facts.changed.subscribe(self._facts_changed)
@@ -106,6 +108,16 @@ class Revocations:
         period = self._facts.get(subject.key)
         return period is not None and (issued is None or issued < period.recorded)
 
+    def covers_person(self, names: Iterable[str], issued: float) -> bool:
+        """Return whether the token of a member of staff is revoked, however the operator has capitalized the name.
+
+        :param names: the person's names, in lower case.
+        """
+        if self._folded is None:
+            cutoffs = sorted(self.cutoffs.items(), key=lambda item: item[1])
+            self._folded = {subject.name.lower(): cutoff for subject, cutoff in cutoffs if not subject.tenant}
+        return any(name in self._folded and issued < self._folded[name] for name in names)
+
     def exceeded_limit(self, subject: Subject) -> str:
         """Describe the limit that revoking a subject would exceed; return an empty string if there is room."""
         revoked = self.cutoffs
@@ -120,4 +132,5 @@ class Revocations:
     def _facts_changed(self, keys: Sequence[FactKey]) -> None:
         if any(key.kind is FactKind.REVOKED_SUBJECT for key in keys):
             self.version += 1
+            self._folded = None
             self.changed.notify()

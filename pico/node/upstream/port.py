@@ -446,7 +446,7 @@ class UpstreamPort(Application):
             # The keys of device addresses are checked in HTTP requests.
             access = [line for line in access if not line.startswith(b"x-pico-proxy-private:")]
         if upstream.private:
-            kept = [line for line in access if line.startswith(b"x-pico-proxy-host:")]
+            kept = [line for line in access if line.startswith((b"x-pico-proxy-host:", b"x-pico-proxy-login:"))]
             access = [b"x-pico-proxy-needs: token", *kept]
         port = self._advertised.http
         scheme = "https" if self._advertised.is_secure else "http"

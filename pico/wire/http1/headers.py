@@ -141,6 +141,7 @@ class Fields:
         self.values: dict[bytes, bytes] | None = None
         connection: list[bytes] = []
         coding: bytes | None = None
+        own_roles = 0
         for header in headers:
             role = header.role
             if not role:
@@ -170,6 +171,10 @@ class Fields:
                 self.logs_in = self.logs_in or value.lower().startswith(CONNECTION_LOGINS)
                 self.has_credentials = True
             elif role != Role.UPGRADE:
+                # A proxy in front of the node may have checked the other one.
+                if own_roles & (1 << role):
+                    raise RemoteProtocolError(400, f"more than one {header.name.decode()}")
+                own_roles |= 1 << role
                 self.has_credentials = True
             else:
                 self.upgrade = value if self.upgrade is None else self.upgrade + b", " + value

@@ -20,15 +20,43 @@ class StaffRuleTests(SynchronousTestCase):
             (rule,) = load(ServerConfig, yaml_text=file_with(tenants=text)).config.login.staff
             self.assertEqual(rule.tenants, expected)
 
+    def test_ordinary_spellings_are_accepted(self):
+        ldap = "group:CN=Smith\\, Ada,OU=Groups, DC=example,DC=com"
+        for field, text, expected in (
+            ("tenants", "acme", ("acme",)),
+            ("tenants", "acme, globex", ("acme", "globex")),
+            ("allow", '["group: support"]', ("group:support",)),
+            ("allow", f"['{ldap}']", (ldap,)),
+            ("allow", "group:cn=a,dc=b, ada@example.com,group:c", ("group:cn=a,dc=b", "ada@example.com", "group:c")),
+        ):
+            loaded = load(ServerConfig, yaml_text=file_with(**{field: text}))
+            self.assertEqual((getattr(loaded.config.login.staff[0], field), loaded.warnings), (expected, []))
+
+    def test_a_rule_that_probably_matches_nothing_gets_a_warning_with_its_line(self):
+        for changes, expected in (
+            ({"tenants": "[all]"}, "write tenants: all"),
+            ({"tenants": '"*"'}, "write tenants: all"),
+            ({"tenants": "[acme-*]"}, "is not a pattern"),
+            ({"endpoints": "all"}, 'write "*"'),
+            ({"endpoints": '["{name}-db"]'}, "write '*-db'"),
+            ({"endpoints": '["db:5432"]'}, "has a port"),
+            ({"tenants": "acme", "endpoints": "db.acme"}, "write only db"),
+            ({"rights": "ports"}, "permits nothing by itself"),
+        ):
+            (warning,) = load(ServerConfig, yaml_text=file_with(**changes), yaml_source="pico.yaml").warnings
+            self.assertTrue(warning.startswith("pico.yaml:3: login.staff[0]."), warning)
+            self.assertIn(expected, warning)
+
     def test_a_rule_that_is_incomplete_or_ambiguous_is_refused(self):
         for changes, expected in (
-            ({"tenants": "acme"}, "must be all, or a list"),
-            ({"tenants": '"*"'}, "must be all, or a list"),
+            ({"tenants": "acme, a/b"}, "not a valid tenant"),
             ({"tenants": "[]"}, "must not be empty"),
             ({"tenants": ""}, "must not be empty"),
             ({"tenants": "[a/b]"}, "not a valid tenant"),
             ({"allow": None}, "missing allow"),
             ({"allow": "[support]"}, "is not an account"),
+            ({"allow": "group:a, b"}, "is not an account"),
+            ({"allow": "group:a, ou=b"}, "is not an account"),
             ({"endpoints": None}, "missing endpoints"),
             ({"endpoints": "[acme/db]"}, "name the tenant in tenants"),
             ({"rights": "[]"}, "must not be empty"),

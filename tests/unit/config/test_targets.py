@@ -11,7 +11,7 @@ class TargetTests(SynchronousTestCase):
 
     def test_unclear_targets_are_errors(self):
         hosts = ["22", "a,22", "*", "*.lan", "127.1", "0x7f000001", "010.0.0.1", "0.0.0.0", "::", "::ffff:10.0.0.1"]
-        others = ["10.0.5.7/24", "10.0.0.0/33", "fe80::1%eth0", "a:", "a:0", "a:2-1", "a:65536", ":22", "http://a"]
+        others = ["10.0.5.7/24", "10.0.0.0/33", "fe80::1%eth0", "a:", "a:0", "a:2-1", "a:65536", ":22", "tcp://a"]
         for text in (*hosts, *others, "[a]", "[10.0.0.1]", "a b", "224.0.0.1", "./site", "unix:/a"):
             self.assertRaises(ValueError, split_targets, text)
 

@@ -29,7 +29,8 @@ export async function call(method, path, values = {}, body = undefined) {
     throw new Error("the node does not answer");
   }
   if (response.ok) return answer;
-  throw Object.assign(new Error([answer.error, answer.detail].filter(Boolean).join(": ")), { status: response.status });
+  const message = [answer.error, answer.detail].filter(Boolean).join(": ");
+  throw Object.assign(new Error(message), { status: response.status, answer });
 }
 
 export const get = (path, values) => call("GET", path, values);
@@ -89,3 +90,7 @@ export const can = (right, tenant, endpoints = [], ports = false) =>
       (!ports || grant.rights.includes("ports")) &&
       endpoints.every((name) => grant.endpoints.some((pattern) => matches(pattern, name))),
   );
+
+// On the admin port, the console does not know what its viewer may connect to.
+export const canCheck = (tenant, endpoints) =>
+  can("expose", tenant, endpoints) || (!mount.connectsSeparately && can("connect", tenant, endpoints));

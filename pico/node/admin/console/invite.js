@@ -1,7 +1,7 @@
 // The form that invites an agent, and the page that follows the invitation until the first service works.
 import { html, useEffect, useRef, useState } from "./preact.js";
 import { call, can, get, grantsWith, hasTenant, link, mount, query, settings, useAction, useLoaded } from "./api.js";
-import { Copy, Dim, Failure, Form, LoadFailure, Missing, Sign, Targets } from "./parts.js";
+import { Copy, Dim, Failure, FailureOrQuestion, Form, LoadFailure, Missing, Sign, Targets } from "./parts.js";
 import { agentLink, invitationLink, invitedName, useTitle } from "./parts.js";
 import { Refusal, check, stateOf } from "./services.js";
 import { clock, command, date, fullName, labelsOf, number, plural } from "./words.js";
@@ -21,7 +21,8 @@ async function invite(fields) {
   const created = await call("POST", "/invitations", {}, {
     ...{ tenant, name, private: true, expires_in: Number(fields.seconds), labels: Object.fromEntries(labels) },
     endpoints: can("fleet", tenant, ["*"]) || !patterns ? ["*"] : patterns,
-    services: service ? [service] : undefined,
+    services: service ? [{ ...service, replica: fields.confirmed === "replica" }] : undefined,
+    strict: fields.confirmed !== "tenant",
     install: settings.releases ? { targets, update_keys: split(fields.keys) } : undefined,
   });
   history.replaceState(null, "", invitationLink(created));
@@ -82,7 +83,7 @@ function InviteForm({ inviting }) {
       </details>
       <p class="line"><button class="main">Create the line</button>
         <${Dim}>Only clients with a token${tenant && ` for ${tenant}`} get in.<//></p>
-      <${Failure} error=${inviting.error} />
+      <${FailureOrQuestion} error=${inviting.error} />
     <//>`;
   return html`
     <${Layout} title="Invite an agent" left=${form}>

@@ -11,6 +11,7 @@ const FILTERS = [
   ["offline", "Offline", "fail", "bad"],
   ["failing", "Failing", "warn", "warn"],
   ["refused", "Waiting for the customer", "refuse", "warn"],
+  ["shared", "Sharing a name", "warn", "warn"],
   ["updating", "Updating", "again"],
   ["invited", "Invited", "off"],
 ];
@@ -76,7 +77,7 @@ const Counts = ({ summary }) => html`
   <nav class="counts" aria-label="Filters">
     <a href=${link({ tenant })} aria-current=${!state}><strong>${number(summary.agents)}</strong> Agents
       ${summary.tenants > 0 && html`<span class="wide"> of ${tenant || plural(summary.tenants, "customer")}</span>`}</a>
-    ${FILTERS.map(([name, title, sign, color]) => html`
+    ${FILTERS.filter(([name]) => name !== "shared" || summary.shared || state === name).map(([name, title, sign, color]) => html`
       <a href=${link({ state: name, tenant })} aria-current=${state === name}>
         <strong class=${summary[name] ? color : null}>${number(summary[name])}</strong> <${Icon} name=${sign} /> ${title}</a>`)}
   </nav>`;
@@ -114,7 +115,7 @@ function Roster({ summary, agents, invitations, next }) {
     isStart && html`<tr class="group"><th scope="rowgroup">${title} <${Dim}>${number(count)}<//></th><td>${more}</td>
       <td class="wide" colspan="4"></td></tr>`;
   const rows = (listed) => listed.map((agent) => html`<${AgentRow} key=${agent.id} agent=${agent} />`);
-  const [cut, title] = FILTERS.slice(0, 3).find(([name]) => summary[name] > 4) ?? [];
+  const [cut, title] = FILTERS.slice(0, 4).find(([name]) => summary[name] > 4) ?? [];
   return html`
     <table class="roster">
       <caption class="vh">Agents, problems first</caption>

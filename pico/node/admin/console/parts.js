@@ -63,6 +63,35 @@ export function Form({ action, children, ...rest }) {
   return html`<form onSubmit=${submit} aria-busy=${action.busy} ...${rest}>${children}</form>`;
 }
 
+// The failure of a form, or its question about a name that could lead to two places. An answer changes a field or adds
+// a hidden one, and submits the form again.
+export function FailureOrQuestion({ error, agent }) {
+  const { error: kind, detail, name } = error?.answer ?? {};
+  const answer = (field, value) => ({ currentTarget: { form } }) => {
+    form.elements[field].value = value(form);
+    form.requestSubmit();
+    form.elements.confirmed.value = "";
+  };
+  const button = (text, field, value, kind) =>
+    html`<button type="button" class=${kind} onClick=${answer(field, value)}>${text}</button>`;
+  const separate = (form) => `${agent?.name ?? form.elements.name.value}-${name}`;
+  const choices = {
+    "name is shared": [
+      button(agent ? `Call it ${separate()}` : "Put the agent's name in front", "endpoint", separate, "main"),
+      button("They are replicas", "confirmed", () => "replica"),
+    ],
+    "similar tenant": [
+      button(`Use ${name}`, "tenant", () => name, "main"),
+      button("Add another customer", "confirmed", () => "tenant"),
+    ],
+  }[kind];
+  return html`<input type="hidden" name="confirmed" />
+    ${choices
+      ? html`<div class="line" role="alert">
+          <p><${Sign} name="warn">${capital(detail.split("; use a name")[0])}.<//></p>${choices}</div>`
+      : html`<${Failure} error=${error} />`}`;
+}
+
 export const agentLink = (agent) => link({ id: agent.id });
 export const invitationLink = ({ id }) => link({ invitation: id });
 
@@ -77,10 +106,12 @@ export function AgentState({ agent, brief }) {
     agent.joined && agent.machines > 1 && `connected from ${agent.machines} machines`,
     !brief && agent.failing.length && `${areOrIs(agent.failing)} down`,
     !brief && agent.refused.length && `${areOrIs(agent.refused)} not allowed yet`,
+    !brief && agent.shared.length && `${areOrIs(agent.shared)} shared with another agent`,
   ].filter(Boolean);
-  const sign = agent.failing.length || agent.machines > 1 ? "warn" : "refuse";
-  if (problems.length) return html`<${Sign} name=${sign}>${problems.join(", ")}<//>`;
-  return html`<${Sign} name="ok">online <${Dim}>for ${since(agent.since)}<//><//>`;
+  const sign = agent.failing.length || agent.shared.length || agent.machines > 1 ? "warn" : "refuse";
+  const hidden = agent.hidden && html`<${Dim}>, some services are hidden from you<//>`;
+  if (problems.length) return html`<${Sign} name=${sign}>${problems.join(", ")}${hidden}<//>`;
+  return html`<${Sign} name="ok">online <${Dim}>for ${since(agent.since)}<//>${hidden}<//>`;
 }
 
 export const AgentKind = ({ agent }) =>

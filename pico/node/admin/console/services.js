@@ -1,8 +1,8 @@
 // An agent's services, one row for each, with the actions that open below a row.
 import { html, useEffect, useRef, useState } from "./preact.js";
 import { Icon } from "./icons.js";
-import { call, can, settings, useAction } from "./api.js";
-import { Command, Dim, Failure, Form, Heads, Sign, Targets } from "./parts.js";
+import { call, can, canCheck, link, settings, useAction } from "./api.js";
+import { Command, Dim, Failure, FailureOrQuestion, Form, Heads, Sign, Targets } from "./parts.js";
 import { between, capital, clock, command, duration, fullName, hostAndPort, plural, until } from "./words.js";
 
 const COLUMNS = ["Name", "Address at the customer", "State", "Closes", "Asked by", html`<span class="vh">Actions</span>`];
@@ -35,7 +35,7 @@ export function Services({ agent, open, recent, reload }) {
   const rank = (name) => ({ fail: 0, refuse: 1 })[stateOf(agent, services.get(name))[0]] ?? 2;
   for (const name of [...services.keys()].sort().sort((first, second) => rank(first) - rank(second))) order.add(name);
   const isOnline = agent.state === "online";
-  const canCheck = isOnline && agent.managed && can("expose", agent.tenant, agent.endpoints);
+  const canCheckAll = isOnline && agent.managed && !agent.hidden && canCheck(agent.tenant, agent.endpoints);
   const gateway = port === GATEWAY_PORT ? "pico forward gateway" : command`pico forward gateway --gateway.port ${port}`;
   function choosePort({ target }) {
     if (!target.checkValidity()) return;
@@ -50,12 +50,12 @@ export function Services({ agent, open, recent, reload }) {
             <p class="dim">To use Open, run this on your computer:</p><${Command} text=${gateway} />
             <label class="dim wide">Port
               <input type="number" min="1" max="65535" required defaultValue=${port} onInput=${choosePort} /></label>`}
-          ${canCheck && services.size > 0 &&
+          ${canCheckAll && services.size > 0 &&
           html`<button onClick=${checkAll.run}>${checkAll.busy ? "Checking…" : "Check all"}</button>`}
         </div>
       </header>
       <${Failure} class="none" error=${checkAll.error} />
-      ${!services.size ? html`<p class="none dim">None yet.</p>` : html`<table class="services">
+      ${!services.size ? html`<p class="none dim">${agent.hidden ? "None that you may see." : "None yet."}</p>` : html`<table class="services">
         <${Heads} names=${COLUMNS.map((each) => [each])} />
         ${[...order].filter((name) => services.has(name)).map((name) => html`
           <${Service} key=${name} service=${services.get(name)} checked=${checkAll.result}
@@ -86,7 +86,11 @@ function Service({ agent, service, open, user, checked, port, gateway, reload })
     setDiagnosis(result.problem ? checked : { ...checked, warnings: [] });
     setPanel("Check");
   }, [checked]);
+  const marking = useAction((method) =>
+    call(method, `/replicas/${encodeURIComponent(endpoint)}`, { tenant: agent.tenant }).then(reload));
   const [sign, words] = stateOf(agent, service);
+  const isShared = agent.shared.includes(endpoint);
+  const isReplica = agent.replicas.includes(endpoint) && !isShared;
   const isServed = agent.tunnels.some((each) => each.endpoint === endpoint);
   const [canConnect, canChange] = ["connect", "expose"].map((right) => can(right, agent.tenant, [endpoint]));
   const url = isWeb(service) && agent.hostnames[endpoint] && `http://${agent.hostnames[endpoint]}.localhost:${port}`;
@@ -109,7 +113,9 @@ function Service({ agent, service, open, user, checked, port, gateway, reload })
   return html`
     <tbody class=${{ fail: "down", refuse: "soon" }[sign]} ref=${row}>
       <tr>
-        <td>${endpoint}${service.public && html` <small class="kind">(public)</small>`}</td>
+        <td>${endpoint}${service.public && html` <small class="kind">(public)</small>`}
+          ${isReplica && html` <button class="quiet kind" aria-expanded=${panel === "Replica"}
+            onClick=${() => toggle("Replica")}>(replica)</button>`}</td>
         <td>${address ? html`<code>${address}</code>` : html`<${Dim}>set by the customer<//>`}</td>
         <td><${Sign} name=${sign}>${words}<//>${open > 0 && html`<${Dim}>, ${open} connected<//>`}</td>
         ${expires ? html`<td data-label="closes">in ${until(expires)}</td>` : html`<td class="dim wide">${address ? "never" : "–"}</td>`}
@@ -119,11 +125,21 @@ function Service({ agent, service, open, user, checked, port, gateway, reload })
             ? html`<a class="quiet" href=${url} target="_blank" rel="noreferrer">Open${named} <${Icon} name="out" /></a>`
             : html`<span />`}
           ${button("Connect", isServed && canConnect && address)}
-          ${button("Check", canChange && agent.managed && agent.state === "online" && sign !== "refuse")}
+          ${button("Check", canCheck(agent.tenant, [endpoint]) && agent.managed && agent.state === "online" && sign !== "refuse")}
           ${button("Close", canChange && address && service.state !== "closing")}
         </div></td>
       </tr>
       ${sign === "refuse" && more(html`<${Refusal} agent=${agent} service=${service} />`)}
+      ${isShared && more(html`<div class="line">
+        <p><${Sign} name="warn">Requests alternate between this agent and${" "}
+          <a href=${link({ state: "shared", tenant: agent.tenant })}>others</a>.<//>${" "}
+          If they are different devices, close the service, and expose it as ${agent.name}-${endpoint}.</p>
+        ${canChange && html`<button onClick=${() => marking.run("PUT")}>They are replicas</button>`}
+        <${Failure} error=${marking.error} /></div>`)}
+      ${isReplica && panel === "Replica" && more(html`<div class="line">
+        <p>Any replica of ${endpoint} may get a request.</p>
+        ${canChange && html`<button onClick=${() => marking.run("DELETE")}>They are not replicas</button>`}
+        <${Failure} error=${marking.error} /></div>`)}
       ${panel === "Connect" && more(html`<${Connect} ...${{ agent, service, url, gateway }} />`)}
       ${panel === "Check" && more(html`<div role="status"><${Failure} error=${checking.error} />
         ${checking.busy && html`<${Dim}>Checking…<//>`}
@@ -192,11 +208,11 @@ function Diagnosis({ id, endpoint, results, rtt_ms, clock_error = 0, warnings = 
 }
 
 function Expose({ agent, reload }) {
-  const expose = useAction(async ({ endpoint, address, seconds }, form) => {
+  const expose = useAction(async ({ endpoint, address, seconds, confirmed }, form) => {
     if (agent.services.some((each) => each.endpoint === endpoint)) {
       throw new Error(`the service ${endpoint} exists; close it, or choose another name`);
     }
-    const terms = { address: address.trim(), expires_in: Number(seconds) || null };
+    const terms = { address: address.trim(), expires_in: Number(seconds) || null, strict: true, replica: confirmed === "replica" };
     await call("PUT", `/agents/${agent.name}/services/${encodeURIComponent(endpoint)}`, { tenant: agent.tenant }, terms);
     form.reset();
     await reload();
@@ -214,7 +230,7 @@ function Expose({ agent, reload }) {
             ${LIFETIMES.map(([text, value]) => html`<option value=${value}>${text}</option>`)}</select></label>
           <button class="main">${expose.busy ? "Exposing…" : "Expose"}</button>
         </div>
-        <${Failure} error=${expose.error} /></section>`}
+        <${FailureOrQuestion} error=${expose.error} agent=${agent} /></section>`}
       <section id="targets"><h3>${agent.tenant || "The customer"}'s targets</h3>
         <p class="dim">Any ${agent.targets.length > 0 && "other "}address waits until ${customer} allows it.</p>
         <div><${Targets} targets=${agent.targets} /></div></section>

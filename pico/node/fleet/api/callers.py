@@ -7,7 +7,7 @@ node's machine proves nothing, because an invitation is as good as a token.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, cast
 
@@ -61,6 +61,7 @@ class APICaller:
     :ivar subject: names the client in events and in the logs of agents.
     :ivar is_confined: whether the client sees only the endpoints that its grants cover. That holds for staff and for
         tokens for several tenants, while other tokens see all endpoints of their tenant.
+    :ivar is_staff: whether the client is a person who has signed in.
     """
 
     grants: Sequence[Grant] = ()
@@ -68,23 +69,28 @@ class APICaller:
     tenant: str = DEFAULT_TENANT
     subject: str = ""
     is_confined: bool = False
+    is_staff: bool = False
 
     @classmethod
-    def of(cls, identity: Identity, rights: Iterable[str] = ()) -> APICaller:
+    def of(cls, identity: Identity, rights: Collection[str] = ()) -> APICaller:
         """:param rights: those of an identity that has no grants."""
         subject = identity.subject[:_MAX_SUBJECT]
         if identity.grants is not None:
             return cls(identity.grants, subject=subject, is_confined=True)
         tenants = Tenants(frozenset([identity.tenant])) if identity.tenant else EVERY_TENANT
-        granted = {*rights, "status"}
+        granted = {*rights, "status"} - {"connect"}
         if identity.ports:
             granted.add("ports")
-        grant = Grant(tenants, identity.endpoints, frozenset(granted))
-        return cls((grant,), tenant=identity.tenant, subject=subject)
+        grants = [Grant(tenants, identity.endpoints, frozenset(granted))]
+        if "connect" in rights:
+            # A token without a tenant manages all tenants, but connects to none of them.
+            reached = tenants if identity.tenant else Tenants(frozenset(), untenanted=True)
+            grants.append(Grant(reached, identity.endpoints, frozenset({"connect"})))
+        return cls(grants, tenant=identity.tenant, subject=subject)
 
-    def needing(self, right: str) -> APICaller:
-        """Return the same client for a request that needs this right."""
-        return attrs.evolve(self, needs=frozenset([right]))
+    def needing(self, *rights: str) -> APICaller:
+        """Return the same client for a request that needs any of these rights."""
+        return attrs.evolve(self, needs=frozenset(rights))
 
     @property
     def usable(self) -> Sequence[Grant]:
@@ -109,7 +115,7 @@ class APICaller:
         if self.tenant:
             detail = f"the token is only for the tenant {self.tenant!r}"
         elif named:
-            right = "status" if self.needs == READING else min(self.needs)
+            right = "status" if self.needs == READING else max(self.needs)
             detail = f"you do not have the right {right} for the tenant {named!r}"
         else:
             detail = "name the tenant, as in acme/hq, or with --tenant"
@@ -121,22 +127,28 @@ class APICaller:
 
     def sees(self, tenant: str, endpoint: str) -> bool:
         """Return whether to show something about an endpoint, within :meth:`scope`."""
-        return not self.is_confined or self.covers(tenant, [endpoint])
+        if not self.is_confined:
+            return True
+        rights = self.needs | READING
+        return any(grant.rights & rights and grant.covers(tenant, [endpoint]) for grant in self.grants)
 
-    def covers(self, tenant: str, endpoints: Sequence[str], ports: bool = False) -> bool:
-        """Return whether a single grant has these endpoints of a tenant and, if required, the right ``ports``."""
-        return any(
-            grant.rights & self.needs and grant.covers(tenant, endpoints) and (not ports or "ports" in grant.rights)
-            for grant in self.grants
-        )
+    def sees_all(self, tenant: str, endpoints: Iterable[str]) -> bool:
+        """Return whether nothing is hidden about an agent that may serve these endpoints."""
+        return all(self.sees(tenant, each) for each in endpoints)
+
+    def covers(self, tenant: str, endpoints: Sequence[str], ports: bool = False, connect: bool = False) -> bool:
+        """Return whether a single grant has these endpoints of a tenant, and the further rights that are required."""
+        further = {name for name, is_required in (("ports", ports), ("connect", connect)) if is_required}
+        return any(grant.covers(tenant, endpoints) and further <= grant.rights for grant in self.usable)
 
     def check(self, tenant: str, endpoints: Sequence[str], ports: bool = False) -> None:
         """Refuse a request about an agent or invitation that has permissions which the client lacks."""
-        if ports and not self.covers(tenant, (), ports):
+        if self.covers(tenant, endpoints, ports):
+            return
+        if ports and (self.covers(tenant, endpoints) or not self.covers(tenant, (), ports)):
             raise RemoteProtocolError(403, "not permitted", "this concerns public ports, so it needs the right ports")
-        if not self.covers(tenant, endpoints, ports):
-            where = "your rules or token do" if self.is_confined else "pico.endpoints of the token does"
-            raise RemoteProtocolError(403, "not permitted", f"this concerns endpoints that {where} not contain")
+        where = "your rules or token do" if self.is_confined else "pico.endpoints of the token does"
+        raise RemoteProtocolError(403, "not permitted", f"this concerns endpoints that {where} not contain")
 
 
 def _identity_of(verifier: IVerifier, header: Callable[[bytes], bytes]) -> Identity:
@@ -164,12 +176,12 @@ class Callers:
         self._key = key_file(Path(state_dir).absolute() / OPERATOR_KEY) if state_dir else None
         self._time_of_day = time_of_day
 
-    def identify(self, request: PageRequest, *, changes: bool, right: str = "fleet") -> APICaller:
-        """:param right: what a change needs. Any of the fleet's rights allows reading.
+    def identify(self, request: PageRequest, *, changes: bool, rights: Sequence[str] = ("fleet",)) -> APICaller:
+        """:param rights: a change needs any of them. Any of the fleet's rights allows reading.
         :raises RequestError: the request is refused.
         """
         try:
-            identity, rights = self._verify(request, right if changes else "")
+            identity, granted = self._verify(request, rights if changes else ())
             if changes and request.header("origin"):
                 raise RemoteProtocolError(403, "not permitted", "nodes do not accept this from web pages", identity)
             if not identity.authorization and is_rebound(request):
@@ -181,7 +193,7 @@ class Callers:
             raise KeyNeeded(error, offered) from None
         if changes:
             log_command(f"{request.method} {request.path[:100]}", request.peer, identity)
-        return APICaller.of(identity, rights)
+        return APICaller.of(identity, granted)
 
     def has_token(self, request: PageRequest) -> bool:
         """Return whether a client has a valid token, and does not only read a port that requires none.
@@ -189,27 +201,31 @@ class Callers:
         :raises RequestError: the client may not read.
         """
         self.identify(request, changes=False)
-        return bool(self._verify(request, "")[0].authorization)
+        return bool(self._verify(request, ())[0].authorization)
 
-    def _verify(self, request: PageRequest, right: str) -> tuple[Identity, Iterable[str]]:
+    def _verify(self, request: PageRequest, rights: Sequence[str]) -> tuple[Identity, Collection[str]]:
         def header(name: bytes) -> bytes:
             return request.header(name.decode()).encode("latin-1", "replace")
 
         authorization = authorization_of(header)
         account = self._operator_in(authorization)
         if account is not None:
-            return Identity(DEFAULT_TENANT, authorization=authorization, subject=account), self.fleet
+            return Identity(DEFAULT_TENANT, authorization=authorization, subject=account), READING
         granted: dict[str, Identity] = {}
+        refusals: dict[str, RequestError] = {}
         for name, verifier in self.fleet.items():
-            try:
-                granted[name] = _identity_of(verifier, header)
-            except RequestError as error:
-                if name == right:
-                    needs = RemoteProtocolError(401, error.reason, _NEEDS.format(right=right))
-                    raise (error if authorization else needs) from None
+            # The right connect allows no reading, so it counts only where a route asks for it.
+            if name in READING or name in rights:
+                try:
+                    granted[name] = _identity_of(verifier, header)
+                except RequestError as error:
+                    refusals[name] = error
+        if rights and granted.keys().isdisjoint(rights):
+            refusal = refusals[rights[0]]
+            raise refusal if authorization else RemoteProtocolError(401, refusal.reason, _NEEDS.format(right=rights[0]))
         identity = next(iter(granted.values()), None) or _identity_of(self.status, header)
-        if right and not identity.authorization:
-            raise RemoteProtocolError(401, "missing authorization", _NEEDS.format(right=right))
+        if rights and not identity.authorization:
+            raise RemoteProtocolError(401, "missing authorization", _NEEDS.format(right=rights[0]))
         return identity, granted
 
     def _operator_in(self, authorization: bytes) -> str | None:

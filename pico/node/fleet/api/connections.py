@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Literal
 
 from pico.node.fleet.api.callers import APICaller
+from pico.node.fleet.api.hiding import take_visible
 from pico.node.fleet.api.routes import APIRoute
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.connections import DROPPED, ConnectionRow
@@ -13,7 +14,7 @@ from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.model import ClientConnection, ConnectionFilter, ConnectionPage, time_of
 
 
-def select_connections(transaction: Transaction, wanted: ConnectionFilter) -> ConnectionPage:
+def select_connections(transaction: Transaction, caller: APICaller, wanted: ConnectionFilter) -> ConnectionPage:
     """Return a page of the connections that were open at some moment between ``since`` and ``until``."""
     running = {reporter for (reporter,) in transaction.execute("SELECT id FROM reporters")}
     period = "(seen >= ? OR reporter IN (SELECT id FROM reporters)) AND started < ?"
@@ -25,19 +26,24 @@ def select_connections(transaction: Transaction, wanted: ConnectionFilter) -> Co
     started, _, last_id = wanted.after.partition("/")
     only_open = "AND reporter IN (SELECT id FROM reporters)" if wanted.open else ""
     transaction.prefer_index_order()
-    found = transaction.execute(
-        f"""SELECT {", ".join(ConnectionRow.__struct_fields__)} FROM client_connections
-        WHERE {"".join(f"{name} = ? AND " for name in equal)} protocol <> '{DROPPED}' AND {period}
-        {only_open} AND (started, id) < (?, ?)
-        ORDER BY started DESC, id DESC LIMIT ?""",
-        *equal.values(),
-        *times,
-        float(started or 2**53),
-        last_id,
-        wanted.limit + 1,
-    )
-    rows = [ConnectionRow(*row) for row in found[: wanted.limit]]
-    after = f"{rows[-1].started!r}/{rows[-1].id}" if len(found) > len(rows) else None
+
+    def fetch(last: ConnectionRow | None, size: int) -> list[ConnectionRow]:
+        position = (float(started or 2**53), last_id) if last is None else (last.started, last.id)
+        found = transaction.execute(
+            f"""SELECT {", ".join(ConnectionRow.__struct_fields__)} FROM client_connections
+            WHERE {"".join(f"{name} = ? AND " for name in equal)} protocol <> '{DROPPED}' AND {period}
+            {only_open} AND (started, id) < (?, ?)
+            ORDER BY started DESC, id DESC LIMIT ?""",
+            *equal.values(),
+            *times,
+            *position,
+            size,
+        )
+        return [ConnectionRow(*row) for row in found]
+
+    visible = take_visible(fetch, lambda row: caller.sees(row.tenant, row.endpoint), wanted.limit + 1)
+    rows = visible[: wanted.limit]
+    after = f"{rows[-1].started!r}/{rows[-1].id}" if len(visible) > len(rows) else None
     described = [_describe(transaction, row, row.reporter in running) for row in rows]
     return ConnectionPage(described, after, int(dropped))
 
@@ -71,6 +77,4 @@ class Connections:
         """List who has used the private endpoints."""
         scope = caller.scope(wanted.tenant)
         await self._prepare()
-        page = await self._ledger.read(scope, lambda transaction: select_connections(transaction, wanted))
-        page.connections = [each for each in page.connections if caller.sees(each.tenant, each.endpoint)]
-        return page
+        return await self._ledger.read(scope, lambda transaction: select_connections(transaction, caller, wanted))

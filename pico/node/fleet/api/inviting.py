@@ -5,6 +5,7 @@ from __future__ import annotations
 import hmac
 import secrets
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from hashlib import sha256
 from itertools import chain, permutations, product
 from typing import Final, NamedTuple
@@ -17,8 +18,9 @@ from pico.config.targets import split_targets
 from pico.errors import RemoteProtocolError, RequestError
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.listing import get_agent
-from pico.node.fleet.api.routes import APIRoute
-from pico.node.fleet.api.service_states import make_service
+from pico.node.fleet.api.replicas import claim_name
+from pico.node.fleet.api.routes import APIRoute, NameConflict
+from pico.node.fleet.api.service_states import check_rights, make_service
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.invitations import (
     InvitationRecord,
@@ -30,9 +32,11 @@ from pico.node.fleet.membership.invitations import (
     select_invitations,
 )
 from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.membership.names import Holder, Source, record_names, similar_tenants
 from pico.node.fleet.membership.records import find_agent, stored_as
 from pico.node.fleet.membership.tokens import AgentTokens
 from pico.node.fleet.model import (
+    SIMILAR_TENANT,
     CreatedInvitation,
     InstallLines,
     InstallRequest,
@@ -119,18 +123,24 @@ class Inviting:
             invitation_id = random_text(12)
         # The database has only the hash of a secret, so a secret that must be shown again is derived. It depends on the
         # time of creation, so that a key cannot revive an invitation that was used, and then deleted or lost.
-        request = msgspec.json.encode(msgspec.structs.replace(wanted, tenant=tenant), order="sorted").decode()
+        essential = msgspec.structs.replace(wanted, tenant=tenant, strict=msgspec.UNSET)
+        request = msgspec.json.encode(essential, order="sorted").decode()
         if key:
             seeds = self._tokens.derive_secrets(f"{invitation_id} {request}")
         else:
             seeds = [secrets.token_hex(32)]
+
+        warnings: list[str] = []
 
         def add(transaction: Transaction) -> tuple[Invitation, str, str, list[str]]:
             found = select_invitations(transaction, "id = ?", invitation_id)
             if found:
                 record = found[0]
             else:
+                similar = [each for each in similar_tenants(transaction, tenant) if each in caller.tenants]
                 record = _add(transaction, caller, wanted, invitation_id, seeds[0])
+                warnings[:] = _claim_names(transaction, record, wanted)
+                warnings.extend(_warn_of_tenant(tenant, each, bool(wanted.strict)) for each in similar[:1])
             for secret in (_secret(seed, record.created) for seed in seeds):
                 if stored_as(hash_of(secret), private=record.private) == record.hash:
                     overlaps = list(_overlaps(transaction, record)) if is_named else []
@@ -152,6 +162,7 @@ class Inviting:
             reachable_by=terms.reach,
             explanation=" ".join([terms.explanation, *overlaps[:1], *no_release]),
             install=lines,
+            warnings=warnings,
         )
 
     async def _release_for(self, wanted: InvitationRequest) -> tuple[Release | None, list[str]]:
@@ -255,13 +266,49 @@ def _add(
     return record
 
 
+def _claim_names(transaction: Transaction, record: InvitationRecord, wanted: InvitationRequest) -> list[str]:
+    """Index the endpoints of an invitation's services, mark its replicas, and return warnings about shared names."""
+    name = record.name if record.uses == 1 else ""
+    services = {each.endpoint.replace(OWN_NAME, name or OWN_NAME): each for each in wanted.services or ()}
+    services = {endpoint: terms for endpoint, terms in services.items() if OWN_NAME not in endpoint}
+    record_names(transaction, Source.REQUESTED, {(record.id, record.tenant): services.keys()})
+    # One agent without a name shares nothing with itself.
+    claimant = Holder(record.id, OWN_NAME if record.uses == 1 and not name else name, is_marked=False)
+    claim = partial(claim_name, transaction, claimant, record.tenant)
+    warnings = [
+        claim(endpoint, is_replica=bool(wanted.replica or terms.replica), is_strict=bool(wanted.strict or terms.strict))
+        for endpoint, terms in services.items()
+    ]
+    if wanted.replica:
+        fixed = [each for each in record.endpoints if "*" not in each and OWN_NAME not in each]
+        if not (fixed or services):
+            detail = f"replicas need a service or an endpoint whose name has neither * nor {OWN_NAME}"
+            raise RemoteProtocolError(409, "nothing to mark", detail)
+        for endpoint in fixed:
+            claim(endpoint, is_replica=True, is_strict=False)
+    return [each for each in warnings if each]
+
+
+def _warn_of_tenant(tenant: str, existing: str, is_strict: bool) -> str:
+    warning = (
+        f"the tenant {existing} exists, and {tenant} is another customer; browsers and ssh ignore case, so people will "
+        "reach the wrong one"
+    )
+    if is_strict:
+        raise NameConflict(SIMILAR_TENANT, warning, existing)
+    return warning
+
+
 def _first_services(
     caller: APICaller, record: InvitationRecord, wanted: Sequence[InvitedService]
 ) -> list[ManagedService]:
     caller = caller.needing("expose")
-    if not caller.covers(record.tenant, _widest([each.endpoint for each in wanted], record.name, record.uses)):
+    widest = _widest([each.endpoint for each in wanted], record.name, record.uses)
+    if not caller.covers(record.tenant, widest):
         detail = "an invitation with services also needs the right expose, for the endpoints of these services"
         raise RemoteProtocolError(403, "not permitted", detail)
+    for endpoint, terms in zip(widest, wanted, strict=True):
+        check_rights(caller, record.tenant, endpoint, terms)
     # No pattern can contain this name, which is as long as any real name.
     if record.name and record.uses == 1:
         name = record.name

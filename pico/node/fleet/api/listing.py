@@ -12,6 +12,7 @@ import msgspec
 from pico.base.names import EndpointKey, TenantId, host_of_key
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import APICaller
+from pico.node.fleet.api.hiding import hide_in_agent, take_visible
 from pico.node.fleet.api.routes import APIRoute
 from pico.node.fleet.api.service_states import list_services
 from pico.node.fleet.database.transaction import Row, Transaction
@@ -20,6 +21,7 @@ from pico.node.fleet.history.events import select_events
 from pico.node.fleet.history.presence import open_tunnels
 from pico.node.fleet.history.sightings import TunnelDetails
 from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.membership.names import REPEATED_NAMES, find_shared, marks_of
 from pico.node.fleet.membership.records import AgentRecord, find_agent, from_columns, is_private, to_column
 from pico.node.fleet.model import (
     Agent,
@@ -29,7 +31,6 @@ from pico.node.fleet.model import (
     AgentID,
     AgentPage,
     AgentUpdate,
-    Event,
     ListedAgent,
     NamedAgent,
     Tunnel,
@@ -121,13 +122,15 @@ def _join(operator: str, conditions: Sequence[_Condition]) -> _Condition:
 
 def _conditions(tenant: str, wanted: AgentFilter, hides_endpoints: bool) -> Iterator[_Condition]:
     """Yield conditions that each concern one row, so that a page costs only the rows up to its end."""
-    has_fixed_state = wanted.state not in ("", "updating")
+    has_fixed_state = wanted.state not in ("", "shared", "updating")
     if has_fixed_state:
         yield "online = ?", int(wanted.state != "offline")
     if wanted.state == "failing":
         yield (HAS_FAILING,)
     if wanted.state == "refused":
         yield (f"id IN (SELECT agent FROM agent_reports WHERE {HAS_REFUSED})",)
+    if wanted.state == "shared":
+        yield (f"id IN (SELECT owner FROM endpoint_names WHERE (tenant, endpoint) IN ({REPEATED_NAMES}))",)
     if wanted.state == "updating":
         yield (f"id IN (SELECT agent FROM agent_updates WHERE {is_among('state', _UNFINISHED)})",)
     if wanted.healthy:
@@ -162,36 +165,59 @@ def _has_label(label: str) -> _Condition:
     return "replace(labels, ?, '') <> labels", text if has_value else text[:-1]
 
 
-def select_page(transaction: Transaction, wanted: AgentFilter, hides_endpoints: bool = False) -> AgentPage:
+def _select_rows(transaction: Transaction, wanted: AgentFilter, hides_endpoints: bool, size: int) -> list[ListedAgent]:
     """:param hides_endpoints: whether a search has to ignore the names of endpoints."""
     condition, *values = _join(" AND ", [("1 = 1",), *_conditions(transaction.tenant, wanted, hides_endpoints)])
-    if wanted.state not in ("refused", "updating"):  # These are few, and so are faster to sort.
+    if wanted.state not in ("refused", "shared", "updating"):  # These are few, and so are faster to sort.
         transaction.prefer_index_order()
     query = f"SELECT * FROM {_LISTED} WHERE {condition} ORDER BY online, tenant, name, id LIMIT ?"
-    rows = transaction.select_unchecked(query, *values, wanted.limit + 1)
-    page = [_listed(transaction, row) for row in rows[: wanted.limit]]
-    if len(rows) == len(page):
-        return AgentPage(page, None)
-    last = page[-1]
-    return AgentPage(page, f"{int(last.state == 'online')}/{last.tenant}/{last.id}/{last.name}")
+    return _describe_rows(transaction, transaction.select_unchecked(query, *values, size))
+
+
+def select_page(transaction: Transaction, caller: APICaller, wanted: AgentFilter) -> AgentPage:
+    """Return a page of agents, as a client sees them."""
+
+    def fetch(last: ListedAgent | None, size: int) -> list[ListedAgent]:
+        rest = wanted if last is None else msgspec.structs.replace(wanted, after=_cursor_of(last))
+        return _select_rows(transaction, rest, caller.is_confined, size)
+
+    def matches(agent: ListedAgent) -> bool:
+        hide_in_agent(transaction, caller, agent)
+        if wanted.healthy and (agent.failing or agent.refused or agent.shared or agent.is_copied):
+            return False
+        return wanted.state not in ("failing", "refused", "shared") or bool(getattr(agent, wanted.state))
+
+    found = take_visible(fetch, matches, wanted.limit + 1)
+    return AgentPage(found[: wanted.limit], _cursor_of(found[-2]) if len(found) > wanted.limit else None)
+
+
+def _cursor_of(agent: ListedAgent) -> str:
+    return f"{int(agent.state == 'online')}/{agent.tenant}/{agent.id}/{agent.name}"
 
 
 def select_listed(transaction: Transaction, ids: Sequence[str]) -> list[ListedAgent]:
     """Return those of a few agents that are listed, in the order of their IDs."""
     query = f"SELECT * FROM {_LISTED} WHERE id = ?"
-    rows = (row for each in ids for row in transaction.select_unchecked(query, each))
-    return [_listed(transaction, row) for row in rows]
+    return _describe_rows(transaction, [row for each in ids for row in transaction.select_unchecked(query, each)])
 
 
-def get_details(transaction: Transaction, agent_id: str) -> AgentDetails:
-    """Return everything that is known about an agent, or refuse the request with 404."""
+def _describe_rows(transaction: Transaction, rows: Sequence[Row]) -> list[ListedAgent]:
+    agents = [_listed(transaction, row) for row in rows]
+    shared = find_shared(transaction, [each.id for each in agents])
+    for agent in agents:
+        agent.shared = [endpoint for _, endpoint in shared.get(agent.id, ())]
+    return agents
+
+
+def get_details(transaction: Transaction, caller: APICaller, agent_id: str) -> AgentDetails:
+    """Return everything that a client may know about an agent, or refuse the request with 404."""
     found = select_listed(transaction, [agent_id])
     if not found:
         raise RemoteProtocolError(404, "no such agent", "it was removed, or it had not joined and has disconnected")
     tunnels = [_tunnel(each) for each in open_tunnels(transaction, agent_id) if each.endpoint]
     events = select_events(transaction, f"agent = ? ORDER BY number DESC LIMIT {_RECENT_EVENTS}", agent_id)
     listed = list_services(transaction, agent_id)
-    return AgentDetails(
+    details = AgentDetails(
         **msgspec.structs.asdict(found[0]),
         tunnels=tunnels,
         events=events,
@@ -202,7 +228,10 @@ def get_details(transaction: Transaction, agent_id: str) -> AgentDetails:
         hostnames={
             each.endpoint: host_of_key(EndpointKey(TenantId(found[0].tenant), each.endpoint)) for each in tunnels
         },
+        replicas=marks_of(transaction, agent_id),
     )
+    hide_in_agent(transaction, caller, details)
+    return details
 
 
 def _tunnel(details: TunnelDetails) -> Tunnel:
@@ -224,29 +253,6 @@ def _tunnel(details: TunnelDetails) -> Tunnel:
     )
 
 
-def visible_events(caller: APICaller, events: Sequence[Event]) -> list[Event]:
-    """Leave out the events about endpoints that a client does not see."""
-    return [
-        each for each in events if not each.data.endpoint or caller.sees(each.data.tenant or "", each.data.endpoint)
-    ]
-
-
-def hide_endpoints(caller: APICaller, agent: ListedAgent) -> None:
-    """Remove what a client does not see from the description of an agent."""
-    if not caller.is_confined:
-        return
-    sees = partial(caller.sees, agent.tenant)
-    agent.endpoints = [each for each in agent.endpoints if each == "*" or sees(each)]
-    agent.serves = list(filter(sees, agent.serves))
-    agent.failing = list(filter(sees, agent.failing))
-    agent.refused = list(filter(sees, agent.refused))
-    if isinstance(agent, AgentDetails):
-        agent.hostnames = {name: host for name, host in agent.hostnames.items() if sees(name)}
-        agent.tunnels = [each for each in agent.tunnels if sees(each.endpoint)]
-        agent.services = [each for each in agent.services if sees(each.endpoint)]
-        agent.events = visible_events(caller, agent.events)
-
-
 class AgentListing:
     """Handles the API routes that list and show the fleet's agents."""
 
@@ -264,30 +270,19 @@ class AgentListing:
         """List the agents that have joined, and all others that are connected."""
         scope = caller.scope(wanted.tenant)
         await self._prepare()
-        page = await self._ledger.read(scope, lambda transaction: select_page(transaction, wanted, caller.is_confined))
-        for agent in page.agents:
-            hide_endpoints(caller, agent)
-        if wanted.state in ("failing", "refused"):
-            page.agents = [each for each in page.agents if getattr(each, wanted.state)]
-        if wanted.healthy:
-            page.agents = [each for each in page.agents if not (each.failing or each.refused or each.is_copied)]
-        return page
+        return await self._ledger.read(scope, lambda transaction: select_page(transaction, caller, wanted))
 
     async def show_agent(self, caller: APICaller, named: NamedAgent) -> AgentDetails:
         """Show an agent that has joined, with its tunnels and recent events."""
         tenant = caller.tenant_for(named.tenant)
 
         def select(transaction: Transaction) -> AgentDetails:
-            return get_details(transaction, get_agent(transaction, tenant, named.name).id)
+            return get_details(transaction, caller, get_agent(transaction, tenant, named.name).id)
 
         await self._prepare()
-        agent = await self._ledger.read(tenant, select)
-        hide_endpoints(caller, agent)
-        return agent
+        return await self._ledger.read(tenant, select)
 
     async def show_agent_by_id(self, caller: APICaller, named: AgentID) -> AgentDetails:
         """Show an agent of the list, which need not have joined."""
         await self._prepare()
-        agent = await self._ledger.read(caller.scope(), partial(get_details, agent_id=named.id))
-        hide_endpoints(caller, agent)
-        return agent
+        return await self._ledger.read(caller.scope(), partial(get_details, caller=caller, agent_id=named.id))

@@ -77,6 +77,7 @@ class Management:
             columns = {**fields, "labels": labels}
             columns["key"] = stored_as(agent.key or "", private=columns.pop("private", agent.private))
             changed = msgspec.structs.replace(agent, **columns)
+            caller.check(tenant, changed.endpoints, changed.ports)
             if changed.permissions != agent.permissions:
                 columns |= {"revision": transaction.count_change(), "restricted": transaction.now}
             elif changed == agent and not transaction.problems:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
-from typing import Final
+from functools import partial
 
 from twisted.internet.defer import Deferred, gatherResults
 
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.api.callers import APICaller
-from pico.node.fleet.api.listing import select_listed, visible_events
+from pico.node.fleet.api.hiding import hide_in_event, take_visible
+from pico.node.fleet.api.listing import select_listed
 from pico.node.fleet.api.routes import APIRoute
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.delivery import Courier
@@ -30,9 +31,6 @@ from pico.node.fleet.model import (
     time_of,
 )
 from pico.node.fleet.sentences import TEST
-
-#: The number of rows of usage that are read at once, which is one more than the largest page.
-_USAGE_BATCH: Final = 1001
 
 
 class ReportRoutes:
@@ -64,11 +62,20 @@ class ReportRoutes:
         condition = "number > ? AND number < ? ORDER BY number"
         if wanted.agent_id:
             condition = f"agent = ? AND {condition}"
-        values = [*filter(None, [wanted.agent_id]), wanted.after, wanted.before or 2**62]
 
         def select(transaction: Transaction) -> EventPage:
-            order = " DESC" if wanted.newest else ""
-            found = select_events(transaction, f"{condition}{order} LIMIT ?", *values, wanted.limit + 1)
+            def fetch(last: Event | None, size: int) -> list[Event]:
+                after = wanted.after
+                before = wanted.before or 2**62
+                if last is not None and wanted.newest:
+                    before = last.cursor
+                elif last is not None:
+                    after = last.cursor
+                order = " DESC" if wanted.newest else ""
+                values = [*filter(None, [wanted.agent_id]), after, before, size]
+                return select_events(transaction, f"{condition}{order} LIMIT ?", *values)
+
+            found = take_visible(fetch, partial(hide_in_event, transaction, caller), wanted.limit + 1)
             cut = found[-2].cursor if len(found) > wanted.limit else None
             end = min(last_event(transaction), (wanted.before or 2**62) - 1)
             if wanted.newest:
@@ -76,9 +83,7 @@ class ReportRoutes:
             return EventPage(found[: wanted.limit], cut or end, more=cut is not None)
 
         await self._prepare()
-        page = await self._ledger.read(scope, select)
-        page.events = visible_events(caller, page.events)
-        return page
+        return await self._ledger.read(scope, select)
 
     async def list_usage(self, caller: APICaller, wanted: UsageFilter) -> UsagePage:
         """List a month's usage by day, tenant and endpoint."""
@@ -91,21 +96,18 @@ class ReportRoutes:
             month = wanted.month or day_of(transaction.now)[:7]
             after = max([*wanted.after.split("/", 2), "", ""][:3], [f"{month}-00", "", ""])
             values = [*filter(None, [wanted.endpoint]), f"{month}-31"]
-            found = list[Usage]()
             if wanted.agent_id:
                 agent = next(iter(select_listed(transaction, [wanted.agent_id])), None)
                 if agent is None or not agent.serves:
                     return []
                 condition = f"tenant = ? AND endpoint IN ({', '.join('?' * len(agent.serves))}) AND {condition}"
                 values = [agent.tenant, *agent.serves, *values]
-            # The cursor names a row, so a page has to end with a row that the client sees.
-            while len(found) <= wanted.limit:
-                rows = select_usage(transaction, condition, *values, *after, limit=_USAGE_BATCH)
-                found += [each for each in rows if caller.sees(each.tenant, each.endpoint)]
-                if len(rows) < _USAGE_BATCH:
-                    break
-                after = [rows[-1].day, rows[-1].tenant, rows[-1].endpoint]
-            return found[: wanted.limit + 1]
+
+            def fetch(last: Usage | None, size: int) -> list[Usage]:
+                position = after if last is None else [last.day, last.tenant, last.endpoint]
+                return select_usage(transaction, condition, *values, *position, limit=size)
+
+            return take_visible(fetch, lambda each: caller.sees(each.tenant, each.endpoint), wanted.limit + 1)
 
         await self._prepare()
         found = await self._ledger.read(scope, select)

@@ -38,6 +38,17 @@ _ERRORS: Final = {
 }
 
 
+class NameConflict(RemoteProtocolError):
+    """A client has asked for an error in place of a warning about a name.
+
+    :ivar name: the endpoint or the tenant that exists already.
+    """
+
+    def __init__(self, reason: str, detail: str, name: str) -> None:
+        super().__init__(409, reason, detail)
+        self.name = name
+
+
 @attrs.frozen
 class APIRoute:
     """One route of the API.
@@ -49,6 +60,7 @@ class APIRoute:
     :ivar arguments: the type of the parameters in the path and the query string.
     :ivar headers: the fields of ``arguments`` that come from headers instead, with the names of these headers.
     :ivar right: the right that a token needs, unless the method is GET.
+    :ivar admits_clients: whether the right ``connect`` reaches ``handle`` too, which then decides what it permits.
     """
 
     method: str
@@ -60,6 +72,7 @@ class APIRoute:
     status: int = 200
     headers: Mapping[str, str] = attrs.field(factory=dict)
     right: str = "fleet"
+    admits_clients: bool = False
 
     def match(self, path: str) -> dict[str, str] | None:
         """Return the parameters in a path, or ``None`` if the path is not this route's."""
@@ -99,8 +112,9 @@ class API:
             return attrs.evolve(refusal, lines=(*refusal.lines, b"Allow: " + ", ".join(routes).encode()))
         route = routes[method]
         try:
-            caller = caller or self._callers.identify(request, changes=method != "GET", right=route.right)
-            caller = caller if method == "GET" else caller.needing(route.right)
+            rights = (route.right, "connect") if route.admits_clients else (route.right,)
+            caller = caller or self._callers.identify(request, changes=method != "GET", rights=rights)
+            caller = caller if method == "GET" else caller.needing(*rights)
             if not caller.usable and route.handle is not show_caller:
                 detail = f"no rule in login.staff gives you the right {'status' if method == 'GET' else route.right}"
                 raise RemoteProtocolError(403, "not permitted", detail)
@@ -109,7 +123,8 @@ class API:
             key_file = error.key_file if isinstance(error, KeyNeeded) else ""
             is_private = isinstance(error, DatabaseProblem) and not (caller and caller.has_all_tenants)
             detail = "try again later, or ask the node's operator" if is_private else error.detail
-            return json_page(Problem(error.reason, detail, key_file), error.code)
+            name = error.name if isinstance(error, NameConflict) else ""
+            return json_page(Problem(error.reason, detail, key_file, name), error.code)
 
 
 def _parse(route: APIRoute, request: PageRequest) -> list[Arguments]:

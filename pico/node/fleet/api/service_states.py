@@ -35,13 +35,21 @@ def check_address(address: str) -> str:
     return address
 
 
+def check_rights(caller: APICaller, tenant: str, endpoint: str, service: ServiceTerms | ManagedService) -> None:
+    """Refuse to open, replace or close a service unless a single grant of the client permits opening it."""
+    needs_ports = service.public and service.address.startswith(("tcp:", "udp:"))
+    caller.check(tenant, [endpoint], needs_ports)
+    # A person could otherwise point a public service at the address of a private one, and then read it.
+    if service.public and caller.is_staff and not caller.covers(tenant, [endpoint], needs_ports, connect=True):
+        detail = "anyone can reach a public service, so the same rule has to give you the right connect too"
+        raise RemoteProtocolError(403, "not permitted", detail)
+
+
 def make_service(
     caller: APICaller, agent: AgentRecord | InvitationRecord, endpoint: str, terms: ServiceTerms, now: float
 ) -> ManagedService:
-    """Check what a client has requested for an agent, or for the agents of an invitation."""
+    """Check the terms that a client has requested for an agent, or for the agents of an invitation."""
     scheme = check_address(terms.address).partition(":")[0]
-    if terms.public and scheme in ("tcp", "udp"):
-        caller.check(agent.tenant, [endpoint] if caller.is_confined else [], ports=True)
     if len(endpoint) > _MAX_ENDPOINT:
         raise RemoteProtocolError(409, "name too long", f"an endpoint has at most {_MAX_ENDPOINT} characters")
     if terms.public and agent.private:

@@ -21,12 +21,14 @@ from pico.config.targets import Targets
 from pico.errors import RemoteProtocolError, RequestError
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.listing import get_agent
+from pico.node.fleet.api.replicas import claim_name
 from pico.node.fleet.api.routes import APIRoute
-from pico.node.fleet.api.service_states import check_address, list_services, make_service
+from pico.node.fleet.api.service_states import check_address, check_rights, list_services, make_service
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.presence import open_tunnels
 from pico.node.fleet.membership.invitations import random_text
 from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.membership.names import Holder
 from pico.node.fleet.membership.records import AgentRecord
 from pico.node.fleet.membership.removals import Removals
 from pico.node.fleet.model import (
@@ -66,6 +68,7 @@ class _Changed(NamedTuple):
     endpoint: str
     closed: int
     online: bool
+    warning: str = ""
 
 
 class Services:
@@ -86,7 +89,7 @@ class Services:
             route("PUT", f"{agent}/services/{{endpoint}}", self.expose, ServiceOutcome, NamedService, ServiceTerms),
             route("DELETE", f"{agent}/services/{{endpoint}}", self.unexpose, ServiceOutcome, NamedService),
             route("POST", "/fleet/services", self.change_services, ServiceOutcomes, body=ServiceChange),
-            route("POST", f"{agent}/checks", self.check_agent, Diagnosis, NamedAgent, CheckTerms),
+            route("POST", f"{agent}/checks", self.check_agent, Diagnosis, NamedAgent, CheckTerms, admits_clients=True),
         ]
 
     async def list_services(self, caller: APICaller, named: NamedAgent) -> ServiceList:
@@ -165,9 +168,15 @@ class Services:
         return [outcomes[each.agent.id] if isinstance(each, _Changed) else each for each in results]
 
     async def check_agent(self, caller: APICaller, named: NamedAgent, terms: CheckTerms) -> Diagnosis:
-        """Have a managed agent test its services now, one of them, or one address within its targets."""
+        """Have a managed agent test its services now, one of them, or one address within its targets. For a service,
+        the right `connect` is enough.
+        """
         if terms.address and terms.endpoint:
             raise RemoteProtocolError(400, "invalid request", "name an address or an endpoint, not both")
+        if terms.address:
+            caller = caller.needing("expose")
+            if not caller.usable:
+                raise RemoteProtocolError(403, "not permitted", "checking an address needs the right expose")
         tenant = caller.tenant_for(named.tenant)
         address = check_address(terms.address) if terms.address else ""
         request = CheckRequest(
@@ -180,6 +189,9 @@ class Services:
 
         def ask(transaction: Transaction) -> AgentRecord:
             agent = get_agent(transaction, tenant, named.name)
+            if not (terms.endpoint or terms.address or caller.covers(tenant, agent.endpoints)):
+                detail = "you may not check all services of this agent; name one, with --endpoint"
+                raise RemoteProtocolError(403, "not permitted", detail)
             caller.check(tenant, [terms.endpoint] if terms.endpoint else agent.endpoints)
             listed = list_services(transaction, agent.id)
             _check_managed(agent, listed)
@@ -227,27 +239,39 @@ def _apply(transaction: Transaction, caller: APICaller, agent: AgentRecord, chan
     listed = list_services(transaction, agent.id)
     services = read_instructions(transaction, agent.id).services
     former = next((each for each in services if each.endpoint == endpoint), None)
+    if former is not None:
+        check_rights(caller, agent.tenant, endpoint, former)
     wanted: Sequence[ManagedService] = []
     if change.expose is not None:
+        check_rights(caller, agent.tenant, endpoint, change.expose)
         wanted = [make_service(caller, agent, endpoint, change.expose, transaction.now)]
         _check_managed(agent, listed)
         if endpoint not in Endpoints(agent.endpoints):
-            detail = f"{agent.full_name} may serve only {', '.join(agent.endpoints)}; add {endpoint} with"
+            if caller.sees_all(agent.tenant, agent.endpoints):
+                detail = f"{agent.full_name} may serve only {', '.join(agent.endpoints)}; add {endpoint} with"
+            else:
+                detail = f"{agent.full_name} may not serve {endpoint}; an operator can add it with"
             raise RemoteProtocolError(409, "endpoint not permitted", f"{detail} 'pico fleet change --endpoint'")
         if former is not None:
             _check_targets(agent, listed, change.expose.address)
     elif all(each.endpoint != endpoint for each in listed.services):
         detail = f"{agent.full_name} has no managed service {endpoint}; 'pico fleet show' lists them"
         raise RemoteProtocolError(404, "no such service", detail)
+    services = (*(each for each in services if each is not former), *wanted)
+    check_size(services)
+    warning = ""
+    if (terms := change.expose) is not None:
+        claimant = Holder(agent.id, agent.name, is_marked=False)
+        warning = claim_name(
+            transaction, claimant, agent.tenant, endpoint, is_replica=bool(terms.replica), is_strict=bool(terms.strict)
+        )
     # After a restore, an agent may have a service that the database lacks, so closing always makes a revision. A
     # repeated request changes nothing, not even the Host of a service that was exposed without own_host.
     if former and wanted and former == replace(wanted[0], by=former.by, since=former.since, own_host=former.own_host):
-        return _Changed(agent, endpoint, 0, listed.online)
-    services = (*(each for each in services if each is not former), *wanted)
-    check_size(services)
+        return _Changed(agent, endpoint, 0, listed.online, warning)
     instruct(transaction, agent, services=services, by=caller.subject)
     changes_a_service = former is not None or not wanted
-    return _Changed(agent, endpoint, transaction.changes if changes_a_service else 0, listed.online)
+    return _Changed(agent, endpoint, transaction.changes if changes_a_service else 0, listed.online, warning)
 
 
 def _as_tcp(address: str) -> str:
@@ -281,4 +305,12 @@ def _outcome(transaction: Transaction, changed: _Changed) -> ServiceOutcome:
     agent = changed.agent
     listed = list_services(transaction, agent.id)
     service = next((each for each in listed.services if each.endpoint == changed.endpoint), None)
-    return ServiceOutcome(agent.tenant, agent.name, "", "", listed.online, listed.targets, service, listed.installed)
+    return ServiceOutcome(
+        agent.tenant,
+        agent.name,
+        online=listed.online,
+        targets=listed.targets,
+        service=service,
+        installed=listed.installed,
+        warning=changed.warning,
+    )

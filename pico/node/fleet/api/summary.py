@@ -7,12 +7,12 @@ from functools import cache, partial
 from typing import Final
 
 from pico.node.fleet.api.callers import APICaller
+from pico.node.fleet.api.hiding import hide_in_agent
 from pico.node.fleet.api.inviting import IS_OPEN
 from pico.node.fleet.api.listing import (
     EPHEMERAL,
     HAS_FAILING,
     HAS_REFUSED,
-    hide_endpoints,
     is_among,
     refused_in,
     select_listed,
@@ -21,6 +21,7 @@ from pico.node.fleet.api.routes import APIRoute
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.absences import AgentState
 from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.membership.names import find_shared
 from pico.node.fleet.model import SHOWN_PROBLEMS, Arguments, FleetSummary, PublicSettings, SummaryFilter
 from pico.node.fleet.releases.progress import UNPROVEN
 from pico.wire.check_in import Report
@@ -62,12 +63,19 @@ def _summarize(caller: APICaller, transaction: Transaction) -> FleetSummary:
     failing = ids(FAILING, "state", lambda text: transaction.decode(text, AgentState, "an agent's state").failing)
     refused = ids(_REFUSED, "data", lambda text: refused_in(transaction.decode(text, Report, "an agent's report")))
     copied = [agent for (agent,) in transaction.execute(f"SELECT agent {COPIED}")]
+    shared = [agent for agent, names in find_shared(transaction).items() if any(caller.sees(*each) for each in names)]
     missed = [
         agent for (agent,) in transaction.execute(f"SELECT agent {MISSED} ORDER BY since DESC LIMIT {SHOWN_PROBLEMS}")
     ]
     totals = "count(*), count(DISTINCT nullif(tenant, '')), coalesce(sum(online), 0)"
     ((agents, tenants, online),) = transaction.execute(f"SELECT {totals} FROM presence WHERE {_IS_LISTED}")
-    kinds = (missed, failing, refused, copied)
+    kinds = (missed, failing, refused, shared, copied)
+    problems = select_listed(transaction, [*dict.fromkeys(agent for kind in kinds for agent in kind[:SHOWN_PROBLEMS])])
+    for agent in problems:
+        hide_in_agent(transaction, caller, agent)
+    # An agent can share a name while it is offline, too.
+    is_missed = f"SELECT agent {MISSED} AND agent IN (SELECT owner FROM endpoint_names)"
+    counted = {agent for (agent,) in transaction.execute(is_missed)} if shared else set()
     return FleetSummary(
         agents=agents,
         tenants=tenants,
@@ -76,10 +84,9 @@ def _summarize(caller: APICaller, transaction: Transaction) -> FleetSummary:
         refused=len(refused),
         updating=count(f"FROM agent_updates WHERE {is_among('state', UNPROVEN)}"),
         invited=count(f"FROM invitations WHERE {IS_OPEN}", transaction.now),
-        attention=count(MISSED) + len({*failing, *refused, *copied}),
-        problems=select_listed(
-            transaction, [*dict.fromkeys(agent for kind in kinds for agent in kind[:SHOWN_PROBLEMS])]
-        ),
+        shared=len(shared),
+        attention=count(MISSED) + len({*failing, *refused, *shared, *copied} - counted),
+        problems=problems,
     )
 
 
@@ -102,10 +109,7 @@ class SummaryRoutes:
         """Count the agents in each state, and show some of those that need attention."""
         scope = caller.scope(wanted.tenant)
         await self._prepare()
-        summary = await self._ledger.read(scope, partial(_summarize, caller))
-        for agent in summary.problems:
-            hide_endpoints(caller, agent)
-        return summary
+        return await self._ledger.read(scope, partial(_summarize, caller))
 
     async def show_settings(self, caller: APICaller, _: Arguments) -> PublicSettings:
         """Show the settings that a client needs to invite agents and to reach their services."""

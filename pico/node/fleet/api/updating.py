@@ -10,6 +10,7 @@ from typing import Final
 
 from pico.errors import RemoteProtocolError, RequestError
 from pico.node.fleet.api.callers import APICaller
+from pico.node.fleet.api.hiding import hide_in_rollout
 from pico.node.fleet.api.listing import get_agent
 from pico.node.fleet.api.routes import APIRoute
 from pico.node.fleet.database.transaction import Transaction
@@ -117,7 +118,7 @@ class Updating:
 
     async def _describe(self, caller: APICaller, ids: Sequence[int], tenant: str = "") -> list[Rollout]:
         """Describe those of some rollouts that still exist."""
-        return _censored(caller, await self._ledger.read(caller.scope(tenant), partial(_describe_some, ids)))
+        return await self._ledger.read(caller.scope(tenant), partial(_describe_some, caller, ids))
 
     async def _describe_one(self, caller: APICaller, rollout_id: int) -> Rollout:
         for rollout in await self._describe(caller, [rollout_id]):
@@ -128,8 +129,11 @@ class Updating:
         """List the rollouts that still have agents, with their progress."""
         scope = caller.scope(wanted.tenant)
         self._ledger.check_shared()
-        select = partial(latest_rollouts, limit=wanted.limit + 1, before=wanted.after)
-        found = _censored(caller, await self._ledger.read(scope, select)) if self._ledger.is_used else []
+
+        def select(transaction: Transaction) -> list[Rollout]:
+            return _censored(transaction, caller, latest_rollouts(transaction, wanted.limit + 1, wanted.after))
+
+        found = await self._ledger.read(scope, select) if self._ledger.is_used else []
         return RolloutPage(found[: wanted.limit], found[-2].id if len(found) > wanted.limit else None)
 
     async def pause_rollout(self, caller: APICaller, named: RolloutID) -> Rollout:
@@ -278,16 +282,15 @@ def latest_rollouts(transaction: Transaction, limit: int, before: int = 0) -> li
     return [_describe(transaction, each) for each in found]
 
 
-def _censored(caller: APICaller, rollouts: list[Rollout]) -> list[Rollout]:
-    """Remove the reason why a rollout has stopped, if it may name an agent that the client does not see."""
+def _describe_some(caller: APICaller, ids: Sequence[int], transaction: Transaction) -> list[Rollout]:
+    found = [each for number in ids for each in select_rollouts(transaction, "id = ?", number)]
+    return _censored(transaction, caller, [_describe(transaction, each) for each in found])
+
+
+def _censored(transaction: Transaction, caller: APICaller, rollouts: list[Rollout]) -> list[Rollout]:
     for rollout in rollouts:
-        if not (rollout.tenant or caller.has_all_tenants):
-            rollout.reason = ""
+        hide_in_rollout(transaction, caller, rollout)
     return rollouts
-
-
-def _describe_some(ids: Sequence[int], transaction: Transaction) -> list[Rollout]:
-    return [_describe(transaction, each) for number in ids for each in select_rollouts(transaction, "id = ?", number)]
 
 
 def _describe(transaction: Transaction, rollout: RolloutRecord) -> Rollout:

@@ -105,8 +105,29 @@ _ROLLOUTS: Final = (
     "CREATE INDEX IF NOT EXISTS agents_of_invitation ON agents (invitation) WHERE removed IS NULL",
 )
 
+# pico.node.fleet.membership.names describes the columns. Rows stay as long as their agent or invitation.
+_NAMES: Final = (
+    """CREATE TABLE IF NOT EXISTS endpoint_names (
+        owner TEXT NOT NULL, source TEXT NOT NULL, tenant TEXT NOT NULL, endpoint TEXT NOT NULL,
+        PRIMARY KEY (owner, source, endpoint))""",
+    "CREATE INDEX IF NOT EXISTS owners_of_names ON endpoint_names (tenant, endpoint, owner)",
+    """CREATE TABLE IF NOT EXISTS replica_marks (
+        owner TEXT NOT NULL, tenant TEXT NOT NULL, endpoint TEXT NOT NULL, PRIMARY KEY (owner, endpoint))""",
+    "CREATE INDEX IF NOT EXISTS marks_of_names ON replica_marks (tenant, endpoint)",
+    "CREATE INDEX IF NOT EXISTS agents_by_folded_tenant ON agents (lower(tenant))",
+    "CREATE INDEX IF NOT EXISTS invitations_by_folded_tenant ON invitations (lower(tenant))",
+)
+
 #: The statements of each migration. A database's version is the number of migrations that it has had.
-MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (_RECORDS, HISTORY, _RESTORES, _CONNECTIONS, _REMOTE, _ROLLOUTS)
+MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (
+    _RECORDS,
+    HISTORY,
+    _RESTORES,
+    _CONNECTIONS,
+    _REMOTE,
+    _ROLLOUTS,
+    _NAMES,
+)
 
 
 def types_of(version: int) -> dict[str, dict[str, str]]:
@@ -136,7 +157,7 @@ JSON_COLUMNS: Final = frozenset(
 HISTORY_TABLES: Final = frozenset(
     {
         "history", "reporters", "visits", "presence", "events", "daily_usage",
-        "receivers", "paused_receivers", "deliveries", "client_connections", "agent_reports",
+        "receivers", "paused_receivers", "deliveries", "client_connections", "agent_reports", "endpoint_names",
     }
 )  # fmt: skip
 

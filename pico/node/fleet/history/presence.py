@@ -25,6 +25,7 @@ from pico.node.fleet.history.absences import AgentState, Change, ConnectedPeriod
 from pico.node.fleet.history.events import agent_event, read_history, record_events
 from pico.node.fleet.history.sightings import Sighting, Sightings, TunnelDetails
 from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.membership.names import Source, record_names
 from pico.node.fleet.membership.records import AgentRecord, select_agents, to_column
 
 #: The maximum seconds between two heartbeats.
@@ -274,6 +275,7 @@ class _Judgement:
         self._forgotten: list[tuple[str]] = []
         self._used_visits: list[tuple[str, int]] = []
         self._changes: list[tuple[AgentRecord, Change]] = []
+        self._served: dict[tuple[str, str], Sequence[str]] = {}
 
     def add(self, agent: str, record: AgentRecord | None, state: AgentState, visits: Sequence[_StoredVisit]) -> None:
         tunnels = [tunnel for visit in visits if visit.times.closed is None for tunnel in visit.tunnels]
@@ -295,6 +297,8 @@ class _Judgement:
         self._states.append((int(state.online), state.since, msgspec.json.encode(state).decode(), state.due, agent))
         machines = len({tunnel.boot for tunnel in tunnels})
         serves = sorted({tunnel.endpoint for tunnel in tunnels} - {""})
+        if record is not None and tunnels:
+            self._served[agent, record.tenant] = serves
         last = (tunnels or [tunnel for visit in visits for tunnel in visit.tunnels])[-1:]
         for each in last:
             details = (each.address, each.host, each.system, each.version, machines)
@@ -313,6 +317,7 @@ class _Judgement:
         )
         transaction.execute_many("DELETE FROM presence WHERE agent = ?", self._forgotten)
         transaction.execute_many("DELETE FROM visits WHERE reporter = ? AND number = ?", self._used_visits)
+        record_names(transaction, Source.SERVED, self._served)
         record_events(transaction, [agent_event(record, change) for record, change in self._changes])
 
 

@@ -190,6 +190,11 @@ def forget_old(transaction: Transaction) -> None:
         has_owner = f"SELECT 1 FROM {owners} WHERE {owners}.id = {table}.{key}"
         with transaction.uncounted():
             transaction.execute(f"DELETE FROM {table} WHERE NOT EXISTS ({has_owner})")
+    for table in ("endpoint_names", "replica_marks"):
+        has_no_agent = f"NOT EXISTS (SELECT 1 FROM agents WHERE agents.id = {table}.owner)"
+        has_no_invitation = f"NOT EXISTS (SELECT 1 FROM invitations WHERE invitations.id = {table}.owner)"
+        with transaction.uncounted():
+            transaction.execute(f"DELETE FROM {table} WHERE {has_no_agent} AND {has_no_invitation}")
     current = "SELECT 1 FROM agents WHERE agents.id = presence.agent AND removed IS NULL"
     settled = "joined = 1 AND due IS NULL AND online = 0"
     transaction.execute(f"DELETE FROM presence WHERE {settled} AND NOT EXISTS ({current})")

@@ -15,6 +15,7 @@ from pico.config.text import format_time
 from pico.errors import RemoteProtocolError
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.events import NewEvent, make_id, record_events
+from pico.node.fleet.membership.names import Source, forget_names, record_names
 from pico.node.fleet.membership.records import AgentRecord, select_agents
 from pico.node.fleet.model import EventData
 from pico.wire.check_in import (
@@ -121,6 +122,10 @@ def instruct(transaction: Transaction, agent: AgentRecord, **changes: Any) -> In
     added = [each for each in new.services if each not in former.services]
     closed = [each for each in former.services if each.endpoint not in {each.endpoint for each in new.services}]
     write_stored(transaction, agent, replace(stored, instructions=new))
+    if added or closed:
+        forget_names(transaction, agent.id, [each.endpoint for each in closed])
+        requested = [each.endpoint for each in new.services]
+        record_names(transaction, Source.REQUESTED, {(agent.id, agent.tenant): requested})
     current = unexpired(closed, transaction.now)
     events = []
     for each in closed:

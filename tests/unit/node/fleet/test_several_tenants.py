@@ -61,6 +61,13 @@ class ListTests(HistoryTestCase):
         self.assertEqual([each["serves"] for each in self.rows(token, "agents")], [["admin"], [], []])
         self.assertEqual(self.rows(token, "agents", "?search=%22db"), [])
 
+    def test_no_cursor_depends_on_an_endpoint_that_the_token_lacks(self):
+        token = token_for(["acme", "globex"], endpoints=["adm*"])
+        for query in ("limit=1", "limit=1&endpoint=db", "limit=1&subject=client"):
+            page = self.read(token, f"connections?{query}")
+            self.assertEqual((len(page["connections"]), page["next"]), (int("endpoint" not in query), None))
+        self.assertEqual([each["hidden"] for each in self.rows(token, "agents")], [False, True, True])
+
     def test_a_request_about_another_tenant_or_no_tenant_is_refused(self):
         token = token_for(["acme", "globex"])
         for method, path, body in (

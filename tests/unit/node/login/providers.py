@@ -104,7 +104,8 @@ PROVIDERS: Final = (
         id_token={"email": ADDRESS},
         groups=Groups(id_token={"roles": ["shop"]}, claim="roles", setup="Assign app roles"),
         note="Entra sends no `email_verified`, and does not guarantee that `email` is correct. Pico accepts all "
-        "addresses of your tenant, with a warning, until you set `login.trusted_email_domains`. The optional claim "
+        "addresses of your tenant, with a warning, until you set `login.trusted_email_domains`. An address with "
+        "`xms_edov: false` is never accepted. The optional claim "
         "`groups` contains object IDs, and is left out for members of more than 200 groups.",
         sources={
             "ID token claims": _file(

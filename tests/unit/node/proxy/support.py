@@ -56,6 +56,7 @@ def make_authorizer(pending: PendingRequests, deadlines: Deadlines) -> Authorize
         with_rules=set(),
         is_known=pending.is_known,
         port_refusal=lambda key, kind, client: "",
+        namesakes=(),
         deadlines=deadlines,
     )
     authorizer.policy = make_policy()

@@ -155,6 +155,13 @@ class SSHTests(SeveralTenantsTestCase):
         self.assertIn("the token is for several tenants; name one", self.reach(client, "db"))
         self.assertIn("no available upstreams", self.reach(client, "db.acme.globex"))
 
+    def test_capitals_do_not_lead_to_a_tenant_while_its_namesake_exists(self):
+        self.net.member("idle", tenant="Globex")
+        self.net.advance(7)
+        client = self.log_in(token())
+        self.assertIn("ambiguous tenant", self.reach(client, "db.Globex"))
+        self.assertEqual([self.reach(client, host) for host in ("DB.globex", "globex/db")], [["globex"]] * 2)
+
     def test_node_dials_no_address(self):
         client = self.log_in(token())
         for host in ("device-0", self.net.host("device-0").address, "localhost", "::1", "", "/run/x", "a/b/c", "\x1b"):

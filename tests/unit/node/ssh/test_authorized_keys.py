@@ -7,7 +7,7 @@ from cryptography.hazmat.primitives.asymmetric.rsa import generate_private_key
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.node.ssh.authorized_keys import AuthorizedKey, parse_keys
+from pico.node.ssh.authorized_keys import AuthorizedKey, find_doubts, parse_keys
 from pico.node.ssh.login import read_keys
 
 ED25519 = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIDa9TaOXb8A0l7j1kPs4pCa3p6oXxzIXqkPGmwEJkCXn"
@@ -168,6 +168,35 @@ REFUSED = [
     ('tenant="a",tenant="b"', "a key has only one tenant"),
     ("restrict,", "is not valid; write OPTION"),
 ]
+
+
+class DoubtTests(SynchronousTestCase):
+    def doubts(self, *options):
+        keys, problems = parse_keys("\n".join(f"{each} {ED25519}".strip() for each in options))
+        self.assertEqual(problems, [])
+        return list(find_doubts(keys))
+
+    def test_connect_takes_a_list(self):
+        for value, names in (
+            ("acme/db,globex/db", ["acme/db", "globex/db"]),
+            ("acme/db, api", ["acme/db", "api"]),
+            ("A, Inc/db", ["A, Inc/db"]),
+        ):
+            self.assertEqual([each.name for each in key_of(f'connect="{value}" {ED25519}').connects], names)
+
+    def test_connect_that_probably_matches_nothing_gets_a_warning(self):
+        for value, text in (("db.acme", '"acme/db"'), ("acme/db:5432", "has a port"), ("*/db", "is not a pattern")):
+            (doubt,) = self.doubts(f'connect="{value}"')
+            self.assertRegex(doubt, f"^line 1: connect: .*{text}")
+        self.assertEqual(self.doubts('connect="acme/db.eu,acme/*,db"'), [])
+
+    def test_line_that_an_earlier_line_hides_gets_a_warning(self):
+        for first in ('connect="acme/db"', 'from="10.*"', 'expiry-time="20400101"'):
+            second = 'from="10.*",expiry-time="20300101",connect="globex/db"'
+            (doubt,) = self.doubts(first, second)
+            self.assertIn("line 2: has no effect, because line 1 has the same key", doubt)
+        for first in ('from="10.*"', 'expiry-time="20300101"', 'connect="globex/db"'):
+            self.assertEqual(self.doubts(first, 'connect="globex/db"'), [])
 
 
 class OptionTests(SynchronousTestCase):

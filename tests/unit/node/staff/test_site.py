@@ -117,10 +117,6 @@ class SignInTests(StaffTestCase):
         self.assertNotIn("code", parameters(location_of(desk.open(LINK))))
         self.assertEqual(desk.asked["prompt"], "login")
 
-    def test_group_does_not_replace_a_verified_address(self):
-        self.provider.claims["email_verified"] = False
-        self.assertIn("verified no email address", parameters(location_of(self.desk().open(LINK)))["error"])
-
     def test_console_keeps_its_query_string_and_its_session_ends(self):
         desk = self.desk()
         self.assertEqual(desk.open(f"{URL}/_pico/fleet?state=offline").status, 200)
@@ -184,11 +180,9 @@ class SignInTests(StaffTestCase):
         self.assertEqual(desk.api("GET", "me").status, 200)
 
     def test_settings_that_cannot_work_are_refused(self):
-        many = [rule(f"group:group-number-{number}") for number in range(50)]
         for settings, text in (
             ({"login": replace(login_with(*RULES), issuer="")}, "needs login.issuer"),
             ({"login": login_with(rule("a@b.c", rights="operate"))}, "staff cannot have 'operate'"),
-            ({"login": login_with(*many)}, "use fewer groups"),
             ({"upstream": Upstream(auth=TunnelAuth()), "tenants": ()}, "verifies no tokens"),
         ):
             config = self.net.machines["a"].processes[-1].config
