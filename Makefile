@@ -89,7 +89,7 @@ help:
 	@printf "make %-17s%s\n" compat "run the tests for a release (the following targets, and rolling upgrades with 100,000 requests each)"
 	@printf "make %-17s%s\n" test-lowest "run the unit tests with the lowest allowed versions of all dependencies"
 	@printf "make %-17s%s\n" test-pythons "run the unit tests and serve a request with Python 3.11 to 3.15 (on PATH, or PYTHONS=...)"
-	@printf "make %-17s%s\n" test-programs "run Jupyter, Django, Vite and others behind Pico, and testssl.sh (needs npm, busybox)"
+	@printf "make %-17s%s\n" test-programs "run Jupyter, Django, Vite and others behind Pico, and testssl.sh (needs npm, busybox, firefox-esr)"
 	@printf "make %-17s%s\n" interop "run against Go's yamux and WebSocket libraries (needs go)"
 	@printf "make %-17s%s\n" test-install "install Pico with pip, pipx and uv in a clean root (needs root, mmdebstrap)"
 	@printf "make %-17s%s\n" test-package "build, install and remove the Debian package in a clean root (needs root, mmdebstrap)"

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import posixpath
 import re
+from base64 import b64encode
 from collections.abc import Callable
 from hashlib import sha256
 from typing import Final
@@ -30,6 +31,17 @@ OWN_PAGE_LINES: Final = (
     b"Referrer-Policy: same-origin",
     b"Cross-Origin-Opener-Policy: same-origin",
 )
+
+# Only the browser knows the fragment of a typed address. Going to the current address with a fragment would only
+# scroll, so the script changes the current address first.
+_KEEP_FRAGMENT: Final = b"""document.links[0].onclick = event => {
+  if (!location.hash) return
+  event.preventDefault()
+  const url = location.href
+  history.replaceState(null, "", "?pico-continue")
+  location.replace(url)
+}"""
+_SCRIPT_POLICY: Final = b"; script-src 'sha256-%b'" % b64encode(sha256(_KEEP_FRAGMENT).digest())
 
 #: The number of pages of each kind that a forwarder remembers.
 _MAX_PAGES: Final = 4096
@@ -148,10 +160,15 @@ def _refusal(head: RequestHead) -> Response:
     is_navigation = destination == b"document" or (not destination and wants_page(head.headers))
     if not is_navigation or head.upgrade is not None:
         return error_response(403, "foreign page", "a page of another site cannot use this forwarder")
-    if head.fields.value(b"sec-fetch-site") == b"none":
-        cause = "Your browser does not say whether you have chosen this address, or another site has."
-    else:
-        cause = "Another site has sent you here."
+    if head.fields.value(b"sec-fetch-site") != b"none":
+        return _question(head, "Another site has sent you here.")
+    question = _question(head, "Your browser does not say whether you have chosen this address, or another site has.")
+    page = question.body.replace(b"</body>", b"<script>%b</script></body>" % _KEEP_FRAGMENT)
+    lines = (line + _SCRIPT_POLICY if line.startswith(b"Content-Security-Policy:") else line for line in question.lines)
+    return Response(question.status, page, tuple(lines))
+
+
+def _question(head: RequestHead, cause: str) -> Response:
     text = f"{cause} Even a link can change a device, so continue only if you expected this."
     return _link_page(head, 403, "Open this page?", text, b"http://%b%b" % (head.host or b"", head.path))
 

@@ -7,7 +7,7 @@ from base64 import b64encode
 from hashlib import sha256
 
 from aiohttp import web
-from playwright.sync_api import Page
+from playwright.sync_api import Page, expect
 
 from tests.system.case import SharedTestbedTestCase, Testbed
 from tests.system.customers import Company, Gateway, token
@@ -17,6 +17,22 @@ from tests.unit.testing.browser import Visitor
 _PAGE = """<!doctype html><title>Device</title><h1>{name}</h1>
 <form method="post" action="/upload" enctype="multipart/form-data"><input type="file" name="file"><button>Send</button>
 </form>"""
+
+#: A service worker that redirects without sending a request.
+_WORKER = """oninstall = () => skipWaiting()
+onactivate = event => event.waitUntil(clients.claim())
+onfetch = event => {
+  const target = new URL(event.request.url).searchParams.get("worker")
+  if (target) event.respondWith(Response.redirect(target, 307))
+}"""
+
+#: An expression whose promise resolves when that service worker controls the page.
+INSTALL_WORKER = """new Promise(done => {
+  navigator.serviceWorker.oncontrollerchange = () => done()
+  navigator.serviceWorker.register("/worker.js")
+})"""
+
+QUESTION = "Open this page?"
 
 #: Ways for a page to send a request to ``url``. Each script ends when the browser has the response.
 REQUESTS = {
@@ -49,9 +65,11 @@ class Device(LoopThread):
     :ivar requests: the path and the headers of each request.
     """
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, start_page: str = "/") -> None:
+        """:param start_page: the path to which ``/`` redirects."""
         super().__init__()
         self.name = name
+        self._start_page = start_page
         self.requests: list[tuple[str, str]] = []
 
     def attempts(self) -> set[str]:
@@ -69,6 +87,14 @@ class Device(LoopThread):
             return await self._echo(request)
         if request.path == "/redirect":
             return web.Response(status=302, headers={"Location": request.query["to"]})
+        if request.path == "/moved":
+            return web.Response(status=301, headers={"Location": request.query["to"], "Cache-Control": "max-age=3600"})
+        if request.path == "/" and self._start_page != "/":
+            return web.Response(status=302, headers={"Location": self._start_page})
+        if request.path == "/save":
+            return web.Response(status=303, headers={"Location": "/saved"})
+        if request.path == "/worker.js":
+            return web.Response(text=_WORKER, content_type="text/javascript")
         if request.path == "/login":
             if request.headers.get("Authorization") != "Basic " + b64encode(b"ada:otter").decode():
                 return web.Response(status=401, headers={"WWW-Authenticate": 'Basic realm="device"'})
@@ -81,7 +107,9 @@ class Device(LoopThread):
                 return web.Response(status=403, text="wrong origin")
             part = await (await request.multipart()).next()
             return web.Response(text=sha256(await part.read()).hexdigest())
-        return web.Response(text=_PAGE.format(name=self.name), content_type="text/html")
+        # Without a stored copy, going back sends a request.
+        page = _PAGE.format(name=self.name)
+        return web.Response(text=page, content_type="text/html", headers={"Cache-Control": "no-store"})
 
     async def _echo(self, request: web.BaseRequest) -> web.StreamResponse:
         websocket = web.WebSocketResponse()
@@ -95,6 +123,7 @@ class BrowserTests(SharedTestbedTestCase):
     acme: Device
     globex: Device
     gateway: Gateway
+    trusting: Gateway
     forwarded: str
 
     @classmethod
@@ -104,7 +133,9 @@ class BrowserTests(SharedTestbedTestCase):
         for device in (cls.acme, cls.globex):
             company.serve(f"{device.name}/admin", "http", device.port)
         company.serve("acme/router", "http", cls.acme.port, more=["--rewrite-host"])
+        company.serve("acme/camera", "http", testbed.run(Device("camera", start_page="/ui/live?size=2")).port)
         cls.gateway = company.gateway()
+        cls.trusting = company.gateway({"trust_address_bar": None})
         cls.forwarded = f"http://localhost:{company.forward('http', 'acme/admin')[1]}"
 
     def setUp(self) -> None:
@@ -115,6 +146,21 @@ class BrowserTests(SharedTestbedTestCase):
         visitor = Visitor([], size=(1000, 700), dark=False, scripts=True)
         self.addCleanup(visitor.context.close)
         self.page: Page = visitor.page
+
+    def confirm(self) -> None:
+        """Answer the gateway's question."""
+        self.assertEqual(self.page.inner_text("h1"), QUESTION)
+        self.page.get_by_role("link", name="Continue").click()
+        expect(self.page.get_by_role("heading", name=QUESTION)).to_have_count(0)
+        self.page.wait_for_load_state()
+
+    def navigate(self, script: str) -> None:
+        with self.page.expect_navigation():
+            self.page.evaluate(f"() => {{ {_ADD}; {script} }}")
+
+    def assert_shows(self, heading: str, url: str) -> None:
+        self.assertEqual(self.page.inner_text("h1"), heading)
+        self.assertEqual(self.page.url, url)
 
     def attempt_all(self, source: str, target: str) -> set[str]:
         """Let a page try each way to send a request to acme's device, and return the ways that have arrived."""
@@ -154,12 +200,68 @@ class BrowserTests(SharedTestbedTestCase):
         self.assertEqual((self.page.inner_text("h1"), self.acme.attempts()), ("acme", {"link"}))
 
     def test_typed_address_does_not_vouch_for_a_redirect_to_another_customer(self) -> None:
+        self.page.goto(f"{self.trusting.url('admin.globex')}/redirect?to={self.own}/attempt/redirect")
+        self.assertEqual(self.page.inner_text("h1"), "Leave this site?")
+        with self.page.expect_navigation():
+            self.page.click("a")
+        self.assert_shows(QUESTION, f"{self.own}/attempt/redirect")
         for target in (self.own, self.forwarded):
             self.page.goto(f"{self.foreign}/redirect?to={target}/attempt/redirect")
-            self.assertEqual((self.page.inner_text("h1"), self.acme.attempts()), ("Leave this site?", set()))
             with self.page.expect_navigation():
                 self.page.click("a")
-            self.assertEqual((self.page.inner_text("h1"), self.acme.attempts()), ("Open this page?", set()))
+            self.assert_shows(QUESTION, f"{target}/attempt/redirect")
+        self.assertEqual(self.acme.attempts(), set())
+
+    def test_redirect_in_the_cache_does_not_reach_another_customer(self) -> None:
+        for target in (self.own, self.forwarded):
+            moved = f"{self.foreign}/moved?to={target}/attempt/cache"
+            self.page.goto(self.foreign)
+            self.page.evaluate("url => fetch(url, {mode: 'no-cors', credentials: 'include'}).catch(() => {})", moved)
+            self.page.goto(moved)
+            self.assert_shows(QUESTION, f"{target}/attempt/cache")
+        self.assertEqual(self.acme.attempts(), set())
+
+    def test_redirect_of_a_service_worker_does_not_reach_another_customer(self) -> None:
+        self.page.goto(self.foreign)
+        self.page.evaluate(INSTALL_WORKER)
+        for target in (self.own, self.forwarded):
+            self.page.goto(f"{self.foreign}/?worker={target}/attempt/worker")
+            self.assert_shows(QUESTION, f"{target}/attempt/worker")
+        self.assertEqual(self.acme.attempts(), set())
+
+    def test_typed_address_opens_after_a_click_and_keeps_its_fragment(self) -> None:
+        for url in (f"{self.own}/attempt/a?b", f"{self.own}/attempt/a?b#/c", f"{self.forwarded}/attempt/a#c"):
+            self.acme.requests.clear()
+            self.page.goto(self.foreign)
+            self.page.goto(url)
+            self.assertEqual(self.acme.attempts(), set())
+            self.confirm()
+            self.assert_shows("acme", url)
+            self.page.reload()
+            self.assert_shows("acme", url)
+            self.page.go_back()
+            self.assert_shows("globex", f"{self.foreign}/")
+
+    def test_automated_browser_opens_any_typed_address(self) -> None:
+        url = f"{self.trusting.url('admin.acme')}/status"
+        self.page.goto(url)
+        self.assert_shows("acme", url)
+
+    def test_reloading_and_going_back_need_no_click(self) -> None:
+        camera = self.gateway.url("camera.acme")
+        self.page.goto(camera)
+        self.navigate("add('a', {href: '/settings', rel: 'noreferrer'}).click()")
+        self.navigate("add('form', {action: '/save', method: 'post'}).submit()")
+        self.navigate("history.pushState(null, '', '/pushed')")
+        for path in ("/pushed", "/saved", "/settings"):
+            self.assert_shows("camera", camera + path)
+            self.page.reload()
+            self.assert_shows("camera", camera + path)
+            self.page.go_back()
+        self.page.reload()
+        self.assert_shows("camera", f"{camera}/ui/live?size=2")
+        self.page.go_forward()
+        self.assert_shows("camera", f"{camera}/settings")
 
     def test_login_redirect_cookie_upload_and_websocket_work_and_the_token_stays_secret(self) -> None:
         firmware = bytes(range(256)) * 2000
@@ -168,7 +270,8 @@ class BrowserTests(SharedTestbedTestCase):
             Object.assign(socket, {onopen: () => socket.send('hello'), onmessage: m => done(m.data), onerror: fail})
         })"""
         for url in (self.own, self.gateway.url("router.acme"), self.forwarded):
-            self.page.goto(url.replace("//", "//ada:otter@") + "/login")
+            self.page.goto(url)
+            self.navigate(f"location = '{url.replace('//', '//ada:otter@')}/login'")
             self.assertEqual(self.page.evaluate("location.origin + location.pathname"), f"{url}/home")
             self.assertEqual(self.page.inner_text("body"), "session: acme")
             self.page.goto(url)
@@ -178,6 +281,7 @@ class BrowserTests(SharedTestbedTestCase):
                 self.page.click("button")
             self.assertEqual(self.page.inner_text("body"), sha256(firmware).hexdigest())
         self.page.goto(f"{self.foreign}/home")
+        self.confirm()
         self.assertEqual(self.page.inner_text("body"), "session: None")
         self.assertEqual([each for each in self.acme.requests if token().rpartition(".")[2] in each[1]], [])
 
