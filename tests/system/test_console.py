@@ -1,4 +1,4 @@
-"""The fleet's console on the admin port, in Chromium."""
+"""The fleet's console in Chromium."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from tests.system.console import Journey, check_page, press, row_of
 from tests.system.customers import Gateway, token
 from tests.system.http_client import fetch
 from tests.system.processes import PICO, eventually, free_port
+from tests.system.staff import Desk, StaffCluster, choose_account, start_provider
 from tests.system.test_gateway_browser import Device
 from tests.unit.node.fleet.releases import ARCHIVE, publish
 from tests.unit.node.tokens.support import SECRET, sign
@@ -51,6 +52,9 @@ class ConsoleTests(SystemTestCase):
 
     def add_agent(self, name: str, *options: str) -> None:
         invitation = json.loads(self.fleet("invite", name, "--endpoint=*", "-o", "json", *options))["invitation"]
+        self.join(invitation)
+
+    def join(self, invitation: str) -> None:
         identity = f"--connect.identity={self.testbed.directory}/{free_port()}.json"
         self.assertEqual(pico("join", invitation, identity).returncode, 0)
         self.agent = self.testbed.start("agent", [*PICO, "agent", "managed", "--target=127.0.0.1", identity])
@@ -215,3 +219,140 @@ class ConsoleTests(SystemTestCase):
             expect(page.locator(".activity tr").last).to_contain_text("The agent joined")
             self.assertEqual(page.locator(".activity tr", has_text="asked for").count(), 30)
             check_page(self, visitor, "dark")
+
+    def open_as_operator(self) -> Visitor:
+        visitor = visit(self, self.fleet("console"))
+        visitor.page.wait_for_url(self.url)
+        visitor.expect("status of 409")  # A question has this status.
+        return visitor
+
+    def test_exposing_a_name_of_another_agent_asks_what_is_meant(self) -> None:
+        self.start()
+        address = f"tcp://127.0.0.1:{self.node.admin}"
+        self.add_agent("acme/hq", f"--expose=router={address}", f"--expose=db={address}")
+        self.add_agent("acme/plant")
+        visitor = self.open_as_operator()
+        page = visitor.page
+        page.get_by_role("link", name="acme/plant").click()
+        name = page.get_by_label("Name", exact=True)
+        question = page.get_by_role("alert")
+
+        def expose(endpoint: str) -> None:
+            name.fill(endpoint)
+            page.get_by_label("Address at the customer").fill(address)
+            press(page.get_by_role("button", name="Expose"))
+            expect(question).to_contain_text(f"acme/hq has a service {endpoint} too")
+
+        expose("db")
+        check_page(self, visitor, "shared-question")
+        name.fill("other")
+        expect(question).to_have_count(0)
+        expose("db")
+        press(page.get_by_role("button", name="Cancel"))
+        expect(question).to_have_count(0)
+        expect(name).to_be_focused()
+        expose("db")
+        press(page.get_by_role("button", name="They are replicas"))
+        expect(page.get_by_role("button", name="db is a replica")).to_be_visible()
+        # That answer does not apply to the next service.
+        expose("router")
+        press(page.get_by_role("button", name="Call it plant-router"))
+        expect(page.locator(".services td:first-child")).to_have_text(["db (replica)", "plant-router"])
+        expect(name).to_have_value("")
+        self.assertNotIn("acme", self.fleet("list", "--state=shared"))
+
+    def test_invitation_asks_about_a_similar_tenant_and_a_shared_name(self) -> None:
+        self.start()
+        self.add_agent("acme/hq", "--expose=router=tcp://127.0.0.1:22")
+        visitor = self.open_as_operator()
+        page = visitor.page
+        question = page.get_by_role("alert")
+
+        def invite(tenant: str, name: str) -> None:
+            page.goto(f"{self.url}?invite&tenant={tenant}")
+            page.get_by_label("Agent's name").fill(name)
+            page.get_by_label("First service").fill("router")
+            page.get_by_label("Its address").fill("tcp://127.0.0.1:22")
+            page.keyboard.press("Enter")
+
+        invite("Acme", "plant")
+        expect(question).to_contain_text("The tenant acme exists")
+        check_page(self, visitor, "similar-tenant")
+        press(page.get_by_role("button", name="Use acme"))
+        expect(question).to_contain_text("acme/hq has a service router too")
+        expect(page.locator(".invite")).to_contain_text("a token for acme get in")
+        check_page(self, visitor, "shared-invitation")
+        press(page.get_by_role("button", name="Call it plant-router"))
+        expect(page.locator("h1")).to_have_text("acme/plant is invited")
+        self.join(re.findall(r"pico1_[\w-]+", page.inner_text("pre"))[0])
+        expect(page.locator(".hops")).to_contain_text("plant-router")
+
+        invite("acme", "standby")
+        press(page.get_by_role("button", name="They are replicas"))
+        expect(page.locator("h1")).to_have_text("acme/standby is invited")
+        self.join(re.findall(r"pico1_[\w-]+", page.inner_text("pre"))[0])
+        press(page.get_by_role("link", name="Go to acme/standby"))
+        expect(page.get_by_role("button", name="router is a replica")).to_be_visible()
+
+        invite("ACME", "hq")
+        press(page.get_by_role("button", name="Add another customer"))
+        expect(page.locator("h1")).to_have_text("ACME/hq is invited")
+
+    def test_shared_name_is_a_problem_while_it_is_not_marked(self) -> None:
+        self.start()
+        for name in ("acme/hq", "acme/plant", "globex/hq"):
+            self.add_agent(name, f"--expose=router=tcp://127.0.0.1:{self.node.admin}")
+        eventually(lambda: self.fleet("list").count("online") == 3, "the agents")
+        visitor = self.open_as_operator()
+        page = visitor.page
+        expect(page.locator("h1")).to_have_text("2 agents need attention")
+        check_page(self, visitor, "shared-list")
+        press(page.get_by_role("link", name="Sharing a name"))
+        expect(page.locator(".roster a")).to_have_text(["acme/hq", "acme/plant"])
+        expect(page.locator(".roster")).to_contain_text("router is shared with another agent")
+        press(page.get_by_role("link", name="acme/hq"))
+        services = page.locator(".services")
+        expect(services).to_contain_text("Requests alternate")
+        check_page(self, visitor, "shared-agent")
+        press(page.get_by_role("button", name="They are replicas"))
+        expect(services).not_to_contain_text("Requests alternate")
+        self.assertNotIn("acme", self.fleet("list", "--state=shared"))
+        press(page.get_by_role("button", name="router is a replica"))
+        check_page(self, visitor, "replica")
+        press(page.get_by_role("button", name="They are not replicas"))
+        expect(services).to_contain_text("Requests alternate")
+        press(page.get_by_role("button", name="Close router"))
+        press(page.locator(".ask .danger"))
+        expect(services).to_have_count(0)
+        page.goto(self.url)
+        expect(page.locator("h1")).to_have_text("No agent needs attention")
+        expect(page.get_by_role("link", name="Sharing a name")).to_have_count(0)
+
+
+class StaffTests(SystemTestCase):
+    def test_right_to_connect_is_enough_for_a_check_and_hidden_services_are_mentioned(self) -> None:
+        issuer, _ = start_provider(self.testbed)
+        cluster = StaffCluster(self.testbed, issuer, free_port(), choose_account)
+        rights = ["connect", "status"]  # The console needs status to show anything.
+        rule = {"allow": ["bob@example.com"], "tenants": ["acme"], "endpoints": ["web"], "rights": rights}
+        cluster.reload([rule])
+        address = f"http://127.0.0.1:{self.testbed.run(Device('hq')).port}"
+        for name, services in (("hq", ["web", "payroll"]), ("plant", ["web"]), ("office", ["payroll"])):
+            flags = [f"--expose={each}={address}" for each in services]
+            invited = cluster.operator("fleet", "invite", f"acme/{name}", "--endpoint=*", "-o", "json", *flags)
+            cluster.start_agent(json.loads(invited)["invitation"], "127.0.0.1").wait_for_log("is connected")
+        url = f"{cluster.url}/_pico/fleet"
+        visitor = Desk(self, cluster, "bob").open(url)
+        page = visitor.page
+        hidden = page.locator(".roster tr", has_text="hidden from you")
+        expect(hidden.get_by_role("link")).to_have_text(["acme/hq", "acme/office"])
+        check_page(self, visitor, "hidden-list")
+        press(page.get_by_role("link", name="acme/hq"))
+        press(page.get_by_role("button", name="Check web"))
+        expect(row_of(page, "web").get_by_role("status")).to_contain_text("HTTP 200 in")
+        expect(page.locator(".title")).to_contain_text("some services are hidden from you")
+        expect(page.locator(".services button")).to_have_text(["Connect web", "Check web"])
+        self.assertNotIn("payroll", page.content())
+        check_page(self, visitor, "hidden-agent")
+        press(page.get_by_role("link", name="office"))
+        expect(page.locator("main")).to_contain_text("None that you may see.")

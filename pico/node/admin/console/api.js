@@ -69,7 +69,7 @@ export function useAction(act) {
     setState(await act(...values).then((result) => ({ result }), (error) => ({ error })));
     busy.current = false;
   }
-  return { ...state, run };
+  return { ...state, run, reset: () => setState({}) };
 }
 
 export function grantsWith(right) {

@@ -48,6 +48,7 @@ function InviteForm({ inviting }) {
   const grants = grantsWith("fleet");
   const tenants = [...new Set(grants.flatMap((grant) => grant.tenants ?? []))];
   const [tenant, setTenant] = useState(query.get("tenant") ?? (tenants.length === 1 ? tenants[0] : ""));
+  const [name, setName] = useState("");
   const [counts, setCounts] = useState({});
   // The count reveals a typing error, which would add a customer.
   useEffect(() => {
@@ -65,7 +66,7 @@ function InviteForm({ inviting }) {
           <small>${Object.hasOwn(counts, tenant) && `Has ${plural(counts[tenant], "agent")}. `}A new name adds a customer.</small></label>
         <label><strong>Agent's name</strong>
           <input name="name" size="18" required pattern="[a-z0-9]([a-z0-9\\-]*[a-z0-9])?"
-            title="Lowercase letters, digits and inner hyphens" /></label>
+            title="Lowercase letters, digits and inner hyphens" onInput=${({ target }) => setName(target.value)} /></label>
       </div>
       <label><strong>Targets</strong><textarea name="targets" rows="2" placeholder="localhost"></textarea>
         <small>What you may expose later: one host, host:port or network per line. After the installation, only the${" "}
@@ -83,7 +84,7 @@ function InviteForm({ inviting }) {
       </details>
       <p class="line"><button class="main">Create the line</button>
         <${Dim}>Only clients with a token${tenant && ` for ${tenant}`} get in.<//></p>
-      <${FailureOrQuestion} error=${inviting.error} />
+      <${FailureOrQuestion} action=${inviting} agentName=${name} />
     <//>`;
   return html`
     <${Layout} title="Invite an agent" left=${form}>

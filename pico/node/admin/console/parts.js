@@ -1,5 +1,5 @@
 // The parts that several pages have.
-import { html, useEffect, useState } from "./preact.js";
+import { html, useEffect, useLayoutEffect, useRef, useState } from "./preact.js";
 import { Icon } from "./icons.js";
 import { link, mount } from "./api.js";
 import { areOrIs, capital, number, since, until } from "./words.js";
@@ -63,33 +63,48 @@ export function Form({ action, children, ...rest }) {
   return html`<form onSubmit=${submit} aria-busy=${action.busy} ...${rest}>${children}</form>`;
 }
 
-// The failure of a form, or its question about a name that could lead to two places. An answer changes a field or adds
+// The failure of a form, or its question about a name that could lead to two places. An answer changes a field or sets
 // a hidden one, and submits the form again.
-export function FailureOrQuestion({ error, agent }) {
-  const { error: kind, detail, name } = error?.answer ?? {};
-  const answer = (field, value) => ({ currentTarget: { form } }) => {
-    form.elements[field].value = value(form);
-    form.requestSubmit();
-    form.elements.confirmed.value = "";
-  };
-  const button = (text, field, value, kind) =>
-    html`<button type="button" class=${kind} onClick=${answer(field, value)}>${text}</button>`;
-  const separate = (form) => `${agent?.name ?? form.elements.name.value}-${name}`;
+export function FailureOrQuestion({ action, agentName }) {
+  const { error: kind, detail, name } = action.error?.answer ?? {};
+  const field = { "name is shared": "endpoint", "similar tenant": "tenant" }[kind];
+  const confirmed = useRef();
+  // An answer must not apply to values that were typed after the question.
+  useLayoutEffect(() => {
+    const { form } = confirmed.current;
+    if (field) form.addEventListener("input", action.reset);
+    return () => form.removeEventListener("input", action.reset);
+  });
+  function dismiss() {
+    const input = confirmed.current.form.elements[field];
+    input.focus();
+    action.reset();
+    return input;
+  }
+  function rename(value) {
+    const input = dismiss();
+    input.value = value;
+    input.dispatchEvent(new Event("input"));
+    input.form.requestSubmit();
+  }
+  function confirm(value) {
+    confirmed.current.value = value;
+    dismiss().form.requestSubmit();
+    confirmed.current.value = "";
+  }
+  const button = (text, onClick, style) => html`<button type="button" class=${style} onClick=${onClick}>${text}</button>`;
+  const separate = `${agentName}-${name}`;
   const choices = {
-    "name is shared": [
-      button(agent ? `Call it ${separate()}` : "Put the agent's name in front", "endpoint", separate, "main"),
-      button("They are replicas", "confirmed", () => "replica"),
-    ],
-    "similar tenant": [
-      button(`Use ${name}`, "tenant", () => name, "main"),
-      button("Add another customer", "confirmed", () => "tenant"),
-    ],
-  }[kind];
-  return html`<input type="hidden" name="confirmed" />
+    endpoint: [button(`Call it ${separate}`, () => rename(separate), "main"), button("They are replicas", () => confirm("replica"))],
+    tenant: [button(`Use ${name}`, () => rename(name), "main"), button("Add another customer", () => confirm("tenant"))],
+  }[field];
+  // The first word can be a tenant's name, whose case matters.
+  const text = detail?.split("; use a name")[0].replace(/^the /, "The ");
+  return html`<input type="hidden" name="confirmed" ref=${confirmed} />
     ${choices
-      ? html`<div class="line" role="alert">
-          <p><${Sign} name="warn">${capital(detail.split("; use a name")[0])}.<//></p>${choices}</div>`
-      : html`<${Failure} error=${error} />`}`;
+      ? html`<div class="question" role="alert"><p><${Sign} name="warn">${text}.<//></p>
+          <p class="line">${choices}${button("Cancel", dismiss)}</p></div>`
+      : html`<${Failure} error=${action.error} />`}`;
 }
 
 export const agentLink = (agent) => link({ id: agent.id });
@@ -109,9 +124,9 @@ export function AgentState({ agent, brief }) {
     !brief && agent.shared.length && `${areOrIs(agent.shared)} shared with another agent`,
   ].filter(Boolean);
   const sign = agent.failing.length || agent.shared.length || agent.machines > 1 ? "warn" : "refuse";
-  const hidden = agent.hidden && html`<${Dim}>, some services are hidden from you<//>`;
+  const hidden = agent.hidden && html`<${Dim}>, ${brief ? "some services are hidden from you" : "partly hidden from you"}<//>`;
   if (problems.length) return html`<${Sign} name=${sign}>${problems.join(", ")}${hidden}<//>`;
-  return html`<${Sign} name="ok">online <${Dim}>for ${since(agent.since)}<//>${hidden}<//>`;
+  return html`<${Sign} name="ok">online${hidden || html` <${Dim}>for ${since(agent.since)}<//>`}<//>`;
 }
 
 export const AgentKind = ({ agent }) =>

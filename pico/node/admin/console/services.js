@@ -32,7 +32,7 @@ export function Services({ agent, open, recent, reload }) {
   const services = new Map([...served.map((endpoint) => ({ endpoint })), ...agent.services].map((each) => [each.endpoint, each]));
   // Problems come first, but a row that has been shown keeps its place.
   const order = useRef(new Set()).current;
-  const rank = (name) => ({ fail: 0, refuse: 1 })[stateOf(agent, services.get(name))[0]] ?? 2;
+  const rank = (name) => ({ fail: 0, refuse: 1 })[stateOf(agent, services.get(name))[0]] ?? (agent.shared.includes(name) ? 2 : 3);
   for (const name of [...services.keys()].sort().sort((first, second) => rank(first) - rank(second))) order.add(name);
   const isOnline = agent.state === "online";
   const canCheckAll = isOnline && agent.managed && !agent.hidden && canCheck(agent.tenant, agent.endpoints);
@@ -86,8 +86,12 @@ function Service({ agent, service, open, user, checked, port, gateway, reload })
     setDiagnosis(result.problem ? checked : { ...checked, warnings: [] });
     setPanel("Check");
   }, [checked]);
-  const marking = useAction((method) =>
-    call(method, `/replicas/${encodeURIComponent(endpoint)}`, { tenant: agent.tenant }).then(reload));
+  const marking = useAction(async (method) => {
+    await call(method, `/replicas/${encodeURIComponent(endpoint)}`, { tenant: agent.tenant });
+    document.getElementById("services").focus();
+    setPanel("");
+    await reload();
+  });
   const [sign, words] = stateOf(agent, service);
   const isShared = agent.shared.includes(endpoint);
   const isReplica = agent.replicas.includes(endpoint) && !isShared;
@@ -111,10 +115,10 @@ function Service({ agent, service, open, user, checked, port, gateway, reload })
   const unconnected = user ? `${user} has used it in the last 5 minutes.` : "No one is connected.";
   const effect = open ? `This ends ${plural(open, "open connection")}.` : unconnected;
   return html`
-    <tbody class=${{ fail: "down", refuse: "soon" }[sign]} ref=${row}>
+    <tbody class=${{ fail: "down", refuse: "soon" }[sign] ?? (isShared ? "soon" : null)} ref=${row}>
       <tr>
         <td>${endpoint}${service.public && html` <small class="kind">(public)</small>`}
-          ${isReplica && html` <button class="quiet kind" aria-expanded=${panel === "Replica"}
+          ${isReplica && html` <button class="quiet kind" aria-label="${endpoint} is a replica" aria-expanded=${panel === "Replica"}
             onClick=${() => toggle("Replica")}>(replica)</button>`}</td>
         <td>${address ? html`<code>${address}</code>` : html`<${Dim}>set by the customer<//>`}</td>
         <td><${Sign} name=${sign}>${words}<//>${open > 0 && html`<${Dim}>, ${open} connected<//>`}</td>
@@ -133,7 +137,9 @@ function Service({ agent, service, open, user, checked, port, gateway, reload })
       ${isShared && more(html`<div class="line">
         <p><${Sign} name="warn">Requests alternate between this agent and${" "}
           <a href=${link({ state: "shared", tenant: agent.tenant })}>others</a>.<//>${" "}
-          If they are different devices, close the service, and expose it as ${agent.name}-${endpoint}.</p>
+          ${canChange && html`If they are different devices,${" "}
+            ${address ? "close the service, and expose it as" : "ask the customer to call it"}${" "}
+            <strong>${agent.name}-${endpoint}</strong>.`}</p>
         ${canChange && html`<button onClick=${() => marking.run("PUT")}>They are replicas</button>`}
         <${Failure} error=${marking.error} /></div>`)}
       ${isReplica && panel === "Replica" && more(html`<div class="line">
@@ -230,7 +236,7 @@ function Expose({ agent, reload }) {
             ${LIFETIMES.map(([text, value]) => html`<option value=${value}>${text}</option>`)}</select></label>
           <button class="main">${expose.busy ? "Exposing…" : "Expose"}</button>
         </div>
-        <${FailureOrQuestion} error=${expose.error} agent=${agent} /></section>`}
+        <${FailureOrQuestion} action=${expose} agentName=${agent.name} /></section>`}
       <section id="targets"><h3>${agent.tenant || "The customer"}'s targets</h3>
         <p class="dim">Any ${agent.targets.length > 0 && "other "}address waits until ${customer} allows it.</p>
         <div><${Targets} targets=${agent.targets} /></div></section>
