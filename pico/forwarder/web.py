@@ -252,7 +252,10 @@ class WebForwarder(Intermediary):
 
     def rewrite_response(self, exchange: Exchange, head: ResponseHead) -> list[bytes] | Response:
         lines = uncached_response_lines(head, cast(HostRewriter, exchange.attempt), exchange.head)
-        locations = (line[9:].strip() for line in lines if line[:9].lower() == b"location:")
+        locations = [line[9:].strip() for line in lines if line[:9].lower() == b"location:"]
+        if locations and exchange.head.fields.value(b"sec-fetch-site") == b"none":
+            # After a restart, the forwarder would ask about the target of a redirect that it has not seen.
+            lines = [*lines, b"Cache-Control: no-store"]
         held = (self.nodes.browsers.check_redirect(exchange.head, each) for each in locations)
         return next(filter(None, held), lines) if 300 <= head.status < 400 else lines
 

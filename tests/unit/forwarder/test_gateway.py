@@ -130,6 +130,11 @@ class SiteTests(GatewayTestCase):
         service.response = page
         self.assertEqual(self.page(ACME, "/login", *TYPED), "acme")
 
+    def test_browser_does_not_cache_the_redirect_of_a_typed_address(self):
+        self.services["acme"].response = b"HTTP/1.1 301 Moved\r\nLocation: /login\r\nContent-Length: 0\r\n\r\n"
+        self.assertIn(b"Cache-Control: no-store", self.request(ACME, "/", *TYPED).received)
+        self.assertNotIn(b"no-store", self.request(ACME, "/").received)
+
     def test_location_counts_only_in_a_redirect(self):
         self.services["acme"].response = b"HTTP/1.1 201 Created\r\nLocation: //other/\r\nContent-Length: 0\r\n\r\n"
         self.assertEqual(self.page(ACME, "/", *TYPED), 201)
