@@ -20,6 +20,7 @@ from tests.unit.node.fleet import (
     test_listing,
     test_presence,
     test_removal,
+    test_replicas,
     test_rollouts,
     test_services,
     test_usage,
@@ -150,6 +151,14 @@ class RemovalTests(OnPostgreSQL, test_removal.RemovalTests):
 
 
 class RestoreTests(OnPostgreSQL, test_removal.RestoreTests):
+    pass
+
+
+class SharedServiceTests(OnPostgreSQL, test_replicas.ServiceTests):
+    pass
+
+
+class SharedInvitationTests(OnPostgreSQL, test_replicas.InvitationTests):
     pass
 
 

@@ -151,7 +151,7 @@ def show(agent: str, tenant: str, url: AdminURL, output: str) -> None:
     for endpoint in found.shared:
         command = shlex.join(["pico", "fleet", "replicas", full_name(found.tenant, endpoint)])
         advice = f"give each service its own name, or run: {command}"
-        click.echo(printable(f"\nRequests to {endpoint} alternate between this agent and others; {advice}"))
+        click.echo("\n" + printable(f"Requests to {endpoint} alternate between this agent and others; {advice}"))
     if found.services:
         rows = map(describe_service, msgspec.to_builtins(found.services))
         click.echo("\n" + table([each.upper() for each in SERVICE_COLUMNS], rows, spare=["BY"]).rstrip())

@@ -9,7 +9,7 @@ import click
 
 from pico.base.names import split_name
 from pico.cli.admin_client import AdminURL, route
-from pico.cli.command import argument, option, output_flag
+from pico.cli.command import argument, option, output_flag, refuse_empty
 from pico.cli.fleet.client import APIRefusal, FleetCommand, call, print_json
 from pico.config.kinds import parse_full_name
 from pico.errors import PicoError
@@ -29,8 +29,8 @@ def can_ask(output: str) -> bool:
 
 
 def is_unknown_to_node(refusal: APIRefusal) -> bool:
-    """Return whether a node of version 0.4.0 has refused the field ``strict``."""
-    return "unknown field `strict`" in str(refusal)
+    """Return whether a node of version 0.4.0 has refused the field ``strict`` or ``replica``."""
+    return any(f"unknown field `{name}`" in str(refusal) for name in ("strict", "replica"))
 
 
 def choose(problem: str, choices: Mapping[str, str]) -> str:
@@ -61,9 +61,10 @@ def wants_replicas(problem: str, separate: str) -> bool:
 
 @click.command("replicas", cls=FleetCommand)
 @argument("endpoint", explanation="The endpoint, as ENDPOINT or TENANT/ENDPOINT.")
+@option("--tenant", metavar="NAME", callback=refuse_empty, help="Tenant of the endpoint. [default: the token's tenant]")
 @option("--unmark", is_flag=True, help="Remove the marks, so that the name is a problem again while it is shared.")
 @output_flag(["text", "json"], "Output format.")
-def replicas(endpoint: str, unmark: bool, url: AdminURL, output: str) -> None:
+def replicas(endpoint: str, tenant: str, unmark: bool, url: AdminURL, output: str) -> None:
     """Mark the services that share a name as replicas of each other.
 
     Requests alternate between all agents that serve an endpoint. Until you confirm that this is intended, these agents
@@ -77,7 +78,9 @@ def replicas(endpoint: str, unmark: bool, url: AdminURL, output: str) -> None:
         key = split_name(parse_full_name(endpoint))
     except ValueError as error:
         raise click.UsageError(f"ENDPOINT: {error}") from None
-    path = route("fleet", "replicas", key.endpoint, tenant=key.tenant)
+    if key.tenant and tenant and key.tenant != tenant:
+        raise click.UsageError(f"{endpoint!r} and --tenant name different tenants")
+    path = route("fleet", "replicas", key.endpoint, tenant=key.tenant or tenant)
     found = call(url, "DELETE" if unmark else "PUT", path, Replicas)
     if output == "json":
         print_json(found)

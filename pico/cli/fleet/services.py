@@ -173,7 +173,7 @@ def expose(
     terms |= {name: True for name, is_set in (("replica", replica), ("strict", strict)) if is_set}
     agents = _select(url, words[0], tenant, labels, yes)
     endpoint = words[-2]
-    if not (replica or strict) and can_ask(output):
+    if not (replica or strict or yes) and can_ask(output):
         outcomes = _expose_asking(url, agents, endpoint, terms)
     else:
         outcomes = _change(url, agents, endpoint, terms)
@@ -190,12 +190,7 @@ def _expose_asking(
         undecided = agents
         problem = f"several agents of one tenant would have a service {endpoint}, so requests alternate between them"
     else:
-        try:
-            tried = _change(url, agents, endpoint, {**terms, "strict": True})
-        except APIRefusal as refusal:
-            if not is_unknown_to_node(refusal):
-                raise
-            return _change(url, agents, endpoint, terms)
+        tried = _change_with(url, agents, endpoint, terms, "strict")
         shared = [each for each in tried if each.error == SHARED_NAME]
         if not shared:
             return tried
@@ -205,8 +200,33 @@ def _expose_asking(
     if outcomes:
         click.echo(f"{len(outcomes):,} agents are done, and {len(undecided):,} would share the name.", err=True)
     if wants_replicas(problem, separate.replace(OWN_NAME, undecided[0][1]) if len(undecided) == 1 else separate):
-        return outcomes + _change(url, undecided, endpoint, {**terms, "replica": True})
-    return outcomes + _change(url, undecided, separate, terms)
+        return outcomes + _change_with(url, undecided, endpoint, terms, "replica")
+    outcomes += _change(url, undecided, separate, terms)
+    _warn_if_still_shared(url, undecided, endpoint)
+    return outcomes
+
+
+def _change_with(
+    url: AdminURL, agents: Sequence[tuple[str, str]], endpoint: str, terms: Mapping[str, object], flag: str
+) -> list[ServiceOutcome]:
+    """Expose a service with a flag about sharing its name, or without the flag if the node is too old for it."""
+    try:
+        return _change(url, agents, endpoint, {**terms, flag: True})
+    except APIRefusal as refusal:
+        if not is_unknown_to_node(refusal):
+            raise
+    return _change(url, agents, endpoint, terms)
+
+
+def _warn_if_still_shared(url: AdminURL, agents: Sequence[tuple[str, str]], endpoint: str) -> None:
+    """Say so if agents that got a service under another name had the shared name already, because they keep it."""
+    with suppress(PicoError):  # Nodes of 0.4.0 refuse this state.
+        listed = fetch_agents(url, {"state": "shared"})
+        sharing = {(each.tenant, each.name) for each in listed if endpoint in each.shared}
+        names = [full_name(*each) for each in agents if each in sharing]
+        if names:
+            where = names[0] if len(names) == 1 else f"{len(names):,} agents"
+            warn([printable(f"{endpoint} is still open at {where}; close it with 'pico fleet unexpose'")])
 
 
 def _read_ca(file: BinaryIO) -> str:

@@ -220,12 +220,13 @@ class Callers:
                     granted[name] = _identity_of(verifier, header)
                 except RequestError as error:
                     refusals[name] = error
+        advice = _NEEDS.format(right=" or ".join(rights))
         if rights and granted.keys().isdisjoint(rights):
             refusal = refusals[rights[0]]
-            raise refusal if authorization else RemoteProtocolError(401, refusal.reason, _NEEDS.format(right=rights[0]))
+            raise refusal if authorization else RemoteProtocolError(401, refusal.reason, advice)
         identity = next(iter(granted.values()), None) or _identity_of(self.status, header)
         if rights and not identity.authorization:
-            raise RemoteProtocolError(401, "missing authorization", _NEEDS.format(right=rights[0]))
+            raise RemoteProtocolError(401, "missing authorization", advice)
         return identity, granted
 
     def _operator_in(self, authorization: bytes) -> str | None:
