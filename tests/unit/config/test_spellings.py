@@ -33,10 +33,15 @@ class PortTests(SynchronousTestCase):
             (fault,) = faults_of(ForwardConfig, f"ports: [5432/acme/db, '{second}/globex/db']")
             self.assertIn("acme/db and globex/db both use", fault)
 
+    def test_port_that_is_used_twice_at_another_address_is_an_error(self):
+        (fault,) = faults_of(ForwardConfig, "ports: ['127.0.0.2:53/a', '127.0.0.2:53/b']")
+        self.assertIn("a and b both use", fault)
+
     def test_port_may_be_used_at_another_address_or_for_udp(self):
         for ports in (
             "['127.0.0.2:53/a', '127.0.0.3:53/b']",
             "[53/a, {addr: 53, endpoint_id: b, protocol: udp}]",
+            "['127.0.0.1:53/a', '[::1]:53/b']",
             "[0/a, 0/b]",
             "[53/a, 54/a]",
         ):

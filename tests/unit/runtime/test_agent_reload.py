@@ -24,3 +24,13 @@ class TargetTests(SynchronousTestCase):
         file.write_text("")
         self.assertIn("nothing has changed", reloader.reload().text)
         self.assertEqual(used, [("db:22,80",)])
+
+    def test_answer_names_a_target_that_matches_nothing(self):
+        file = Path(self.mktemp())
+        file.write_text("targets: [all]")
+
+        def use(listeners, *, targets):
+            return ListenerChanges([], [], [])
+
+        reloader = AgentReloader({"config.path": str(file)}, (), AgentConfig(targets=("a",)), use, MemoryReactorClock())
+        self.assertRegex(reloader.reload().text, "; warning: .*the target 'all' allows only a host with the name all")

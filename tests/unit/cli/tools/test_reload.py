@@ -1,3 +1,4 @@
+import json
 import os
 import socket
 import sys
@@ -13,6 +14,7 @@ from pico.runtime.node_reload import make_reload
 from pico.runtime.sources import gather
 from tests.unit.cli.invoking import invoke
 from tests.unit.node.server.support import Network
+from tests.unit.node.ssh.support import make_key
 
 
 class OutcomeTests(SynchronousTestCase):
@@ -41,13 +43,42 @@ class IssuerTests(SynchronousTestCase):
 
 
 class WarningTests(SynchronousTestCase):
-    def test_answer_says_whether_the_configuration_has_warnings(self):
+    def answer_to(self, settings):
         file = Path(self.mktemp())
-        reload = make_reload({"config.path": str(file)}, Network().start_node().reloader, None)
-        for tenant, warns in (("*", True), ("acme", False)):
-            file.write_text(f'tenants: [{{id: "{tenant}", auth: {{hmac_secret_key: {"k" * 32}}}}}]', encoding="utf-8")
-            outcome = reload()
-            self.assertEqual((outcome.applied, "log has warnings" in outcome.text), (True, warns), outcome.text)
+        file.write_text(json.dumps(settings), encoding="utf-8")
+        outcome = make_reload({"config.path": str(file)}, Network().start_node().reloader, None)()
+        self.assertTrue(outcome.applied, outcome.text)
+        return outcome.text
+
+    def answer_to_tenants(self, *names):
+        return self.answer_to({"tenants": [{"id": each, "auth": {"hmac_secret_key": "k" * 32}} for each in names]})
+
+    def test_answer_has_the_warnings_about_the_configuration(self):
+        self.assertNotIn("warning", self.answer_to_tenants("acme"))
+        self.assertRegex(self.answer_to_tenants("*"), r"; warning: .*'\*'")
+
+    def test_answer_has_only_the_first_of_many_warnings(self):
+        answer = self.answer_to_tenants(*(f"{letter}*" for letter in "abcdefg"))
+        self.assertEqual(answer.count("; warning: "), 5)
+        self.assertIn("'pico config check' shows all 7 warnings", answer)
+
+    def test_answer_names_a_rule_for_staff_that_matches_nothing(self):
+        rule = {"allow": ["group:support"], "tenants": ["*"], "endpoints": "all", "rights": ["connect"]}
+        login = {"issuer": "https://id", "client_id": "a", "client_secret": "b", "url": "https://login.example.com"}
+        tokens = {"auth": {"hmac_secret_key": "k" * 32}}
+        answer = self.answer_to({"upstream": tokens, "login": {**login, "staff": [rule]}})
+        self.assertIn("login.staff[0].tenants: '*' is not a pattern", answer)
+        self.assertIn("login.staff[0].endpoints: 'all' matches only an endpoint with that name", answer)
+
+    def test_answer_names_the_mistakes_in_the_authorized_keys(self):
+        keys = Path(self.mktemp()).absolute()
+        key = make_key().public().toString("openssh").decode()
+        keys.write_text(f'connect="db.acme" {key}\nrubbish\n', encoding="utf-8")
+        keys.chmod(0o600)
+        answer = self.answer_to({"ssh": {"enabled": True, "authorized_keys": str(keys)}})
+        self.assertIn("the authorized keys were read again", answer)
+        self.assertIn("line 1: connect: 'db.acme' is an endpoint without a tenant", answer)
+        self.assertIn("line 2: 'rubbish' is not valid", answer)
 
 
 class EmptyFileTests(SynchronousTestCase):

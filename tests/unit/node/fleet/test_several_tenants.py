@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
+from itertools import product
+
+from twisted.trial.unittest import SynchronousTestCase
+
 from pico.config.listener import ListenerConfig
+from pico.errors import RemoteProtocolError
+from pico.node.fleet.api.callers import APICaller
+from pico.node.grants import Grant, Tenants
 from tests.unit.node.fleet.history import HistoryTestCase
-from tests.unit.node.fleet.support import json_of
+from tests.unit.node.fleet.support import admin_token, json_of
 from tests.unit.node.fleet.test_rollouts import OLD, RolloutTestCase
+from tests.unit.node.fleet.test_services import ServiceTestCase
 from tests.unit.node.server.support import request_bytes
 from tests.unit.node.tokens.support import sign
 
@@ -60,6 +68,10 @@ class ListTests(HistoryTestCase):
         self.assertEqual([each["endpoint"] for each in self.rows(token, "connections")], ["admin"])
         self.assertEqual([each["serves"] for each in self.rows(token, "agents")], [["admin"], [], []])
         self.assertEqual(self.rows(token, "agents", "?search=%22db"), [])
+
+    def test_token_of_one_tenant_sees_all_endpoints_of_its_tenant(self):
+        token = admin_token("status", endpoints=("admin",), tenant="acme")
+        self.assertEqual({each["endpoint"] for each in self.rows(token, "connections")}, {"admin", "db"})
 
     def test_no_cursor_depends_on_an_endpoint_that_the_token_lacks(self):
         token = token_for(["acme", "globex"], endpoints=["adm*"])
@@ -133,3 +145,108 @@ class RolloutTests(RolloutTestCase):
             (shown,) = self.rollouts(token_for(claim))
             self.assertEqual(sum(shown["agents"].values()), count)
             self.assert_refused(self.steer(rollout, "pause", token_for(claim)), 403, "not permitted")
+
+
+class FailedUpdateTests(RolloutTestCase):
+    """The update of acme/hq fails, for a reason that names its endpoint ``payroll``."""
+
+    #: The routes that show the reason.
+    PATHS = ("agents", "agents/hq?tenant=acme", "events", "rollouts")
+
+    def setUp(self):
+        self.start()
+        self.plant = self.add("hq", tenant="acme", endpoints=["e", "payroll"], outcome="waiting")
+        self.wait()
+        self.update(admin_token("update", endpoints=("*",), tenant="acme"))
+
+    def report(self, state):
+        self.plant.report["update"].update(state=state, problem="payroll does not work any more")
+        self.plant.check_in()
+        self.wait()
+
+    def read(self, path, endpoints):
+        response = self.fleet.api("GET", f"/fleet/{path}", token=token_for(["acme", "globex"], endpoints=endpoints))
+        self.assertEqual(response.status, 200, response.body)
+        return response.body.decode()
+
+    def test_client_that_lacks_an_endpoint_of_the_agent_gets_no_reason(self):
+        self.report("failed")
+        self.assertNotIn("payroll", self.read("summary", ["e"]))
+        for path in self.PATHS:
+            self.assertNotIn("payroll", self.read(path, ["e"]), path)
+            self.assertIn("the reason is hidden", self.read(path, ["e"]), path)
+
+    def test_reason_of_a_delay_is_hidden_too(self):
+        self.report("waiting")
+        self.assertIn("payroll does not work", self.read("rollouts", ["*"]))
+        self.assertNotIn("payroll", self.read("rollouts", ["e"]))
+
+    def test_client_that_has_all_endpoints_of_the_agent_gets_the_reason(self):
+        self.report("failed")
+        for path, endpoints in product(self.PATHS, (["*"], ["e", "pay*"])):
+            self.assertIn("payroll does not work", self.read(path, endpoints), path)
+            self.assertNotIn("the reason is hidden", self.read(path, endpoints), path)
+
+    def test_reason_stays_hidden_after_the_agent_is_removed(self):
+        self.report("failed")
+        self.fleet.api("DELETE", "/fleet/agents/hq?tenant=acme")
+        for path in ("events", "rollouts"):
+            self.assertNotIn("payroll", self.read(path, ["e"]), path)
+        self.assertIn("payroll does not work", self.read("events", ["*"]))
+
+
+class ConnectOnlyTests(ServiceTestCase):
+    """Tokens that have only the right ``connect``. The agents hq and acme/plant each have a service ``web``."""
+
+    def setUp(self):
+        super().setUp()
+        self.start("plant", self.fleet.invite("plant", tenant="acme"))
+        self.expose()
+        self.expose("web?tenant=acme", name="plant")
+
+    def check(self, token, name, tenant="", **terms):
+        return self.fleet.api("POST", f"/fleet/agents/{name}/checks?tenant={tenant}", terms, token=token, node="b")
+
+    def test_token_without_a_tenant_checks_only_the_agents_without_a_tenant(self):
+        token = admin_token("connect", endpoints=("*",))
+        self.assertEqual(self.check(token, "hq").status, 200)
+        for name, terms in product(("plant", "unknown"), ({}, {"endpoint": "web"})):
+            self.assert_refused(self.check(token, name, "acme", **terms), 403, "not permitted")
+
+    def test_token_of_a_tenant_checks_only_the_services_that_it_may_reach(self):
+        token = admin_token("connect", endpoints=("web",), tenant="acme")
+        self.assertEqual(self.check(token, "plant", endpoint="web").status, 200)
+        for terms in ({}, {"endpoint": "db"}, {"address": "tcp://localhost:4000"}):
+            self.assert_refused(self.check(token, "plant", **terms), 403, "not permitted")
+        self.assert_refused(self.check(token, "plant", "globex", endpoint="web"), 403, "not permitted")
+
+    def test_token_cannot_check_an_address_even_if_it_has_all_endpoints(self):
+        token = admin_token("connect", endpoints=("*",))
+        response = self.check(token, "hq", address="tcp://localhost:4000")
+        self.assert_refused(response, 403, "not permitted")
+        self.assertEqual(json_of(response)["detail"], "checking an address needs the right expose")
+
+    def test_token_reads_and_changes_nothing(self):
+        lists = ("agents", "invitations", "events", "usage", "connections", "rollouts", "summary")
+        requests = [("GET", path) for path in (*lists, "agents/hq", "agents/hq/services", "agents/plant?tenant=acme")]
+        requests += [("PUT", "replicas/web"), ("DELETE", "agents/hq/services/web"), ("DELETE", "agents/hq")]
+        for tenant, (method, path) in product(("", "acme", ALL), requests):
+            token = admin_token("connect", endpoints=("*",), tenant=tenant)
+            self.assert_refused(self.fleet.api(method, f"/fleet/{path}", token=token), 401, "not permitted")
+
+
+class RefusalTests(SynchronousTestCase):
+    def test_refusal_says_whether_the_endpoint_or_the_right_to_ports_is_missing(self):
+        acme = Tenants(frozenset({"acme"}))
+        plain = Grant(acme, ("db",), frozenset({"expose"}))
+        with_ports = Grant(acme, ("web",), frozenset({"expose", "ports"}))
+        for grants, endpoint, ports, expected in (
+            ([], "ssh", False, "endpoints that your rules"),
+            ([plain], "ssh", False, "endpoints that your rules"),
+            ([plain], "ssh", True, "needs the right ports"),
+            ([plain, with_ports], "db", True, "needs the right ports"),
+            ([plain, with_ports], "ssh", True, "endpoints that your rules"),
+        ):
+            caller = APICaller(grants, is_confined=True).needing("expose")
+            error = self.assertRaises(RemoteProtocolError, caller.check, "acme", [endpoint], ports)
+            self.assertIn(expected, error.detail)
