@@ -76,7 +76,7 @@ class ForwarderTestCase(PrivateTestCase):
     def start_gateway(self, nodes=None, **settings):
         config = GatewayConfig(**settings)
         service = GatewayService(
-            nodes or self.make_nodes(), config, str(self.state), _OnlyIPv4(self.desk), lambda _: None
+            nodes or self.make_nodes(), config, str(self.state), TwoLoopbacks(self.desk), lambda _: None
         )
         self.gateway = self.run_service(service)
 
@@ -127,12 +127,19 @@ class ForwarderTestCase(PrivateTestCase):
         return any(text in str(each.get("reason", "")) + each["log_format"] for each in self.log.events)
 
 
-class _OnlyIPv4:
+class TwoLoopbacks:
     """A host of the in-memory network has each port only once, so its ``::1`` is another host."""
 
     def __init__(self, host):
         self._host = host
 
     def listenTCP(self, port, factory, backlog=50, interface=""):
-        host = self._host.network.host("desk-ipv6") if interface == "::1" else self._host
-        return host.listenTCP(port, factory, backlog, interface)
+        return self._host_for(interface).listenTCP(port, factory, backlog, interface)
+
+    def listenUDP(self, port, protocol, interface="", maxPacketSize=8192):  # noqa: N803 - Twisted's name
+        return self._host_for(interface).listenUDP(port, protocol, interface, maxPacketSize)
+
+    def _host_for(self, interface):
+        if interface == "::1":
+            return self._host.network.host("desk-ipv6")
+        return self._host

@@ -46,6 +46,13 @@ class TenantTests(ForwarderTestCase):
         self.use_token(token_of("acme"))
         self.assertEqual([*map(self.reached, ports)], [""] * 2)
 
+    def test_port_without_a_tenant_sends_its_token(self):
+        self.net.api("PATCH", "/fleet/agents/at-3", {"private": True})
+        self.net.advance(3)
+        for token, expected in ((token_of(""), "public"), (token_of("", "other"), "")):
+            self.token = token
+            self.assertEqual([self.reached(self.forward(*way)) for way in WAYS], [expected] * 2)
+
     def test_named_tenant_wins_over_the_token(self):
         self.token = token_of("globex")
         ports = [self.forward("acme/db"), self.forward("db", tenant="acme"), self.forward("web", "http", tenant="acme")]
