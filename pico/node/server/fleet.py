@@ -38,7 +38,7 @@ from pico.node.fleet.releases.rollouts import advance_all, forget_removed, note_
 from pico.node.fleet.releases.store import ReleaseStore, check_location
 from pico.node.fleet.remote.announcer import Announcer
 from pico.node.fleet.remote.check_in import check_in
-from pico.node.fleet.remote.instructions import close_expired
+from pico.node.fleet.remote.instructions import NameIndexRepair, close_expired
 from pico.node.proxy.access import find_rules, make_tables
 from pico.node.server.cluster import ClusterPart
 from pico.node.server.own_keys import cluster_keys
@@ -102,7 +102,7 @@ class FleetPart(Part):
             is_default=not config.database.url,
             state_dir=config.state_dir,
             triggers=[forget_removed, track_membership, record_membership, inherit_marks],
-            chores=[close_expired, advance_all, self.capitalized.refresh],
+            chores=[close_expired, advance_all, self.capitalized.refresh, NameIndexRepair().advance],
             publish=self._database_changed,
             deadlines=node.deadlines,
             time_of_day=node.time_of_day,

@@ -61,8 +61,8 @@ class Holder(NamedTuple):
     is_invitation: bool = False
 
 
-def record_names(transaction: Transaction, source: Source, owners: Mapping[tuple[str, str], Collection[str]]) -> None:
-    """Replace the endpoints that some owners have from one source.
+def record_names(transaction: Transaction, source: Source, owners: Mapping[tuple[str, str], Collection[str]]) -> bool:
+    """Replace the endpoints that some owners have from one source, and return whether that has changed anything.
 
     :param owners: the endpoints by each owner's ID and tenant.
     """
@@ -79,6 +79,7 @@ def record_names(transaction: Transaction, source: Source, owners: Mapping[tuple
     )
     added = [(*each, source.value) for each in wanted - stored]
     transaction.insert("endpoint_names", "owner, tenant, endpoint, source", added)
+    return wanted != stored
 
 
 def forget_names(transaction: Transaction, agent: str, endpoints: Iterable[str]) -> None:

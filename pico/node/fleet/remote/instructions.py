@@ -6,6 +6,7 @@ Every function takes a transaction, and runs in the database's thread.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
@@ -34,6 +35,9 @@ _LATER: Final = 25 * MAX_SERVICES
 
 #: The maximum number of agents whose expired services one transaction closes.
 _MAX_EXPIRED: Final = 200
+
+#: The maximum number of agents whose services one transaction compares with the index of names.
+_MAX_INDEXED: Final = 1000
 
 
 class Stored(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -175,6 +179,33 @@ def close_expired(transaction: Transaction) -> None:
         else:
             with transaction.uncounted():
                 transaction.execute("UPDATE agent_instructions SET expires = NULL WHERE agent = ?", agent_id)
+
+
+class NameIndexRepair:
+    """Corrects the index of names once after the node's start, because nodes of 0.4.0 open and close services without
+    updating the index. Each periodic check takes a batch of agents.
+    """
+
+    def __init__(self) -> None:
+        #: The ID of the last agent that is known to be indexed; ``None`` when all agents are.
+        self._after: str | None = ""
+
+    def advance(self, transaction: Transaction) -> None:
+        if self._after is None:
+            return
+        query = "SELECT agent, tenant, data FROM agent_instructions WHERE agent > ? ORDER BY agent LIMIT ?"
+        rows = transaction.select_unchecked(query, self._after, _MAX_INDEXED)
+        requested = {}
+        for row in rows:
+            with suppress(msgspec.DecodeError, TypeError, UnicodeError, RecursionError):  # Other readers report damage.
+                services = msgspec.json.decode(row.data, type=Stored).instructions.services
+                requested[row.agent, row.tenant] = [each.endpoint for each in services]
+        if record_names(transaction, Source.REQUESTED, requested):
+            return  # The transaction may still fail, so the next check takes this batch again.
+        if len(rows) < _MAX_INDEXED:
+            self._after = None
+        else:
+            self._after = rows[-1].agent
 
 
 def add_invitation_services(transaction: Transaction, invitation: str, services: Sequence[ManagedService]) -> None:

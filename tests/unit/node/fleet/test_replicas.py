@@ -122,6 +122,16 @@ class ServiceTests(NameTestCase):
         self.assertTrue(json_of(self.call("GET", "agents/hq?tenant=acme", token=token))["hidden"])
         self.assertFalse(json_of(self.call("GET", "agents/shop?tenant=acme", token=token))["hidden"])
 
+    def test_service_that_a_former_version_has_opened_counts_after_a_restart(self):
+        self.fleet.store.execute("DELETE FROM endpoint_names")
+        self.fleet.restart()
+        self.assert_refused(self.expose("plant", strict=True), 409, "name is shared")
+
+    def test_service_that_a_former_version_has_closed_does_not_count_after_a_restart(self):
+        self.fleet.store.execute("""UPDATE agent_instructions SET data = '{"instructions": {"revision": 9}}'""")
+        self.fleet.restart()
+        self.assertEqual(self.expose("plant", strict=True).status, 200)
+
     def test_rows_are_deleted_with_their_agents(self):
         self.expose("plant", replica=True)
         self.call("DELETE", "agents/hq?tenant=acme")
