@@ -4,6 +4,7 @@
 import string
 from typing import TYPE_CHECKING, Annotated
 
+import attrs
 import msgspec
 
 from pico.base.names import NodeId
@@ -80,9 +81,13 @@ class Links(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NodeTLS(msgspec.Struct, frozen=True, kw_only=True):
-    """TLS settings for connections between nodes. TLS is used if a certificate is set. Changed files are used for new
-    connections.
+    """TLS settings for connections between nodes. TLS is used if certificates are derived, or if a certificate is set.
+    Changed files are used for new connections.
     """
+
+    derived: Annotated[
+        Bool, "Use certificates that are derived from cluster.secret_keys, instead of files. They never expire."
+    ] = False
 
     cert: Annotated[
         File, "Certificate of the node in PEM format. The hostnames in the certificate are not checked."
@@ -90,6 +95,22 @@ class NodeTLS(msgspec.Struct, frozen=True, kw_only=True):
     key: Annotated[File, "Private key of the certificate."] = ""
     root_cas: Annotated[File, "PEM file of the CAs that sign the certificates of other nodes."] = ""
     optional: Annotated[Bool, "Also allow connections between nodes without TLS."] = False
+
+
+@attrs.frozen(repr=False)
+class FormerKeys:
+    """The keys that a node had before its cluster's secret. Each is empty if there was none, or if it was retired.
+
+    :ivar token: verifies the tokens of ``pico token issue``.
+    :ivar fleet: verifies the tokens of joined agents, and the lines that install agents. It is in hexadecimal.
+    :ivar visitors: opens the sessions of visitors and staff. It is in hexadecimal.
+    :ivar ssh: the SSH host key that stays in use, in OpenSSH's format.
+    """
+
+    token: str = ""
+    fleet: str = ""
+    visitors: str = ""
+    ssh: str = ""
 
 
 class Cluster(msgspec.Struct, frozen=True, kw_only=True):
@@ -125,6 +146,10 @@ class Cluster(msgspec.Struct, frozen=True, kw_only=True):
     gossip: Gossip = Gossip()
     links: Links = Links()
     tls: NodeTLS = NodeTLS()
+
+    #: What ``state_dir`` says about earlier keys, and when ``pico keys retire`` last ended them; not settings.
+    former_keys: FormerKeys = FormerKeys()
+    keys_retired: float = 0.0
 
 
 def make_node_id(node_id: str, prefix: str, rng: "Random") -> NodeId:

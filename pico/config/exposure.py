@@ -167,6 +167,11 @@ def with_domain(config: ServerConfig) -> ServerConfig:
     owned = any(f"*.{domain}" in tenant.domains for tenant in config.tenants)
     if not (wildcards or owned):
         proxy = replace(proxy, domains=(f"*.{domain}", *proxy.domains))
+    if f"*.{domain}" in proxy.domains:
+        entries = [*proxy.domains, *(each for tenant in config.tenants for each in tenant.domains)]
+        listed = {each.partition("=")[0] for each in entries}
+        former = dict.fromkeys(f"*.{each}" for each in config.former_domains)
+        proxy = replace(proxy, domains=(*proxy.domains, *(each for each in former if each not in listed)))
     if not proxy.public_url:
         port = parse_address(proxy.bind_addr).port
         if not port:
@@ -271,7 +276,7 @@ def open_ports(config: ServerConfig, addresses: Mapping[str, str] | None = None)
         OpenPort(
             port="gossip",
             address=cluster.gossip.bind_addr,
-            tls=bool(cluster.tls.cert),
+            tls=bool(cluster.tls.cert) or cluster.tls.derived,
             secret=bool(cluster.secret_keys),
         ),
     ]

@@ -9,7 +9,7 @@ from urllib.parse import unquote, urlsplit
 import msgspec
 
 from pico.config.fields import Traits
-from pico.config.kinds import Duration, File, Kind, Text
+from pico.config.kinds import Bool, Duration, File, Kind, Text
 
 #: The default SQLite file, relative to ``state_dir``.
 DEFAULT_FILE = "fleet/fleet.db"
@@ -40,6 +40,11 @@ class FleetSettings(msgspec.Struct, frozen=True, kw_only=True):
         "Address at which agents reach the nodes. Invitations contain it, and joined agents move to it when they next "
         "renew their token. By default, invitations contain the node's domain.",
     ] = ""
+    public_api: Annotated[
+        Bool,
+        "Serve the fleet's API at https://DOMAIN/_pico/fleet, to tokens that the node's own key has signed and that "
+        "have the right fleet, expose or update.",
+    ] = False
     ca_file: Annotated[
         File,
         "PEM file of the private CAs that sign the nodes' certificates. Invitations contain them, and joined agents "

@@ -593,6 +593,7 @@ class Kind(enum.Enum):
     NETWORKS = "addresses, networks", _each(_parse_network)
     TARGETS = "hosts, addresses, networks, with or without ports", split_targets
     DOMAIN = "domain", _optional(_parse_own_domain)
+    OWN_DOMAINS = "domains", _each(_parse_own_domain)
     DOMAINS = "*.DOMAIN, HOST=ENDPOINT", _each(_parse_domain)
     PUBLIC_URL = "URL such as https://*.example.com", _optional(_as_written(parse_public_url))
     SEEDS = "hosts, with or without ports", _parse_seeds
@@ -651,7 +652,7 @@ class Kind(enum.Enum):
         lists = (Kind.WORDS, Kind.PATHS, Kind.NETWORKS, Kind.DOMAINS, Kind.SEEDS, Kind.SECRETS, Kind.URLS)
         others = (Kind.PUBLIC_KEY_HASHES, Kind.CLIENTS, Kind.VISITORS, Kind.ACCOUNTS, Kind.URL_PATHS, Kind.TARGETS)
         more = (Kind.HEADERS, Kind.HEADER_NAMES, Kind.ORIGINS, Kind.SIGNING_SECRETS, Kind.METHODS, Kind.STATUSES)
-        return self in lists or self in others or self in more or self is Kind.UPDATE_KEYS
+        return self in lists or self in others or self in more or self in (Kind.UPDATE_KEYS, Kind.OWN_DOMAINS)
 
 
 #: Types of the most common kinds. ``Annotated[Duration, "What it is for."]`` describes a setting.

@@ -191,6 +191,12 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         "Make this a public node: clients reach endpoints at https://NAME.DOMAIN, and agents connect to "
         "https://DOMAIN with a token.",
     ] = ""
+    former_domains: Annotated[
+        tuple[str, ...],
+        Kind.OWN_DOMAINS,
+        "Earlier values of domain, at which the node keeps working and for which it renews certificates. Joined agents "
+        "move to domain when they next renew their token, unless fleet.url is set.",
+    ] = ()
     proxy: Proxy = Proxy()
     upstream: Upstream = Upstream()
     admin: Admin = Admin()
@@ -254,10 +260,16 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     #: The ports that protected mode has closed to other machines; not a setting.
     closed_ports: tuple[str, ...] = ()
 
+    @property
+    def own_domains(self) -> tuple[str, ...]:
+        """The hosts at which agents reach the proxy port, beginning with ``domain``; none without that setting."""
+        return (self.domain, *self.former_domains) if self.domain else ()
+
 
 #: Settings, and sections of them, that a running node cannot change. It applies all others on SIGHUP.
 FIXED = (
     "domain",
+    "former_domains",
     "proxy.bind_addr",
     "proxy.advertise_addr",
     "proxy.redirect_addr",

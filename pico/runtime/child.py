@@ -134,7 +134,7 @@ class Child:
             outcome = reload()
         except NeedsRestart as error:
             _log.info("starting a new process: {reason}", reason=str(error))
-            self._briefing.tell({RELOADED: Reloaded.NEEDS_START.value})
+            self._briefing.tell({RELOADED: Reloaded.NEEDS_START.value, TEXT: "".join(error.__notes__)})
             return
         result = Reloaded.APPLIED if outcome.applied else Reloaded.REFUSED
         self._briefing.tell({RELOADED: result.value, TEXT: outcome.text, PROTECTION: self._protection()})

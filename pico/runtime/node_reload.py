@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from twisted.logger import Logger
 
 from pico.base.log.start import Log
+from pico.config.exposure import login_address
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError, NeedsRestart, StateUnavailable
 from pico.net.process import raise_open_files_limit
@@ -78,6 +79,15 @@ def check_not_emptied(sources: Sources, config: ServerConfig, former: Set[str]) 
         raise ConfigError(f"{sources.path} has no settings any more; to remove them all, write {{}}")
 
 
+def _warnings_about_logins(old: ServerConfig, new: ServerConfig) -> list[str]:
+    """Say what the identity provider has to be told if the address for logins moves."""
+    if not (old.login.issuer and new.login.issuer) or login_address(old) == login_address(new):
+        return []
+    from pico.node.login.flow import CALLBACK_PATH  # Other nodes do not need PyJWT.
+
+    return [f"logins move, so tell your identity provider the redirect URL {login_address(new)}{CALLBACK_PATH}"]
+
+
 def make_reload(
     flags: Mapping[str, str],
     reloader: Reloader,
@@ -90,11 +100,12 @@ def make_reload(
     :param log: the log to reconfigure; ``None`` if Pico does not control the log, as under twistd.
     :param check: called with the new configuration before it is applied. If it raises
         :class:`~pico.errors.NeedsRestart`, because only a new process can use the configuration, the returned function
-        raises that error too.
+        raises that error too, with the warnings about the configuration as a note.
     """
 
     # Agents do not need these.
     from pico.node.server.conflicts import mistakes_in_keys
+    from pico.node.server.own_keys import explain_deleted_key
     from pico.node.tokens.audit import log_reload
 
     def reload() -> Outcome:
@@ -102,11 +113,14 @@ def make_reload(
             sources = gather(flags)
             loaded = sources.load(ServerConfig)
             check_not_emptied(sources, loaded.config, protection_of(reloader.config))
+            reloader.check(loaded.config)
+            warnings = [*loaded.warnings, *_warnings_about_logins(reloader.config, loaded.config)]
             if check is not None:
                 check(loaded.config)
             applied = reloader.apply(fit_to_file_limit(loaded.config, reloader.config))
         except (ConfigError, StateUnavailable) as error:
             if check is not None and isinstance(error, NeedsRestart):
+                error.add_note(describe_warnings(warnings))
                 raise
             reloader.successful = False
             text = f"configuration not reloaded, nothing has changed: {'; '.join(str(error).splitlines())}"
@@ -130,7 +144,7 @@ def make_reload(
             text += f"; {advice}"
         if loaded.config.ssh.authorized_keys:
             text += "; the authorized keys were read again"
-        warnings = [*loaded.warnings, *mistakes_in_keys(loaded.config)]
+        warnings += [*mistakes_in_keys(loaded.config), *explain_deleted_key(reloader.config)]
         return Outcome(True, f"configuration reloaded; {text}{describe_warnings(warnings)}")
 
     return reload

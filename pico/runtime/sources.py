@@ -21,7 +21,7 @@ from pico.config.keys import FILE_LEAVES, PROFILE, Program, detect_program
 from pico.config.kinds import parse_bool
 from pico.config.load import ADDRESSES, Loaded, load
 from pico.config.server import ServerConfig
-from pico.config.text import strip_around
+from pico.config.text import encode_secret, strip_around
 from pico.dialing.settings import (
     MAX_CONFIG,
     find_file,
@@ -268,7 +268,7 @@ def _checks_of_sections(config: ServerConfig) -> list[Callable[[], object]]:
     ports = {"proxy.tls": config.proxy.tls, "upstream.tls": config.upstream.tls, "admin.tls": config.admin.tls}
     return [
         *(partial(load_certificates, tls, Clock(), setting=name) for name, tls in ports.items()),
-        partial(load_node_tls, config.cluster.tls, Clock()),
+        partial(load_node_tls, config.cluster.tls, Clock(), [*map(encode_secret, config.cluster.secret_keys)]),
         partial(check_tenants, config),
         partial(check_revoked_tokens, config),
         partial(make_domains, config),

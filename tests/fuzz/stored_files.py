@@ -19,7 +19,8 @@ from pico.errors import PicoError
 from pico.forwarder.addresses import AddressBook
 from pico.forwarder.web import Nodes
 from pico.installer.fleets import FLEET_FILE, FleetInstallation, status_lines
-from pico.node.server.own_keys import REFUSED_RIGHTS, TOKEN_KEY, read_refused_rights
+from pico.node.server.key_history import TOKEN_KEY
+from pico.node.server.own_keys import REFUSED_RIGHTS, read_refused_rights
 from tests.unit.node.server.support import Network
 
 _INSTALLATION = FleetInstallation("example-com", is_system=False)

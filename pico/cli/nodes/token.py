@@ -341,7 +341,7 @@ def _default_key(name: str) -> str:
     """Return the default key file: ``name`` in the working directory, or else the key that a local node has
     generated.
     """
-    from pico.node.server.own_keys import TOKEN_KEY
+    from pico.node.server.key_history import TOKEN_KEY
     from pico.runtime.sources import gather
 
     directories = (gather({}).load(ServerConfig).config.state_dir, "/var/lib/pico")

@@ -202,7 +202,7 @@ def show(which: Sequence[str], output: str, **values: object) -> None:
 def _with_implied(loaded: Loaded[msgspec.Struct], config: ServerConfig) -> Loaded[msgspec.Struct]:
     """Return the loaded configuration with the settings added that other settings, such as ``domain``, imply."""
     from pico.config.exposure import with_addresses, with_domain
-    from pico.node.server.own_keys import TOKEN_KEY
+    from pico.node.server.key_history import TOKEN_KEY
     from pico.node.server.reload import changes
 
     complete = with_addresses(config)

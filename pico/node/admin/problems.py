@@ -32,9 +32,18 @@ _REFUSING = re.compile(r"^pico_notify_failing_receivers [1-9]", re.MULTILINE)
 
 _DOWN = re.compile(r"^pico_upstreams_down_services ([1-9]\d*)", re.MULTILINE)
 
+_STRANDED = re.compile(r'^pico_fleet_stranded_agents\{host="([a-z0-9._-]+)"\} (\d+)', re.MULTILINE)
+
 #: The metrics that show problems of a node, except for those that an overview lists one by one: automatic certificates,
 #: and services that are down.
-METRICS = frozenset({*_GAUGES, "pico_notify_failing_receivers", "pico_tls_certificate_expiry_timestamp_seconds"})
+METRICS = frozenset(
+    {
+        *_GAUGES,
+        "pico_fleet_stranded_agents",
+        "pico_notify_failing_receivers",
+        "pico_tls_certificate_expiry_timestamp_seconds",
+    }
+)
 
 #: A certificate is a problem if it expires within this many seconds. The alerting rule uses the same threshold.
 EXPIRES_SOON = 3 * 86_400
@@ -80,6 +89,9 @@ def problems_in(metrics: str, now: float) -> Sequence[str]:
         found.append(f"{what} could not be obtained or renewed; 'pico status proxy certificates' says why")
     if _REFUSING.search(metrics):
         found.append("events cannot be delivered to a receiver; 'pico fleet notify --test' says why")
+    for host, count in _STRANDED.findall(metrics):
+        what = "1 offline agent dials" if count == "1" else f"{count} offline agents dial"
+        found.append(f"{what} {host}, which is not a domain of this node; if it was one, add it to former_domains")
     down = _DOWN.search(metrics)
     if down is not None:
         what = "the service of 1 agent is" if down[1] == "1" else f"the services of {down[1]} agents are"

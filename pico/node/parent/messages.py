@@ -21,6 +21,9 @@ _PROCESS = "_PICO_PROCESS"
 #: of :class:`Briefing`, because a process of an earlier version would reject the unknown field after a downgrade.
 FORMER_PROTECTION = "_PICO_PROTECTION"
 
+#: The variable in which the parent keeps the end of its answer to a reload that needs a new process.
+RELOAD_WARNINGS = "_PICO_RELOAD_WARNINGS"
+
 #: Versions after 0.4.0 announce themselves with this name: a parent as an environment variable of its children, and a
 #: child as a notification field. The parents of earlier versions cannot be relied on to execute themselves again.
 AFTER_0_4 = "X_PICO_AFTER_0_4"

@@ -28,6 +28,7 @@ from pico.node.parent.messages import (
     GOSSIP,
     PARENT,
     PROTECTION,
+    RELOAD_WARNINGS,
     RELOADED,
     TEXT,
     Briefing,
@@ -311,6 +312,9 @@ class Parent:
             self._answer(Outcome(False, "the new process has ended right after it took over; see the node's log"))
 
     def _answer(self, outcome: Outcome) -> None:
+        warnings = os.environ.pop(RELOAD_WARNINGS, "")
+        if outcome.applied:
+            outcome = Outcome(True, outcome.text + warnings)
         for connection in self._waiting:
             with connection:
                 try:
@@ -493,6 +497,8 @@ class Parent:
             self._notify(STATUS=fields["STATUS"])
         if RELOADED in fields:
             result = Reloaded(fields[RELOADED])
+            if result is Reloaded.NEEDS_START:
+                os.environ[RELOAD_WARNINGS] = fields.get(TEXT, "")  # which survives the parent's re-execution
             self._do(self._plan.reloaded(process.number, result, fields.get(TEXT, ""), now))
 
     def _forget(self, process: _Process, name: str) -> None:

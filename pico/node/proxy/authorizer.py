@@ -77,6 +77,7 @@ class Policy:
     :ivar stream_rule: takes an endpoint, an IP address and whether the client has a token, and returns the access rule
         that refuses the client's TCP connection or UDP session; empty if there is none.
     :ivar middleware: the steps that HTTP requests pass, in order.
+    :ivar sites: the middleware that only answers requests for reserved paths, and so costs other requests nothing.
     :ivar required: whether ``proxy.auth`` requires tokens, as opposed to a program that has passed its own verifier.
     :ivar ends_with_token: whether a long-lived connection ends when its token expires.
     """
@@ -89,6 +90,7 @@ class Policy:
         resources: Mapping[EndpointKey, ProtectedResource],
         stream_rule: Callable[[EndpointKey, str, bool], str],
         middleware: Sequence[Middleware],
+        sites: Sequence[Middleware] = (),
         required: bool,
         ends_with_token: bool,
     ) -> None:
@@ -97,6 +99,7 @@ class Policy:
         self.resources = dict(resources)
         self.stream_rule = stream_rule
         self.middleware = tuple(middleware)
+        self.sites = tuple(sites)
         self.required = required
         self.ends_with_token = ends_with_token
 

@@ -88,16 +88,21 @@ _ROUTES: Final[BoundedDict[object, HostRoute]] = BoundedDict(MAX_HOSTS)
 class Domains:
     """The domains of all tenants."""
 
-    __slots__ = ("_below", "_exact", "_hosts", "_known", "_shared", "_suffixes", "login_host")
+    __slots__ = ("_below", "_exact", "_former", "_hosts", "_known", "_shared", "_suffixes", "login_host")
 
-    def __init__(self, domains: Iterable[tuple[str, TenantId, Sequence[str]]], login_host: str = "") -> None:
+    def __init__(
+        self, domains: Iterable[tuple[str, TenantId, Sequence[str]]], login_host: str = "", former: Sequence[str] = ()
+    ) -> None:
         """:param domains: for each tenant, the name of the setting, the tenant's ID, and its domains in the syntax of
             ``proxy.domains``.
         :param login_host: the host at which visitors log in. It names no endpoint, because an endpoint there could log
             visitors in without asking them.
+        :param former: the node's former domains. No wildcard gives them to an endpoint, because agents and backends
+            send their tokens there.
         :raises ConfigError: two tenants have the same domain, or two kinds of hosts would name the same endpoints.
         """
         self.login_host = login_host
+        self._former = former
         #: The tenant and endpoint of each host that is configured without a wildcard.
         self._exact: dict[str, tuple[TenantId, str]] = {}
         #: The tenant and endpoint of each wildcard domain, keyed by its suffix (empty for ``*``). An empty endpoint
@@ -222,6 +227,8 @@ class Domains:
         if name in self._exact:
             tenant, endpoint = self._exact[name]
             return HostRoute(tenant, (endpoint,))
+        if name in self._former:
+            return NO_ROUTE
         labels = name.split(".")
         for count in range(1, len(labels) + 1):
             suffix = ".".join(labels[count:])

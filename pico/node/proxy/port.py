@@ -119,14 +119,15 @@ class ProxyPort(Intermediary):
         cache: HeaderCache,
         proxy_metrics: ProxyMetrics,
         ids: RequestIds,
-        shared_host: str = "",
+        shared_hosts: Sequence[str] = (),
     ) -> None:
         """:param streams: opens the streams of TCP and UDP clients, which use the same upstreams as requests.
         :param is_down: returns whether an agent of an endpoint reports that its service is down.
         :param logout_answered: see :meth:`pico.node.proxy.logout.Logouts.agent_answered`.
         :param cache: the cache of request and response headers, tagged by :func:`pico.node.proxy.headers.header_rule`.
         :param ids: generates the IDs of requests that arrive without an ID.
-        :param shared_host: the host at which agents connect to this port. If set, tunnel paths are reserved only there.
+        :param shared_hosts: the hosts at which agents connect to this port, beginning with the current domain. If there
+            are any, tunnel paths are reserved only there.
         """
         clock = streams.clock
         deadlines = streams.deadlines
@@ -143,7 +144,7 @@ class ProxyPort(Intermediary):
         self._ids = ids
         self._router = RequestRouter(streams.selector, sticky, streams.pending, proxy_metrics, clock)
         self._checks = RequestChecks(streams.authorizer, self._router)
-        self._shared_host = shared_host
+        self._shared_hosts = shared_hosts
         self.clients = ClientConnections(deadlines)
         self._idle = self.clients.idle
         self.domains = domains
@@ -301,7 +302,7 @@ class ProxyPort(Intermediary):
             return self.errors.refusal(
                 exchange, 405, "method not allowed", "this port forwards requests, not CONNECT tunnels", label="method"
             )
-        if head.path[1:2] in (b"_", b"p") and head.path.startswith(_OWN_PATHS if self._shared_host else _RESERVED):
+        if head.path[1:2] in (b"_", b"p") and head.path.startswith(_OWN_PATHS if self._shared_hosts else _RESERVED):
             return self._own_path(exchange)
         found = self._route_to_endpoint(exchange)
         if isinstance(found, Response):
@@ -534,7 +535,7 @@ class ProxyPort(Intermediary):
     def _missing_endpoint(self, exchange: Exchange, route: HostRoute) -> Response:
         host = exchange.head.host or b""
         here = _THIS_MACHINE.fullmatch(host)
-        if route is NO_ROUTE and self._shared_host and name_of_host(host) == self._shared_host:
+        if route is NO_ROUTE and name_of_host(host) in self._shared_hosts:
             return self._at_shared_host(exchange)
         if route is not NO_ROUTE and host and name_of_host(host) == self.domains.login_host:
             detail = "visitors of all endpoints log in at this host, so no endpoint can have it; send x-pico-endpoint"
@@ -556,7 +557,7 @@ class ProxyPort(Intermediary):
 
     def _at_shared_host(self, exchange: Exchange) -> Response:
         path = exchange.head.path
-        domain = self._shared_host
+        domain = self._shared_hosts[0]
         if path.startswith(TUNNEL_PATHS):
             # Only the first request of a connection can begin a tunnel. Agents show only the error.
             error = (

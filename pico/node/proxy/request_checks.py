@@ -107,7 +107,8 @@ class RequestChecks:
 
     def own_path(self, exchange: Exchange) -> Response | Literal[Stage.PENDING] | None:
         """Let the middleware answer a request for one of Pico's reserved paths; ``None`` if none of them does."""
-        for step in self._authorizer.policy.middleware:
+        policy = self._authorizer.policy
+        for step in (*policy.middleware, *policy.sites):
             response = step.own_path(exchange)
             if response is Stage.PENDING:
                 self._undecided[exchange] = NO_ROUTE, iter(())
@@ -122,6 +123,8 @@ class RequestChecks:
             step.finished(exchange)
         attempt = exchange.attempt
         if not isinstance(attempt, RequestAttempt):
+            for site in self._authorizer.policy.sites:
+                site.finished(exchange)
             return
         if attempt.is_watched:
             self._authorizer.release(exchange)
@@ -145,7 +148,8 @@ class RequestChecks:
 
     def body_received(self, exchange: Exchange) -> None:
         if exchange in self._undecided:
-            for step in self._authorizer.policy.middleware:
+            policy = self._authorizer.policy
+            for step in (*policy.middleware, *policy.sites):
                 step.pending_received(exchange)
 
     def timed_out(self, exchange: Exchange) -> None:

@@ -72,7 +72,9 @@ class VisitorSecrets:
         stored secret. The first key encrypts, and all of them can decrypt.
         """
         if config.cluster.secret_keys:
-            return _derive(cluster_keys(config.cluster.secret_keys, config.cluster.name))
+            former = config.cluster.former_keys.visitors
+            keys = cluster_keys(config.cluster.secret_keys, config.cluster.name)
+            return _derive([*keys, bytes.fromhex(former)] if former else keys)
         if not self._own:
             # A running node may have lost the privilege to read it again.
             self._own = _derive([store_in(self._state_dir).secret])

@@ -13,6 +13,7 @@ from pathlib import Path
 from pico.config.addresses import parse_address
 from pico.config.exposure import with_addresses
 from pico.config.server import ServerConfig
+from pico.node.server.key_history import read_history
 from pico.node.server.node import with_ssh
 
 #: The bind hosts that mean all addresses of the machine. ``0.0.0.0`` is not listed because it excludes IPv6.
@@ -36,11 +37,12 @@ class AcceptedSettings:
         new = with_addresses(with_ssh(config))
         accepts_ssh = old.ssh.active
         narrowed = {
-            "domain": old.domain != new.domain,
+            "domain": bool(old.domain) != bool(new.domain) or not set(old.own_domains) <= set(new.own_domains),
             "state_dir": old.state_dir != new.state_dir,
             "cluster.name": old.cluster.name != new.cluster.name,
             "cluster.tls": old.cluster.tls != new.cluster.tls,
             "cluster.secret_keys": bool(new.cluster.secret_keys) and not old.cluster.secret_keys,
+            "the retired keys": old.cluster.keys_retired != read_history(new.state_dir).retired,
             "proxy.tls": new.proxy.tls.enabled and not old.proxy.tls.enabled,
             "upstream.tls": new.upstream.tls.enabled and not old.upstream.tls.enabled,
             "admin.tls": new.admin.tls.enabled and not old.admin.tls.enabled,

@@ -70,13 +70,13 @@ class Permissions:
     :ivar domains: returns the currently configured domains.
     :ivar is_served: returns whether any node has a tunnel for an endpoint.
     :ivar owner_of: returns the owner of an endpoint, see :meth:`pico.node.upstream.registry.Selector.owner`.
-    :ivar domain: the node's own host. Like the login host, it gets a certificate without having an endpoint.
+    :ivar own_hosts: the node's own hosts. Like the login host, they get certificates without having an endpoint.
     :ivar wildcards: whether to order wildcard certificates. A host that a wildcard covers need not be served.
     """
 
     domains: Callable[[], Domains]
     is_served: Callable[[EndpointKey], bool]
-    domain: str = ""
+    own_hosts: Sequence[str] = ()
     wildcards: bool = False
     owner_of: Callable[[EndpointKey], str | None] = lambda key: ""
 
@@ -88,7 +88,7 @@ class Permissions:
             for domain in (name.partition(".")[2], name):
                 if domains.has_wildcard(domain):
                     return Permission(f"*.{domain}")
-        if name in (self.domain, domains.login_host):
+        if name in (*self.own_hosts, domains.login_host):
             return Permission(name)
         route = domains.find(name.encode("ascii"))
         # Certificates are published, so device addresses get none of their own.
@@ -103,7 +103,7 @@ class Permissions:
         The result is empty if no one else shares the CA's rate limits for the host's domain.
         """
         domains = self.domains()
-        is_own = name in (self.domain, domains.login_host)
+        is_own = name in (*self.own_hosts, domains.login_host)
         route = None
         if is_public_host(name) and not is_own:
             route = domains.find(name.encode("ascii"))
@@ -134,7 +134,7 @@ class Certificates(Part):
                 lambda: self._domains,
                 # Services that use TLS themselves have their own certificates.
                 lambda key: selector.protocol(key) not in (None, TLS),
-                domain=config.domain,
+                own_hosts=config.own_domains,
                 wildcards=config.acme.challenge in WILDCARD_CHALLENGES,
                 owner_of=selector.owner,
             )

@@ -94,7 +94,7 @@ class ClientListeners(Part):
         port = self._proxy_part.port
         shared: ProxyPort | SharedPort = port
         if config.domain:
-            shared = SharedPort(config.domain, port, self._upstream, self._proxy_part.pending.expect_agents)
+            shared = SharedPort(config.own_domains, port, self._upstream, self._proxy_part.pending.expect_agents)
         max_unsent = config.proxy.http.max_unsent_bytes
         http2 = HTTP2Clients(port, shared, deadlines=node.deadlines, tunnel_streams=config.upstream.max_streams)
         listener = make_listener(
@@ -132,7 +132,7 @@ class ClientListeners(Part):
     def _is_served(self, host: str) -> bool:
         """Whether clients can reach a host by HTTPS."""
         if self._proxy_part.port.domains:
-            return host == self._node.config.domain or self._proxy_part.port.domains.owns(host)
+            return host in self._node.config.own_domains or self._proxy_part.port.domains.owns(host)
         tls = self.proxy.tls
         return tls is not None and tls.certificates.find(host) is not None
 

@@ -37,6 +37,7 @@ from pico.node.cluster.remote import RemoteUpstreams
 from pico.node.facts import FactKey, Period
 from pico.node.parent.messages import Briefing
 from pico.node.parent.plan import START_TIMEOUT
+from pico.node.server.derived_tls import DerivedCertificates
 from pico.node.server.listener import PortListener
 from pico.node.server.own_keys import cluster_keys
 from pico.node.server.part import Part
@@ -89,7 +90,9 @@ class ClusterPart(Part):
         self.facts_arrived: Notifier[[Mapping[FactKey, Period]]] = Notifier()
         generation = static.generation if static is not None else round(node.time_of_day() * 1000)
         self.credentials = Credentials(NodeInstance(node.id, generation), cluster_keys(config.secret_keys, config.name))
-        certificates, trust = load_node_tls(config.tls, node.clock) or (None, None)
+        keys = self.credentials.keys if node.config.cluster.secret_keys else ()
+        certificates, trust = load_node_tls(config.tls, node.clock, keys) or (None, None)
+        self._certificates = certificates
         self._dialer = NodeDialer(
             self.credentials,
             reactor=node.reactor,
@@ -220,6 +223,8 @@ class ClusterPart(Part):
         keys = cluster_keys(config.cluster.secret_keys, self._node.config.cluster.name)
         if keys != self.credentials.keys:
             self.credentials.keys = keys
+            if isinstance(self._certificates, DerivedCertificates):
+                self._certificates.use_keys(keys)
             if self.membership is not None:
                 self.membership.use_new_keys()
 
@@ -340,6 +345,8 @@ def node_port_tls(tls: NodeTLS) -> TLS:
     """
     if not (tls.cert or tls.key or tls.root_cas):
         return TLS()
+    if tls.derived:
+        raise ConfigError("cluster.tls.derived: cannot be combined with the files of certificates; remove one of them")
     for name, path, reason in (
         ("cert", tls.cert, "each node needs a certificate"),
         ("key", tls.key, "each node needs the private key of its certificate"),
@@ -350,12 +357,20 @@ def node_port_tls(tls: NodeTLS) -> TLS:
     return TLS(cert=(tls.cert,), key=(tls.key,), client_cas=tls.root_cas)
 
 
-def load_node_tls(tls: NodeTLS, clock: IReactorTime) -> tuple[ServerCertificates, Trust] | None:
+def load_node_tls(
+    tls: NodeTLS, clock: IReactorTime, keys: Sequence[bytes] = ()
+) -> tuple[ServerCertificates, Trust] | None:
     """Load the certificates for connections from and to other nodes; ``None`` if the cluster does not use TLS.
 
+    :param keys: the keys from the cluster's secrets; none if it has no secret.
     :raises ConfigError: a file cannot be used.
     """
     port = node_port_tls(tls)
+    if tls.derived:
+        if not keys:
+            raise ConfigError("cluster.tls.derived: needs cluster.secret_keys, from which the certificates are derived")
+        derived = DerivedCertificates(keys, clock)
+        return derived, derived.trust
     if not port.cert:
         return None
     # Nodes connect to addresses that they learn from gossip, so only the CA is checked, not the hostname.

@@ -25,6 +25,8 @@ def find_conflicts(config: ServerConfig) -> Iterator[str]:
     hosts = {*(each.partition("=")[0] for each in domains), *(urlsplit(each.resource).hostname for each in proxy.oauth)}
     if login and login in hosts:
         yield f"login.url: visitors log in at {login}, so no endpoint can have that host; set login.url to another one"
+    if config.fleet.public_api and config.upstream.auth.required and not config.upstream.auth.own_keys:
+        yield "fleet.public_api: accepts no token, because upstream.auth replaces the node's own key; turn it off"
     for protocol, port in proxy.client_ports:
         key = EndpointKey(TenantId(port.tenant_id), port.endpoint_id)
         needs = [f"the rule in {each.needs_http.origin}" for each in find_rules(tables, key) if each.needs_http]
@@ -46,6 +48,15 @@ def find_conflicts(config: ServerConfig) -> Iterator[str]:
                     yield f"{rule.origin}: {cause} refuses browsers and webhooks before this rule is checked; {advice}"
                 elif tenant and tenant not in with_hosts:
                     yield f"{rule.origin}: no host leads browsers and webhooks to {tenant!r}; give that tenant domains"
+
+
+def check_domain(config: ServerConfig) -> None:
+    """Refuse the settings that need ``domain`` if it is not set."""
+    for setting, value in (("former_domains", config.former_domains), ("fleet.public_api", config.fleet.public_api)):
+        if value and not config.domain:
+            raise ConfigError(f"{setting}: has no effect without domain; set domain, or remove this setting")
+    if config.domain in config.former_domains:
+        raise ConfigError(f"former_domains: {config.domain} is the current domain; remove it from the list")
 
 
 def check_tokens(config: ServerConfig) -> None:

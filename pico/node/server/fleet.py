@@ -11,9 +11,9 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec.structs import replace
 
 from pico.base.exposition import Samples
-from pico.base.names import EndpointKey, TenantId
+from pico.base.names import EndpointKey, TenantId, is_public_host
 from pico.config.addresses import is_local, parse_address, parse_node_url, parse_public_url
-from pico.config.fleet import FleetSettings, parse_database
+from pico.config.fleet import parse_database
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError, RemoteProtocolError
 from pico.net.deadlines import Deadlines
@@ -27,6 +27,7 @@ from pico.node.fleet.api.inviting import Terms
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.events import record_membership
 from pico.node.fleet.history.presence import track_membership
+from pico.node.fleet.membership.dialed import DialedHosts
 from pico.node.fleet.membership.joining import Destination, Joining
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.names import CapitalizedTenants, inherit_marks
@@ -54,6 +55,9 @@ from pico.wire.releases import RELEASES_PATH
 
 #: Seconds for which a node that starts alone waits for the database before it accepts agents.
 FIRST_CHECK_TIMEOUT = 2.0
+
+#: The maximum number of hosts for which a node reports stranded agents.
+_MAX_STRANDED = 3
 
 
 class _AgentRoutes(Site):
@@ -96,13 +100,14 @@ class FleetPart(Part):
         except ValueError as error:
             raise ConfigError(f"database.url: {error}") from None
         self.capitalized = CapitalizedTenants()
+        self._dialed = DialedHosts()
         self.ledger = ledger = Ledger(
             address,
             node.removals,
             is_default=not config.database.url,
             state_dir=config.state_dir,
             triggers=[forget_removed, track_membership, record_membership, inherit_marks],
-            chores=[close_expired, advance_all, self.capitalized.refresh, NameIndexRepair().advance],
+            chores=[close_expired, advance_all, self.capitalized.refresh, NameIndexRepair().advance, self._dialed.refresh],
             publish=self._database_changed,
             deadlines=node.deadlines,
             time_of_day=node.time_of_day,
@@ -112,7 +117,7 @@ class FleetPart(Part):
             ledger,
             tokens,
             node.removals,
-            destination=load_destination(config.fleet),
+            destination=load_destination(config),
             check_in=self._check_in,
             is_ready=lambda: cluster.joined,
             clock=node.clock,
@@ -134,6 +139,41 @@ class FleetPart(Part):
             "pico_database_complete",
             {DatabaseHealth.RESTORED},
             "0 if the fleet's database has lost changes and no operator has accepted that yet, else 1.",
+        )
+
+        node.metrics.gauges(
+            "pico_fleet_stranded_agents",
+            "Joined agents that dial a host which is neither domain nor in former_domains, and are all offline.",
+            ["host"],
+            self._stranded,
+        )
+
+    def _stranded(self) -> Samples:
+        config = self._node.config
+        hosts = self._dialed.deserted(_public_port(config)) if config.domain else {}
+        foreign = [host for host in hosts if host not in config.own_domains and is_public_host(host)]
+        return [((host,), hosts[host]) for host in foreign[:_MAX_STRANDED]]
+
+    def check_domains(self, config: ServerConfig) -> None:
+        """Refuse a changed configuration that drops a domain which joined agents still dial.
+
+        :raises ConfigError: with the line that keeps the domain.
+        """
+        current = self._node.config
+        dropped = [each for each in current.own_domains if each not in config.own_domains]
+        counts = {each: self._dialed.count(each, _public_port(current)) for each in dropped}
+        needed = [each for each in dropped if counts[each]]
+        if not needed:
+            return
+        total = sum(counts.values())
+        agents = "1 joined agent dials" if total == 1 else f"{total:,} joined agents dial"
+        if config.domain:
+            line = f"former_domains: [{', '.join([*config.former_domains, *needed])}]"
+        else:
+            line = f"domain: {needed[0]}"
+        raise ConfigError(
+            f"{agents} {' or '.join(needed)}, and would be cut off; write '{line}' until 'pico fleet list --dials "
+            f"{needed[0]}' shows none, and remove the agents that will not come back"
         )
 
     def _watch(self, name: str, bad: set[DatabaseHealth], description: str) -> None:
@@ -209,7 +249,7 @@ class FleetPart(Part):
         config = self._config
         bound = self._upstream.listener.host
         if config.domain:
-            return parse_node_url(f"https://{config.domain}:{parse_public_url(config.proxy.public_url).port}").text
+            return _url_of_domain(config)
         is_specific = not parse_address(config.upstream.bind_addr).is_everywhere
         if bound is None or not (config.upstream.advertise_addr or is_specific):
             return ""
@@ -225,7 +265,7 @@ class FleetPart(Part):
             await wait_until(lambda: not self.ledger.is_checking or self._node.clock.seconds() >= end, self._node.clock)
 
     def prepare(self, config: ServerConfig) -> Callable[[], None]:
-        destination = load_destination(config.fleet)
+        destination = load_destination(config)
         releases = check_location(config.fleet.releases)
 
         def commit() -> None:
@@ -240,7 +280,9 @@ class FleetPart(Part):
         cluster = self._node.config.cluster
         secrets = verifiers.config.cluster.secret_keys
         if cluster.secret_keys and secrets:
-            self.tokens.use_cluster_keys(cluster_keys(secrets, cluster.name))
+            self.tokens.use_cluster_keys(
+                cluster_keys(secrets, cluster.name), verifiers.config.cluster.former_keys.fleet
+            )
         self.tokens.listed = frozenset(verifiers.config.revoked_tokens)
 
     async def close(self) -> None:
@@ -251,15 +293,26 @@ class FleetPart(Part):
         self.ledger.stop()
 
 
-def load_destination(settings: FleetSettings) -> Destination:
-    """Read ``fleet.url`` and ``fleet.ca_file``.
+def _public_port(config: ServerConfig) -> int:
+    return parse_public_url(config.proxy.public_url).port
+
+
+def _url_of_domain(config: ServerConfig) -> str:
+    return parse_node_url(f"https://{config.domain}:{_public_port(config)}").text
+
+
+def load_destination(config: ServerConfig) -> Destination:
+    """Read ``fleet.url`` and ``fleet.ca_file``. A node that has former domains sends agents to its current domain.
 
     :raises ConfigError: a setting cannot be used.
     """
+    settings = config.fleet
     try:
         url = parse_node_url(settings.url).text if settings.url else ""
     except ConfigError as error:
         raise ConfigError(f"fleet.url: {error}") from None
+    if config.former_domains and not url:
+        url = _url_of_domain(config)
     try:
         found = x509.load_pem_x509_certificates(Path(settings.ca_file).read_bytes()) if settings.ca_file else []
     except OSError as error:
@@ -276,7 +329,7 @@ def _own_names(config: ServerConfig) -> tuple[str, ...]:
     """Return the hostnames that lead to the nodes, and to no endpoint."""
     public = parse_public_url(config.proxy.public_url).host if config.proxy.public_url else ""
     others = (urlsplit(url).hostname or "" for url in (config.login.url, config.fleet.url))
-    return tuple(dict.fromkeys(name.lower() for name in (config.domain, public, *others) if name))
+    return tuple(dict.fromkeys(name.lower() for name in (*config.own_domains, public, *others) if name))
 
 
 def _reach_of(config: ServerConfig, tenant: str, endpoints: Sequence[str], private: bool) -> tuple[Reach, str]:

@@ -1,7 +1,10 @@
-"""The part of a node that assembles the fleet's API. The admin port serves it, and so does the login host for staff."""
+"""The part of a node that assembles the fleet's API. The admin port serves it, and the proxy port can serve it to staff
+and to backends.
+"""
 
 from __future__ import annotations
 
+from pico.config.exposure import login_host
 from pico.node.fleet.api.callers import Callers
 from pico.node.fleet.api.connections import Connections
 from pico.node.fleet.api.inviting import Inviting
@@ -18,8 +21,10 @@ from pico.node.server.facts import SharedFacts
 from pico.node.server.fleet import FleetPart
 from pico.node.server.history import HistoryPart
 from pico.node.server.part import Part
+from pico.node.server.proxy import ProxyPart
 from pico.node.server.shared import Node
 from pico.node.server.verifiers import PortVerifiers
+from pico.node.staff.api_site import BackendSite
 
 
 class FleetAPI(Part):
@@ -30,7 +35,13 @@ class FleetAPI(Part):
     """
 
     def __init__(
-        self, node: Node, verifiers: PortVerifiers, facts: SharedFacts, fleet: FleetPart, history: HistoryPart
+        self,
+        node: Node,
+        verifiers: PortVerifiers,
+        facts: SharedFacts,
+        fleet: FleetPart,
+        history: HistoryPart,
+        proxy_part: ProxyPart,
     ) -> None:
         ledger = fleet.ledger
         flush = history.flush
@@ -48,7 +59,16 @@ class FleetAPI(Part):
             *Connections(ledger, flush).routes,
         ]
         self.api = API(self.callers, routes)
+        self._proxy_part = proxy_part
+        self._site = BackendSite(
+            node.config.own_domains, self.api, client_of=proxy_part.client_of, answer=proxy_part.port.decided
+        )
+        self.use_verifiers(verifiers)
 
     def use_verifiers(self, verifiers: PortVerifiers) -> None:
         self.callers.status = verifiers.status
         self.callers.fleet = verifiers.fleet
+        if verifiers.backends:
+            self._site.verifiers = verifiers.backends
+        self._site.staff_host = login_host(verifiers.config) if verifiers.staff is not None else ""
+        self._proxy_part.use_backend_site(self._site if verifiers.backends else None)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 from typing import cast
 
@@ -249,10 +249,10 @@ class SharedPort(Application):
     """
 
     def __init__(
-        self, domain: str, proxy_port: ProxyPort, upstream_port: UpstreamPort, on_start: Callable[[], None]
+        self, domains: Sequence[str], proxy_port: ProxyPort, upstream_port: UpstreamPort, on_start: Callable[[], None]
     ) -> None:
         """:param on_start: called when the port opens, after which clients may arrive before the agents have."""
-        self._domain = domain
+        self._domains = domains
         self._proxy_port = proxy_port
         self._upstream_port = upstream_port
         self._on_start = on_start
@@ -283,7 +283,7 @@ class SharedPort(Application):
         return self._proxy_port.request_malformed(server, status, reason)
 
     def request_received(self, server: HTTPServerProtocol, head: RequestHead) -> RequestHandler | None:
-        if head.path.startswith(_FOR_AGENTS) and name_of_host(head.host or b"") == self._domain:
+        if head.path.startswith(_FOR_AGENTS) and name_of_host(head.host or b"") in self._domains:
             self._proxy_port.connection_lost(server)
             server.use_application(self._upstream_port)
             if head.upgrade is None and header_value(head.headers, b"x-forwarded-for"):

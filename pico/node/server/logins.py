@@ -14,7 +14,6 @@ from pico.config.addresses import is_local
 from pico.config.exposure import login_address
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError
-from pico.net.http.exchange import Exchange
 from pico.net.web_client import MAX_REDIRECTS, WebClient
 from pico.node.facts import FactKey, FactKind
 from pico.node.proxy.domains import name_of_host
@@ -175,12 +174,9 @@ class Logins(Part):
         answer = self._proxy_part.port.decided
         sign_in = SignIn(url, self._staff, sealer, pages, sessions, time_of_day=time_of_day, random_bytes=os.urandom)
         if self._site is None:
-            self._site = StaffSite(sign_in, self._api, client_of=self._client_of, answer=answer)
+            self._site = StaffSite(sign_in, self._api, client_of=self._proxy_part.client_of, answer=answer)
             _log.info("staff sign in at {url}/_pico/fleet", url=url)
         self._site.sign_in = sign_in
-
-    def _client_of(self, exchange: Exchange) -> str:
-        return self._proxy_part.port.errors.trusted.client_of(exchange.peer_host, exchange.head.headers)
 
     # Part
 
@@ -191,7 +187,7 @@ class Logins(Part):
 
     def prepare(self, config: ServerConfig) -> Callable[[], None]:
         if not config.login.issuer:
-            return lambda: self._proxy_part.use_login((), None)
+            return lambda: self._proxy_part.use_login((), None, None)
         from pico.access.authenticators.login import Accounts
         from pico.node.login.pages import LoginPages
         from pico.node.login.sessions import LoginSessions
@@ -217,7 +213,7 @@ class Logins(Part):
                 flow,
                 accounts,
                 self._sessions,
-                client_of=self._client_of,
+                client_of=self._proxy_part.client_of,
                 scopes_of=self._scopes_of,
                 staff_groups=groups,
                 answer=port.decided,
@@ -226,7 +222,7 @@ class Logins(Part):
             )
             login = LoginMiddleware(address.host, pages, self._sessions, self._proxy_part.authorizer.with_rules, groups)
             self._serve_staff(str(address), sealer, pages, self._sessions)
-            self._proxy_part.use_login([login, *filter(None, [self._site])], Accounts(login.person_of, login.begin))
+            self._proxy_part.use_login([login], Accounts(login.person_of, login.begin), self._site)
             if self._shown != (accounts.name, flow.callback):
                 self._shown = accounts.name, flow.callback
                 _log.info(

@@ -48,14 +48,15 @@ from pico.node.server.admin import AdminPart
 from pico.node.server.certificates import Certificates
 from pico.node.server.client_listeners import ClientListeners
 from pico.node.server.cluster import ClusterPart, StaticCluster
-from pico.node.server.conflicts import check_tokens
+from pico.node.server.conflicts import check_domain, check_tokens
 from pico.node.server.facts import SharedFacts
 from pico.node.server.fleet import FleetPart
 from pico.node.server.fleet_api import FleetAPI
 from pico.node.server.history import HistoryPart
+from pico.node.server.key_history import SSH_HOST_KEY, with_former_keys
 from pico.node.server.listener import check_ports
 from pico.node.server.logins import Logins, StaffSettings
-from pico.node.server.own_keys import SSH_HOST_KEY, with_own_keys, write_agent_command
+from pico.node.server.own_keys import with_own_keys, write_agent_command
 from pico.node.server.part import Part
 from pico.node.server.parts import Parts
 from pico.node.server.proxy import ProxyPart
@@ -91,7 +92,9 @@ def _complete(config: ServerConfig) -> tuple[ServerConfig, bool]:
     """
     if config.workers > 1:
         raise ConfigError("workers: must be 0 or 1: a node serves with one process; for more, run several nodes")
+    check_domain(config)
     config, new_key = with_own_keys(config)
+    config = with_former_keys(config)
     config = with_addresses(with_ssh(config, is_new=new_key))
     if config.state_dir:
         record_format(Path(config.state_dir))
@@ -207,7 +210,7 @@ def _assemble(
         joined_tenants=lambda: fleet.capitalized.names,
     )
     history = HistoryPart(node, fleet, certificates, upstream, proxy_part)
-    fleet_api = FleetAPI(node, verifiers, facts, fleet, history)
+    fleet_api = FleetAPI(node, verifiers, facts, fleet, history, proxy_part)
     logins = Logins(node, verifiers, proxy_part, fleet_api)
     raw_ports: RawPortsPart = RawPortsPart(node, cluster, upstream, proxy_part)
     ssh = Part()

@@ -21,22 +21,21 @@ import msgspec
 from msgspec.structs import replace
 from twisted.logger import Logger
 
-from pico.base.state_files import StateFile, write_private
+from pico.base.state_files import StateFile, is_missing, write_private
 from pico.config.addresses import parse_public_url
 from pico.config.auth import Auth
 from pico.config.exposure import with_domain
 from pico.config.server import ServerConfig
 from pico.config.text import bare, decode_secret, encode_secret, readings
 from pico.errors import ConfigError
+from pico.node.server.key_history import TOKEN_KEY, keep_own_keys, note_standalone
 from pico.node.server.verifiers import FLEET_RIGHTS
 
 _log = Logger(namespace="server")
 
 #: The names of files in ``state_dir``.
-TOKEN_KEY = "token.key"
 REFUSED_RIGHTS = "token-key-refused.json"
 AGENT_COMMAND = "agent-command"
-SSH_HOST_KEY = "ssh-host-key"
 
 #: The subject of the first token, by which it can be revoked, and its lifetime in seconds.
 _SUBJECT = "first-start"
@@ -75,8 +74,15 @@ def with_own_keys(config: ServerConfig, in_use: Sequence[str] = (), *, keep: boo
                 "backup, or delete it and give all agents new tokens"
             )
         key = known[0] if known else secrets.token_hex(32)
-        if keep and key != stored:
-            file.update(lambda _: key)
+        if in_use and stored is None:
+            stored = key  # Someone has deleted the file to get rid of the key; see explain_deleted_key.
+        elif keep:
+            if keys and stored:
+                keep_own_keys(directory, stored)
+            if key != stored:
+                file.update(lambda _: key)
+            if not keys:
+                note_standalone(directory, key)
     except OSError as error:
         keys = keys or tuple(in_use)
         if not keys:
@@ -89,6 +95,18 @@ def with_own_keys(config: ServerConfig, in_use: Sequence[str] = (), *, keep: boo
         key = stored = keys[0]
     auth = replace(config.upstream.auth, own_keys=keys or readings(key))
     return replace(config, upstream=replace(config.upstream, auth=auth)), key != stored
+
+
+def explain_deleted_key(config: ServerConfig) -> Sequence[str]:
+    """Return a warning if the running node has a key for tokens whose file was deleted."""
+    path = Path(config.state_dir) / TOKEN_KEY
+    if not (config.upstream.auth.own_keys and is_missing(path)):
+        return []
+    if config.cluster.secret_keys:
+        advice = "it is derived from cluster.secret_keys; to replace it, see 'pico keys --help'"
+    else:
+        advice = "restart the node to replace it"
+    return [f"{path} is gone, but the node still accepts the tokens of that key; {advice}"]
 
 
 def write_agent_command(config: ServerConfig, now: float) -> str:
@@ -131,7 +149,8 @@ def note_refused_rights(config: ServerConfig) -> None:
     directory = Path(config.state_dir)
     clients = "proxy" if config.proxy.auth.can_verify else "upstream"
     ports = {"serve": "upstream", "ports": "upstream", "connect": clients}
-    ports |= dict.fromkeys(("status", "operate", *FLEET_RIGHTS), "admin")
+    ports |= dict.fromkeys(("status", "operate"), "admin")
+    ports |= dict.fromkeys(FLEET_RIGHTS, "upstream" if config.fleet.public_api else "admin")
     with suppress(OSError):
         key = _decode_key((directory / TOKEN_KEY).read_bytes()) if config.state_dir else ""
         refused = {}

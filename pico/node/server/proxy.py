@@ -121,6 +121,8 @@ class ProxyPart(Part):
         self._access = Access(errors, self._make_gate, lambda host: self.port.domains.find(host), self._logouts.end)
         self._gates: Gates | None = None
         self._login: Sequence[Middleware] = ()
+        self._backend_site: Middleware | None = None
+        self._staff_site: Middleware | None = None
         self._accounts: Accounts | None = None
         self._access.use_rules(load_rules(config))
         self.use_verifiers(verifiers)
@@ -166,7 +168,7 @@ class ProxyPart(Part):
             cache=node.cache,
             proxy_metrics=self.metrics,
             ids=RequestIds(random.Random()),
-            shared_host=config.domain,
+            shared_hosts=config.own_domains,
         )
         node.metrics.gauge(
             "pico_proxy_waiting_requests",
@@ -218,6 +220,7 @@ class ProxyPart(Part):
             resources=resources,
             stream_rule=access.refusal_of,
             middleware=middleware,
+            sites=[site for site in (self._backend_site, self._staff_site) if site is not None],
             required=required,
             ends_with_token=not verifiers.config.proxy.auth.disable_disconnect_on_expiry,
         )
@@ -246,12 +249,23 @@ class ProxyPart(Part):
             check_other_site(identity, other)
         return name
 
-    def use_login(self, login: Sequence[Middleware], accounts: Accounts | None) -> None:
-        """Install the middleware that logs visitors and staff in; none if the node has no identity provider.
+    def client_of(self, exchange: Exchange) -> str:
+        """Return the address of a request's client, which a trusted proxy may have named."""
+        return self.port.errors.trusted.client_of(exchange.peer_host, exchange.head.headers)
+
+    def use_backend_site(self, site: Middleware | None) -> None:
+        """Serve the fleet's API to backends, or with ``None`` stop doing that."""
+        self._backend_site = site
+        self._install_policy()
+
+    def use_login(self, login: Sequence[Middleware], accounts: Accounts | None, staff: Middleware | None) -> None:
+        """Install the middleware that logs visitors in; none if the node has no identity provider.
 
         :param accounts: the authenticator for access rules that require a login.
+        :param staff: the site for staff.
         """
         self._login = login
+        self._staff_site = staff
         self._accounts = accounts
         if self._gates is not None:
             self._gates.use_accounts(accounts)

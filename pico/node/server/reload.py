@@ -16,7 +16,8 @@ from pico.config.keys import keys_of
 from pico.config.server import FIXED, ServerConfig
 from pico.errors import NeedsRestart
 from pico.net.waiters import background
-from pico.node.server.conflicts import auth_sections, check_tokens
+from pico.node.server.conflicts import auth_sections, check_domain, check_tokens
+from pico.node.server.key_history import with_former_keys
 from pico.node.server.own_keys import with_own_keys
 from pico.node.server.parts import Parts
 from pico.node.server.shared import Node
@@ -58,6 +59,8 @@ def fixed_changes(old: ServerConfig, new: ServerConfig) -> Sequence[str]:
     new = with_addresses(new)
     sections = tuple(f"{name}." for name in FIXED)
     changed = [name for name in changes(old, new) if f"{name}.".startswith(sections)]
+    if old.cluster.keys_retired != new.cluster.keys_retired:
+        changed.append("the retired keys")  # which include the SSH host key, and have authenticated open links
     before = _enabled_sections(old)
     after = _enabled_sections(new)
     return [*changed, *(name for name in before if before[name] != after[name])]
@@ -86,6 +89,8 @@ def _token_settings(config: ServerConfig) -> object:
         config.login,
         config.revoked_tokens,
         config.cluster.secret_keys,
+        config.cluster.former_keys,
+        config.fleet.public_api,
     )
 
 
@@ -138,9 +143,10 @@ class Reloader:
         :raises ConfigError: a setting cannot be used. In that case nothing has changed.
         """
         # Many other settings depend on these, such as the key of agents' tokens.
-        kept = {"domain": self._node.config.domain, "state_dir": self._node.config.state_dir}
+        kept = {name: getattr(self._node.config, name) for name in ("domain", "former_domains", "state_dir")}
         differ = [name for name, value in kept.items() if getattr(config, name) != value]
         config, _ = with_own_keys(replace(config, **kept), self.in_use.upstream.auth.own_keys)
+        config = with_former_keys(config, self.in_use)
         config = with_addresses(replace(config, ssh=replace(config.ssh, active=self._node.config.ssh.active)))
         # Everything that may fail comes first.
         warnings = self._check_exposure(config)
@@ -167,9 +173,17 @@ class Reloader:
         self.config = config
         return Reloaded(changed, [*differ, *fixed_changes(self._node.config, config)])
 
+    def check(self, config: ServerConfig) -> None:
+        """Refuse a configuration that would cut off joined agents, whether this process or a new one would use it.
+
+        :raises ConfigError: the message says how to avoid that.
+        """
+        check_domain(config)
+        self._parts.fleet.check_domains(config)
+
     def fixed_changes(self, config: ServerConfig) -> Sequence[str]:
         """Return the settings that the node would need a restart for."""
-        return fixed_changes(self._node.config, config)
+        return fixed_changes(self._node.config, with_former_keys(config, self.in_use))
 
     def _check_connections(self) -> None:
         """Verify the tokens of all open connections again, and close the connections whose token is refused."""

@@ -44,4 +44,5 @@ def http_limits(config: ServerConfig) -> HTTP1Limits:
 def make_domains(config: ServerConfig) -> Domains:
     """Combine the domains of all tenants; raise :class:`ConfigError` if two conflict."""
     tenants = [(f"tenants[{n}].domains", TenantId(each.id), each.domains) for n, each in enumerate(config.tenants)]
-    return Domains([("proxy.domains", DEFAULT_TENANT, config.proxy.domains), *tenants], login_host(config))
+    sections = [("proxy.domains", DEFAULT_TENANT, config.proxy.domains), *tenants]
+    return Domains(sections, login_host(config), config.former_domains)

@@ -38,8 +38,9 @@ from pico.errors import ConfigError, describe_error
 from pico.net.http.headers import RequestIds
 from pico.node.interfaces import IVerifier
 from pico.node.proxy.streams import ConnectedClients, RawStreams
+from pico.node.server.key_history import HISTORY, SSH_HOST_KEY
 from pico.node.server.listener import PortListener, behind_balancers
-from pico.node.server.own_keys import SSH_HOST_KEY, cluster_keys
+from pico.node.server.own_keys import cluster_keys
 from pico.node.server.part import Part
 from pico.node.server.shared import Node
 from pico.node.server.upstream import UpstreamPart, upstream_settings
@@ -72,21 +73,23 @@ def load_host_key(config: ServerConfig) -> tuple[SSHPrivateKeyTypes, bool]:
 
     :raises PicoError: the file cannot be read right now, or is damaged.
     """
-    if config.cluster.secret_keys:
+    former = config.cluster.former_keys.ssh.encode()
+    if config.cluster.secret_keys and not former:
         secret = cluster_keys(config.cluster.secret_keys, config.cluster.name)[0]
         derived = HKDF(SHA256(), 32, None, b"pico ssh host key 1").derive(secret)
         return Ed25519PrivateKey.from_private_bytes(derived), False
     if not config.state_dir:
         return Ed25519PrivateKey.generate(), False
     file = _host_key_file(config)
-    text = file.load()
+    text = former or file.load()
+    path = file.path.with_name(HISTORY) if former else file.path
     try:
         if text:
             return (load_ssh_private_key(text, None), False)
         return (Ed25519PrivateKey.generate(), True)
     except (TypeError, ValueError, UnsupportedAlgorithm) as error:
         raise ConfigError(
-            f"state_dir: cannot use the host key in {file.path}: {describe_error(error)}; restore it, or delete it to "
+            f"state_dir: cannot use the host key in {path}: {describe_error(error)}; restore it, or delete it to "
             "make another one, which all clients have to accept"
         ) from None
 

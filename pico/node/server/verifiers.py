@@ -49,6 +49,8 @@ class PortVerifiers:
     :ivar access: the verifier of clients' tokens, also if the proxy port does not require them from everyone.
     :ivar tunnels: the verifier of the upstream port, which accepts joined agents in addition to ``agents``.
     :ivar fleet: the verifier for requests to the admin port that change the fleet.
+    :ivar backends: the same for the proxy port. It is empty without ``fleet.public_api``, or without the node's own
+        key.
     :ivar staff: ``None`` without ``login.staff``. ``clients`` and ``access`` accept these tokens, and no other port.
     """
 
@@ -62,6 +64,7 @@ class PortVerifiers:
     access: IVerifier
     tunnels: IVerifier
     fleet: Mapping[str, IVerifier]
+    backends: Mapping[str, IVerifier]
     staff: StaffTokens | None
 
     @property
@@ -149,6 +152,9 @@ def make_port_verifiers(
         clients = AllowAll()
     status, operate, *for_fleet = make("admin.auth", config.admin.auth, "status", "operate", *FLEET_RIGHTS)
     fleet = dict(zip(FLEET_RIGHTS, for_fleet, strict=True))
+    backends: Mapping[str, IVerifier] = {}
+    if config.fleet.public_api and config.upstream.auth.own_keys:
+        backends = dict(zip(FLEET_RIGHTS, make("upstream.auth", config.upstream.auth, *FLEET_RIGHTS), strict=True))
     # If the proxy port has no keys, the upstream port's keys verify the clients that have a token.
     access = clients
     if not override and not _is_set(config.proxy.auth):
@@ -164,7 +170,18 @@ def make_port_verifiers(
     )
     agents = agents if with_keys is None else with_keys(agents)
     return PortVerifiers(
-        config, agents, clients, status, operate, resources, sources, access, with_joined(agents), fleet, staff
+        config,
+        agents=agents,
+        clients=clients,
+        status=status,
+        operate=operate,
+        resources=resources,
+        sources=sources,
+        access=access,
+        tunnels=with_joined(agents),
+        fleet=fleet,
+        backends=backends,
+        staff=staff,
     )
 
 

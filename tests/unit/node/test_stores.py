@@ -28,7 +28,8 @@ from pico.node.cluster.fact_files import make_fact_files
 from pico.node.cluster.neighbours import Neighbours
 from pico.node.facts import NEVER, FactKey, FactKind, Facts, Period
 from pico.node.fleet.membership.tokens import TOKEN_KEY, key_file, read_or_create
-from pico.node.server.own_keys import SSH_HOST_KEY, with_own_keys
+from pico.node.server.key_history import SSH_HOST_KEY
+from pico.node.server.own_keys import with_own_keys
 from pico.node.server.ssh import load_host_key
 from pico.node.upstream.known_endpoints import KnownEndpoints
 from tests.log_events import keep_log_events

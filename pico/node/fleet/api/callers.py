@@ -62,6 +62,7 @@ class APICaller:
     :ivar is_confined: whether the client sees only the endpoints that its grants cover. That holds for staff and for
         tokens for several tenants, while other tokens see all endpoints of their tenant.
     :ivar is_staff: whether the client is a person who has signed in.
+    :ivar is_on_admin_port: false for staff and backends that use the proxy port.
     """
 
     grants: Sequence[Grant] = ()
@@ -70,6 +71,7 @@ class APICaller:
     subject: str = ""
     is_confined: bool = False
     is_staff: bool = False
+    is_on_admin_port: bool = True
 
     @classmethod
     def of(cls, identity: Identity, rights: Collection[str] = ()) -> APICaller:
@@ -151,6 +153,29 @@ class APICaller:
         raise RemoteProtocolError(403, "not permitted", f"this concerns endpoints that {where} not contain")
 
 
+def check_operator(caller: APICaller) -> None:
+    """Refuse a request about the whole fleet, unless it has come to the admin port with an unbounded token."""
+    if not caller.is_on_admin_port:
+        raise RemoteProtocolError(403, "not permitted", "only the admin port has this route; run the command on a node")
+    if caller.is_confined or not caller.covers("", ["*"], ports=True):
+        detail = "this needs a token without a tenant, for the endpoint * and with the rights fleet and ports"
+        raise RemoteProtocolError(403, "not permitted", detail)
+
+
+def verify_rights(
+    verifiers: Mapping[str, IVerifier], header: Callable[[bytes], bytes]
+) -> tuple[Mapping[str, Identity], Mapping[str, RequestError]]:
+    """Return the identity for each right that a token has, and the refusal for each other right."""
+    granted: dict[str, Identity] = {}
+    refusals: dict[str, RequestError] = {}
+    for name, verifier in verifiers.items():
+        try:
+            granted[name] = _identity_of(verifier, header)
+        except RequestError as error:
+            refusals[name] = error
+    return granted, refusals
+
+
 def _identity_of(verifier: IVerifier, header: Callable[[bytes], bytes]) -> Identity:
     """Verify a token. A token for several tenants need not name one in a header, because the routes take a tenant."""
     try:
@@ -211,15 +236,9 @@ class Callers:
         account = self._operator_in(authorization)
         if account is not None:
             return Identity(DEFAULT_TENANT, authorization=authorization, subject=account), READING
-        granted: dict[str, Identity] = {}
-        refusals: dict[str, RequestError] = {}
-        for name, verifier in self.fleet.items():
-            # The right connect allows no reading, so it counts only where a route asks for it.
-            if name in READING or name in rights:
-                try:
-                    granted[name] = _identity_of(verifier, header)
-                except RequestError as error:
-                    refusals[name] = error
+        # The right connect allows no reading, so it counts only where a route asks for it.
+        verifiers = {name: verifier for name, verifier in self.fleet.items() if name in READING or name in rights}
+        granted, refusals = verify_rights(verifiers, header)
         advice = _NEEDS.format(right=" or ".join(rights))
         if rights and granted.keys().isdisjoint(rights):
             refusal = refusals[rights[0]]

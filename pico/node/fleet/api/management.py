@@ -11,7 +11,7 @@ from msgspec import UNSET
 from pico.base.names import OWN_NAME
 from pico.errors import RemoteProtocolError, RequestError, Unavailable
 from pico.node.facts import FactKey, Period
-from pico.node.fleet.api.callers import APICaller
+from pico.node.fleet.api.callers import APICaller, check_operator
 from pico.node.fleet.api.inviting import check_invitation
 from pico.node.fleet.api.listing import describe_agent, get_agent
 from pico.node.fleet.api.routes import APIRoute
@@ -152,10 +152,7 @@ class Management:
         """Let agents join and renew again after a backup was restored. This withdraws all open invitations, and
         disconnects the agents that the backup lacks.
         """
-        is_unbounded = not caller.is_confined and caller.covers("", ["*"], ports=True)
-        if not is_unbounded:
-            detail = "this needs a token without a tenant, for the endpoint * and with the rights fleet and ports"
-            raise RemoteProtocolError(403, "not permitted", detail)
+        check_operator(caller)
         if not (self._ledger.mark.changes or self._ledger.health is DatabaseHealth.RESTORED):
             raise RemoteProtocolError(409, "nothing to accept", "the nodes remember no changes of the fleet")
         return Acceptance(*await self._ledger.accept())

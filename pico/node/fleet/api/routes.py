@@ -116,8 +116,9 @@ class API:
             caller = caller or self._callers.identify(request, changes=method != "GET", rights=rights)
             caller = caller if method == "GET" else caller.needing(*rights)
             if not caller.usable and route.handle is not show_caller:
-                detail = f"no rule in login.staff gives you the right {'status' if method == 'GET' else route.right}"
-                raise RemoteProtocolError(403, "not permitted", detail)
+                lack = "no rule in login.staff gives you" if caller.is_staff else "the token does not have"
+                right = "status" if method == "GET" else route.right
+                raise RemoteProtocolError(403, "not permitted", f"{lack} the right {right}")
             return json_page(await route.handle(caller, *_parse(route, request)), route.status)
         except RequestError as error:
             key_file = error.key_file if isinstance(error, KeyNeeded) else ""

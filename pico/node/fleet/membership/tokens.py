@@ -94,9 +94,13 @@ class AgentTokens:
         self._now = now
         self._time_of_day = time_of_day
 
-    def use_cluster_keys(self, keys: Sequence[bytes]) -> None:
-        """Derive the keys from the cluster's secrets. The first key signs, and all of them verify."""
-        self._derived = [hmac.digest(key, b"pico fleet tokens 1", "sha256") for key in keys]
+    def use_cluster_keys(self, keys: Sequence[bytes], former: str = "") -> None:
+        """Derive the keys from the cluster's secrets. The first key signs, and all of them verify.
+
+        :param former: the key that the node had before it got a secret, in hexadecimal. It only verifies.
+        """
+        derived = [hmac.digest(key, b"pico fleet tokens 1", "sha256") for key in keys]
+        self._derived = [*derived, bytes.fromhex(former)] if former else derived
 
     def _keys(self, *, create: bool = False) -> Sequence[bytes]:
         if self._derived:

@@ -21,7 +21,7 @@ class PermissionTests(SynchronousTestCase):
     def test_hosts_of_served_endpoints_get_certificates_and_those_that_clients_invent_count_as_such(self) -> None:
         words = ("*.example.com", "*.example.org=shop", "customer.org=shop", "*.gone.org=gone")
         domains = Domains([("proxy.domains", DEFAULT_TENANT, words)])
-        permitted = Permissions(lambda: domains, SERVED.__contains__, domain="example.com")
+        permitted = Permissions(lambda: domains, SERVED.__contains__, own_hosts=["example.com"])
         for name, invented in {
             "example.com": False,
             "web.example.com": False,
@@ -88,7 +88,7 @@ class PermissionTests(SynchronousTestCase):
         def owner_of(key: EndpointKey) -> str | None:
             return key.tenant or owners.get(key)
 
-        permitted = Permissions(lambda: domains, lambda key: True, domain="www.example.com", owner_of=owner_of)
+        permitted = Permissions(lambda: domains, lambda key: True, own_hosts=["www.example.com"], owner_of=owner_of)
         for host, owner in [
             ("shop.example.com", "anna"),
             ("new.previews.example.com", ""),

@@ -12,8 +12,8 @@ from pico.config.listener import ListenerConfig
 from pico.config.server import Upstream
 from pico.config.tenants import Tenant
 from pico.errors import ConfigError
+from pico.node.staff.api_site import MAX_PENDING
 from pico.node.staff.sign_in import CODE_LIFETIME
-from pico.node.staff.site import MAX_PENDING
 from pico.wire.jwt import read_token
 from pico.wire.staff import SIGNED_OUT, challenge_of, confirmation_code
 from tests.unit.node.fleet.support import OPERATOR, json_of
