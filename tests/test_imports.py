@@ -24,7 +24,7 @@ LEVELS: dict[str, list[set[str]]] = {
         {"agent"},
         {"client", "forwarder", "installer", "node"},
         {"aio", "testing"},
-        {"jupyter", "pytest_plugin", "demo", "tools"},
+        {"jupyter", "pytest_plugin", "demo", "maintenance", "tools"},
         {"runtime"},
         {"cli"},
         {"__main__"},

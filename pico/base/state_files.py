@@ -21,7 +21,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Final, Generic, TypeVar
+from typing import BinaryIO, Final, Generic, TypeVar
 
 import msgspec
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -273,7 +273,7 @@ def write_private(path: Path, content: bytes) -> None:
     """
     # The directory above may have a file of another program with the same name.
     unmarked = [directory for directory in _directories & {*path.parents} if not _check_format(directory)]
-    _make_directory(path.parent)
+    make_directory(path.parent)
     _write(path, content)
     for directory in unmarked:
         with suppress(OSError):  # The next write tries again.
@@ -288,14 +288,28 @@ def create_private(path: Path) -> int:
 
 
 def _write(path: Path, content: bytes) -> None:
+    with replacing(path) as file:
+        file.write(content)
+
+
+@contextmanager
+def replacing(path: Path, like: os.stat_result | None = None) -> Iterator[BinaryIO]:
+    """Write a file that atomically takes the place of ``path`` if the block succeeds. Only its owner can read it.
+
+    :param like: has the owner and the permissions that the file gets instead.
+    """
     temporary = path.with_name(f".{path.name[:100]}.{os.urandom(6).hex()}")
     descriptor = create_private(temporary)
     try:
         with os.fdopen(descriptor, "wb") as file:
-            file.write(content)
+            yield file
             file.flush()
             os.fsync(file.fileno())
-            _give_to_owner(file.fileno(), path.parent)
+            if like is None:
+                _give_to_owner(file.fileno(), path.parent)
+            elif sys.platform != "win32":
+                os.fchown(file.fileno(), like.st_uid, like.st_gid)
+                os.fchmod(file.fileno(), like.st_mode & 0o777)
         os.replace(temporary, path)
     except BaseException:
         with suppress(OSError):
@@ -320,7 +334,7 @@ def locked(directory: Path) -> Iterator[None]:
 
     :raises OSError: the directory cannot be used, or another process does not release the lock.
     """
-    _make_directory(directory)
+    make_directory(directory)
     if sys.platform == "win32":  # directories cannot be opened there
         with open(directory / ".lock", "ab") as file:
             _wait_for(partial(msvcrt.locking, file.fileno(), msvcrt.LK_NBLCK, 1))
@@ -343,7 +357,7 @@ def try_lock(path: Path) -> int | None:
     :return: ``None`` if another process holds the lock.
     :raises OSError: the file cannot be used.
     """
-    _make_directory(path.parent)
+    make_directory(path.parent)
     with suppress(FileExistsError), os.fdopen(create_private(path), "wb") as file:
         _give_to_owner(file.fileno(), path.parent)
     descriptor = os.open(path, os.O_RDWR)
@@ -401,10 +415,11 @@ def _check_format(directory: Path) -> bool:
     return True
 
 
-def _make_directory(path: Path) -> None:
+def make_directory(path: Path) -> None:
+    """Create a directory and its parents, so that only their owner can use them."""
     if not path.is_dir():
         if path.parent != path:
-            _make_directory(path.parent)
+            make_directory(path.parent)
         if sys.platform == "win32":
             with suppress(FileExistsError):
                 create_private_directory(path)

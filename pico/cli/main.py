@@ -49,7 +49,11 @@ _GROUPS = {
         "server": "Run a node.",
         "token": "Create keys and tokens, and explain why a token is refused.",
         "fleet": "Invite, list and remove the agents of a fleet.",
-        "database": "Back up, restore or move the fleet's database.",
+        "backup": "Write everything that rebuilds a node into one file.",
+        "restore": "Unpack a backup on an empty machine or volume.",
+        "cluster": "Let a single server grow into a cluster.",
+        "keys": "Replace the node's keys, for example after a leak.",
+        "database": "Check, accept or copy the fleet's database.",
         "status": "Show the status of a node or cluster.",
         "drain": "Drain a node.",
         "undrain": "Cancel a drain.",
@@ -76,7 +80,8 @@ _COMMANDS = {name: text for commands in _GROUPS.values() for name, text in comma
 _DEFINED = {
     **{f"agents.{name}": [name] for name in ("access", "agent", "forward", "join", "link", "login", "logout", "run")},
     "agents.requests": ["requests", "replay"],
-    **{f"nodes.{name}": [name] for name in ("server", "status", "token")},
+    **{f"nodes.{name}": [name] for name in ("cluster", "keys", "server", "status", "token")},
+    "nodes.backup": ["backup", "restore"],
     "fleet.group": ["fleet"],
     "fleet.database": ["database"],
     "nodes.control": ["health", "drain", "undrain"],
@@ -88,7 +93,7 @@ _DEFINED = {
 _MODULES = {name: module for module, names in _DEFINED.items() for name in names}
 
 #: Commands that run a node on this machine, which are not available on Windows.
-_FOR_NODES = ("server", "demo")
+_FOR_NODES = ("server", "demo", "backup", "restore", "cluster", "keys")
 
 if sys.platform == "win32":
     _COMMANDS = {name: text for name, text in _COMMANDS.items() if name not in _FOR_NODES}

@@ -6,7 +6,7 @@ import os
 import re
 import sys
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -32,7 +32,7 @@ from pico.installer.units import (
 )
 
 #: Where ``sudo pico server`` keeps its state.
-_SYSTEM_STATE: Final = Path("/var/lib/pico")
+SYSTEM_STATE: Final = Path("/var/lib/pico")
 
 #: The variables that name certificate authorities and proxies.
 NETWORK: Final = (
@@ -142,7 +142,7 @@ def make_plan(command: ServiceCommand, caller: InvokingUser, manager: Manager, o
         private_environment=private,
         private_file=str(manager.private_file(UNIT_NAMES[program])),
         user=caller.name if manager.is_system else "",
-        system_state=program == "server" and manager.is_system and _uses_system_state(caller),
+        system_state=program == "server" and manager.is_system and uses_system_state(caller),
         passed_identity=_identity_of_root(command, caller, manager),
     )
 
@@ -182,20 +182,20 @@ def _check_ownership(files: Sequence[str]) -> None:
         )
 
 
-def _uses_system_state(caller: InvokingUser) -> bool:
+def uses_system_state(caller: InvokingUser) -> bool:
     """Return whether the installed node should keep its state in ``/var/lib/pico``. That is the case unless the caller
     is not root and only the caller's home directory has earlier state.
     """
-    if _SYSTEM_STATE.is_symlink():
-        raise PicoError(
-            f"{_SYSTEM_STATE} belongs to pico.service of the package; use that: systemctl enable --now pico"
-        )
+    if SYSTEM_STATE.is_symlink():
+        raise PicoError(f"{SYSTEM_STATE} belongs to pico.service of the package; use that: systemctl enable --now pico")
     own = Path(caller.home, ".local/state/pico", FORMAT_FILE)
-    return caller.is_root or (_SYSTEM_STATE / FORMAT_FILE).exists() or not own.exists()
+    return caller.is_root or (SYSTEM_STATE / FORMAT_FILE).exists() or not own.exists()
 
 
-def install(plan: ServicePlan, manager: Manager) -> str:
+def install(plan: ServicePlan, manager: Manager, undo: Callable[[], None] = lambda: None) -> str:
     """Write the unit, start it, and let it start at boot. Return the text of the unit.
+
+    :param undo: takes back the caller's changes to the service's files, if the service does not start.
 
     :raises PicoError: the service does not start. The unit that was installed before, if any, is then restored.
     """
@@ -210,6 +210,9 @@ def install(plan: ServicePlan, manager: Manager) -> str:
         manager.run("restart", plan.unit)
     except PicoError:
         reason = explain_failure(plan, manager)
+        with suppress(PicoError):
+            manager.run("stop", plan.unit)  # systemd may be about to start it again.
+        undo()
         if former:
             write_unit(plan.unit, former, former_private, manager)
             manager.run("restart", "--no-block", plan.unit)

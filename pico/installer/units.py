@@ -78,13 +78,15 @@ class InstalledService:
 
     :ivar program: the first word of its command.
     :ivar arguments: see :class:`ServiceCommand`.
-    :ivar user: see :class:`ServicePlan`.
+    :ivar user: see :class:`ServicePlan`, as for ``directory`` and ``system_state``.
     """
 
     program: str
     arguments: Sequence[str]
     environment: Mapping[str, str]
     user: str = ""
+    directory: str = ""
+    system_state: bool = False
 
 
 @attrs.frozen(kw_only=True)
@@ -195,7 +197,10 @@ def parse_unit(text: str, private_text: str) -> InstalledService:
     program, *words = (private.get(word, word.replace("$$", "$")) for word in words_of("ExecStart"))
     environment = {name: value for name, _, value in (each.partition("=") for each in words_of("Environment"))}
     arguments = words[words.index("pico") + 1 :]
-    return InstalledService(program, arguments, {**environment, **stored}, "".join(words_of("User")[-1:]))
+    directory = "".join(re.findall(r"(?m)^WorkingDirectory=-?(.*)", text)[-1:]).replace("%%", "%")
+    user = "".join(words_of("User")[-1:])
+    system_state = bool(words_of("StateDirectory"))
+    return InstalledService(program, arguments, {**environment, **stored}, user, directory, system_state)
 
 
 def _variable(position: int) -> str:

@@ -115,8 +115,8 @@ def accept(url: AdminURL, output: str) -> None:
     """Let agents join and renew their tokens again, after an older backup was restored.
 
     All open invitations are withdrawn, and the removals and restrictions that the nodes remember are applied again.
-    Agents that joined after the backup need a new invitation. Compare "pico fleet list" with your own records
-    first.
+    Agents that joined after the backup are disconnected until you adopt them, so check "pico fleet list" and "pico
+    fleet unknown" first.
 
     \b
     Example:
@@ -126,7 +126,9 @@ def accept(url: AdminURL, output: str) -> None:
     if output == "json":
         print_json(done)
         return
-    click.echo(f"accepted the database; changes that it lacks: {done.lost_changes}")
+    click.echo(f"accepted the database; changes that it lacks: {done.lost_changes or 'not known'}")
+    if done.adopted_agents:
+        click.echo(printable(f"agents adopted: {', '.join(done.adopted_agents)}"))
     click.echo(f"invitations withdrawn: {done.withdrawn_invitations}")
     click.echo(printable(f"agents removed again: {', '.join(done.removed_agents) or 'none'}"))
     if done.restricted_agents:

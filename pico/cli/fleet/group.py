@@ -19,6 +19,7 @@ from pico.cli.fleet.publish import publish
 from pico.cli.fleet.replicas import can_ask, choose, is_unknown_to_node, replicas, strict_flag, wants_replicas
 from pico.cli.fleet.reports import events, notify, usage
 from pico.cli.fleet.services import as_url, check, expose, unexpose
+from pico.cli.fleet.unknown import adopt, unknown
 from pico.cli.fleet.updates import update, updates
 from pico.cli.options import warn
 from pico.config.doubts import doubt_endpoint, doubt_target
@@ -56,6 +57,8 @@ def fleet() -> None:
 for _command in (list_agents, show, expose, unexpose, check, update, updates, events, connections, notify, usage):
     fleet.add_command(_command)
 fleet.add_command(replicas)
+fleet.add_command(unknown)
+fleet.add_command(adopt)
 fleet.add_command(publish)
 fleet.add_command(console)
 

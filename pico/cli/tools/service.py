@@ -79,11 +79,15 @@ def install(arguments: Sequence[str], file: str, user: str) -> None:
     administrator; the service gets an account of its own there. Run the command again to change the service.
     It keeps its account and its proxy variables, unless you name others.
 
+    A node keeps its other settings too. With --domain, they are written to /etc/pico/pico.yaml, beside a new secret.
+    With --from FILE, the node is unpacked as by pico restore, whose flags --keep-database and --replace apply.
+
     \b
     Examples:
       pico service install -c agent.yaml
       pico service install agent http shop 3000 --password-file shop.password
       sudo pico service install server --domain example.com
+      sudo pico service install server --from pico.backup
       pico service install forward gateway
     """
     if arguments and (file or arguments[0] not in UNIT_NAMES):
@@ -103,6 +107,9 @@ def install(arguments: Sequence[str], file: str, user: str) -> None:
         caller, own, _ = _account_for("agent", user, manager)
         arguments = _arguments_for(file or os.path.join(caller.configuration_directory(own), AGENT_FILE))
     caller, own, former = _account_for(arguments[0], user, manager)
+    if arguments[0] == "server":
+        _install_server(arguments, caller, own, former, manager)
+        return
     command = examine(arguments, click.get_current_context().find_root(), caller.environment(own))
     require_systemd()
     _refuse_variables()
@@ -115,6 +122,41 @@ def install(arguments: Sequence[str], file: str, user: str) -> None:
     click.echo(f"wrote {manager.directory / plan.unit}:\n")
     click.echo("".join(f"  {line}".rstrip() + "\n" for line in text.splitlines()))
     click.echo(f"{plan.unit} runs as {caller.name}; see 'pico service status' and 'pico service logs'")
+    warn(warnings_about(plan))
+    if not manager.is_system:
+        warn(start_at_boot(caller))
+
+
+def _install_server(
+    arguments: Sequence[str],
+    caller: InvokingUser,
+    own: Mapping[str, str],
+    former: InstalledService | None,
+    manager: Manager,
+) -> None:
+    if sys.platform == "win32":
+        return
+    from pico.cli.tools.service_command import examine
+    from pico.cli.tools.service_server import ServerFiles
+    from pico.installer.install import install as install_service
+    from pico.installer.install import make_plan, start_at_boot, warnings_about
+
+    root = click.get_current_context().find_root()
+    if not has_systemd() and "--from" not in arguments:
+        examine(arguments, root, caller.environment(own))  # A mistake in the command is the more useful error.
+    require_systemd()
+    _refuse_variables()
+    files = ServerFiles(caller, own, former, manager)
+    arguments = files.prepare(arguments)
+    try:
+        plan = make_plan(examine(arguments, root, caller.environment(own)), caller, manager, own)
+        install_service(plan, manager, files.undo)
+    except PicoError:
+        files.undo()
+        raise
+    click.echo(f"{plan.unit} runs as {caller.name}; see 'pico service status' and 'pico service logs'")
+    for note in files.notes:
+        click.echo(printable(note))
     warn(warnings_about(plan))
     if not manager.is_system:
         warn(start_at_boot(caller))
@@ -367,11 +409,19 @@ def uninstall(program: str | None) -> None:
         _explain_removal(os.environ, str(service_directory()))
         return
     unit, manager = _one_to_change(program)
-    from pico.installer.install import InvokingUser
+    from pico.cli.tools.service_server import explain_remains
+    from pico.installer.install import InvokingUser, read_service
     from pico.installer.install import uninstall as uninstall_service
+
+    remains: Sequence[str] = ()
+    with suppress(PicoError):  # A unit that was changed by hand can be removed too.
+        if unit == UNIT_NAMES["server"] and (node := read_service(unit, manager)) is not None:
+            remains = explain_remains(node)
 
     uninstall_service(unit, manager)
     click.echo(f"removed {manager.directory / unit}; the configuration and the state are kept")
+    for line in remains:
+        click.echo(printable(line))
     if unit == UNIT_NAMES["agent"]:
         _explain_removal(InvokingUser.find(os.environ).environment(os.environ))
 

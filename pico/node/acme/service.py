@@ -9,7 +9,7 @@ has asked it for; see :mod:`pico.node.acme.copies`.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from datetime import datetime
 from math import inf
 
@@ -138,13 +138,16 @@ class AutomaticCertificates:
         clock: IReactorTime,
         time_of_day: Callable[[], float],
         listen_dns: Callable[[FindProofs], Sequence[IListeningPort]] | None = None,
+        retired: Collection[str] = (),
     ) -> None:
         """:param challenges: answers challenges, and provides the list of other nodes and the client for them.
         :param permitted: decides whether a hostname may get a certificate.
         :param listen_dns: opens the ports of the DNS server, if challenges need it.
+        :param retired: the fingerprints of certificates whose keys may have leaked. They are renewed at once.
         """
         self._authorities = authorities
         self._store = store
+        self._retired = frozenset(retired)
         self._challenges = challenges
         self._limits = limits
         self._permitted = permitted
@@ -303,7 +306,10 @@ class AutomaticCertificates:
         former = self._held.get(issued.name)
         if former is not None and former.issued.expires >= issued.expires:
             return False
-        self._held[issued.name] = Held(issued, renewal_time(leaf_of(issued.chain), None))
+        renew_at = renewal_time(leaf_of(issued.chain), None)
+        if issued.fingerprint in self._retired:
+            renew_at = issued.begins.timestamp()
+        self._held[issued.name] = Held(issued, renew_at)
         self._problems.pop(issued.name, None)
         return True
 

@@ -8,6 +8,7 @@ from contextlib import suppress
 from copy import deepcopy
 from datetime import datetime
 from functools import partial
+from hashlib import sha256
 from pathlib import Path
 
 import attrs
@@ -42,6 +43,11 @@ class Issued:
     key: bytes = attrs.field(repr=False)
     begins: datetime
     expires: datetime
+
+    @property
+    def fingerprint(self) -> str:
+        """A hash of the private key, which tells whether a certificate was replaced."""
+        return sha256(self.key.strip()).hexdigest()[:32]
 
 
 def read_issued(name: str, files: CertificateFiles) -> Issued:

@@ -34,12 +34,15 @@ _DOWN = re.compile(r"^pico_upstreams_down_services ([1-9]\d*)", re.MULTILINE)
 
 _STRANDED = re.compile(r'^pico_fleet_stranded_agents\{host="([a-z0-9._-]+)"\} (\d+)', re.MULTILINE)
 
+_UNKNOWN = re.compile(r"^pico_fleet_unknown_agents ([1-9]\d*)", re.MULTILINE)
+
 #: The metrics that show problems of a node, except for those that an overview lists one by one: automatic certificates,
 #: and services that are down.
 METRICS = frozenset(
     {
         *_GAUGES,
         "pico_fleet_stranded_agents",
+        "pico_fleet_unknown_agents",
         "pico_notify_failing_receivers",
         "pico_tls_certificate_expiry_timestamp_seconds",
     }
@@ -92,6 +95,10 @@ def problems_in(metrics: str, now: float) -> Sequence[str]:
     for host, count in _STRANDED.findall(metrics):
         what = "1 offline agent dials" if count == "1" else f"{count} offline agents dial"
         found.append(f"{what} {host}, which is not a domain of this node; if it was one, add it to former_domains")
+    unknown = _UNKNOWN.search(metrics)
+    if unknown is not None:
+        what = "1 agent has" if unknown[1] == "1" else f"{unknown[1]} agents have"
+        found.append(f"{what} a token but no record since a restore; see 'pico fleet unknown'")
     down = _DOWN.search(metrics)
     if down is not None:
         what = "the service of 1 agent is" if down[1] == "1" else f"the services of {down[1]} agents are"

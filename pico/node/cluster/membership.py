@@ -278,6 +278,11 @@ class Membership:
                 raise JoinFailed(f"{reason}; gave up after {timeout:g}s, so check the machine's load and reload again")
             _log.info("{reason}; trying again", reason=reason)
 
+    @property
+    def address(self) -> Address:
+        """Where other nodes reach this node, once its port is open."""
+        return Address(*self._address)
+
     def publish(self, key: NodeProperty, text: str) -> None:
         """Publish a property of this node, such as its version or proxy address, to the other nodes through gossip."""
         self.local_state.set_property(key, text)

@@ -35,6 +35,12 @@ class _Stored(msgspec.Struct, frozen=True):
     addresses: list[tuple[str, int]]
 
 
+def stored_neighbours(state_dir: Path) -> Sequence[Address]:
+    """Return the addresses in the file, whichever settings it was written with."""
+    stored = json_file(state_dir / FILE, _Stored).load()
+    return stored.addresses[:MAX_NEIGHBOURS] if stored is not None else []
+
+
 class Neighbours:
     """The file with the gossip addresses of some other nodes.
 

@@ -104,6 +104,8 @@ class NodeProperty(enum.Enum):
     STATUS = b"status"
     PROCESS = b"process"
     DATABASE = b"database"
+    #: The fingerprints of the cluster secrets that the node accepts, beginning with the one that it signs with.
+    SECRETS = b"secrets"
     #: Tells the previous processes of a node that an operator has drained it. They are all leaving in any case.
     DRAINED = b"drained"
 

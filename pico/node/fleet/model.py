@@ -937,3 +937,57 @@ class Acceptance(msgspec.Struct):
     restricted_agents: Annotated[
         list[str], msgspec.Meta(description="Those that have lost an endpoint or a right again, or are private again.")
     ] = []
+    adopted_agents: list[str] = []
+
+
+class TenantFilter(Arguments, frozen=True):
+    tenant: TenantName = ""
+
+
+class UnknownAgent(msgspec.Struct):
+    """An agent that has a token of this fleet, but no record."""
+
+    id: str
+    tenant: str
+    name: str
+    state: Annotated[
+        Literal["unknown", "waiting", "adopted", "keyless"],
+        msgspec.Meta(description="An adoption is waiting until the database is accepted. Keyless agents have none."),
+    ]
+    endpoints: list[str]
+    ports: bool
+    private: bool
+    seen: datetime
+    replaces: Annotated[str, msgspec.Meta(description="The ID of the agent on record that has the same name.")]
+
+
+class UnknownAgentList(msgspec.Struct):
+    agents: list[UnknownAgent]
+
+
+class NodeKeys(msgspec.Struct):
+    node: str
+    address: Annotated[str, msgspec.Meta(description="Where other nodes reach the node.")]
+    secrets: Annotated[
+        list[str], msgspec.Meta(description="The fingerprints. The first signs, and versions before 0.5.0 show none.")
+    ]
+
+
+class KeysInUse(msgspec.Struct):
+    nodes: Annotated[list[NodeKeys], msgspec.Meta(description="The first is the node that responds.")]
+    processes: Annotated[list[int], msgspec.Meta(description="The IDs of its process and of that process's parent.")]
+
+
+class RetirementRequest(Arguments, frozen=True):
+    rotated: Annotated[datetime, msgspec.Meta(tz=True, description="When the node began to sign with its new key.")]
+    since: Annotated[datetime, msgspec.Meta(tz=True, description="Lists the agents that joined later.")] | None = None
+    dry_run: bool = False
+
+
+class Retirement(msgspec.Struct):
+    """What ends with the former keys. Each list has at most 1,000 entries."""
+
+    tokens: Annotated[list[str], msgspec.Meta(description="The subjects of the tokens that this node has seen.")]
+    lines: Annotated[list[str], msgspec.Meta(description="The open invitations whose lines no longer install.")] = []
+    withdrawn_invitations: list[str] = []
+    agents: Annotated[list[str], msgspec.Meta(description="Those that have joined since the given time.")] = []

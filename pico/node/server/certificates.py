@@ -30,6 +30,7 @@ from pico.node.admin.overview import Certificate
 from pico.node.cluster.member_table import Status
 from pico.node.proxy.domains import Domains
 from pico.node.server.cluster import ClusterPart
+from pico.node.server.key_history import read_history
 from pico.node.server.part import Part
 from pico.node.server.settings import make_domains
 from pico.node.server.shared import Node
@@ -176,6 +177,7 @@ class Certificates(Part):
             clock=node.clock,
             time_of_day=node.time_of_day,
             listen_dns=listen_dns if config.acme.challenge == "dns-01" else None,
+            retired=read_history(config.state_dir).certificates,
         )
         if trusts:
             self._cluster.accept(Purpose.CERTIFICATES, make_peer_site(credentials, node.clock, issued.respond))

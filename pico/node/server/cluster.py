@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
@@ -14,7 +15,7 @@ from twisted.logger import Logger
 from pico import __version__
 from pico.base.names import EndpointKey, NodeId
 from pico.base.notifier import Notifier
-from pico.config.addresses import is_local, parse_address
+from pico.config.addresses import Address, is_local, parse_address
 from pico.config.cluster import Cluster as ClusterConfig
 from pico.config.cluster import NodeTLS
 from pico.config.sections import TLS, ClientTLS
@@ -35,11 +36,12 @@ from pico.node.cluster.processes import NodeUpstreams, Processes
 from pico.node.cluster.published import NodeProperty, Served
 from pico.node.cluster.remote import RemoteUpstreams
 from pico.node.facts import FactKey, Period
+from pico.node.fleet.model import KeysInUse, NodeKeys
 from pico.node.parent.messages import Briefing
 from pico.node.parent.plan import START_TIMEOUT
 from pico.node.server.derived_tls import DerivedCertificates
 from pico.node.server.listener import PortListener
-from pico.node.server.own_keys import cluster_keys
+from pico.node.server.own_keys import cluster_keys, fingerprint_of
 from pico.node.server.part import Part
 from pico.node.server.settings import stream_pool_settings
 from pico.node.server.shared import Node
@@ -55,6 +57,9 @@ FOLLOW_TIMEOUT = START_TIMEOUT * 0.75
 
 #: How many ephemeral ports to try when the configured port is 0, because TCP and UDP need the same port number.
 _PORT_ATTEMPTS = 16
+
+#: The maximum number of secrets whose fingerprints a node publishes.
+_MAX_FINGERPRINTS = 8
 
 
 @attrs.frozen
@@ -227,6 +232,21 @@ class ClusterPart(Part):
                 self._certificates.use_keys(keys)
             if self.membership is not None:
                 self.membership.use_new_keys()
+            self.publish(NodeProperty.SECRETS, " ".join(self._fingerprints()))
+
+    def _fingerprints(self) -> list[str]:
+        keys = self.credentials.keys if self._node.config.cluster.secret_keys else ()
+        return [fingerprint_of(key) for key in keys[:_MAX_FINGERPRINTS]]
+
+    def describe_keys(self) -> KeysInUse:
+        """Return the secrets that this node and the other nodes use, including the nodes that are unreachable."""
+        address = str(self.membership.address) if self.membership is not None else ""
+        nodes = [NodeKeys(self._node.id, address, self._fingerprints())]
+        for entry in self._node.table.entries:
+            if entry.status is not Status.LEFT and not entry.udp_port:
+                secrets = entry.properties.get(NodeProperty.SECRETS, "").split()
+                nodes.append(NodeKeys(entry.peer.id, str(Address(entry.host, entry.port)), secrets))
+        return KeysInUse(nodes, [os.getpid(), os.getppid()])
 
     # Part
 
@@ -235,6 +255,8 @@ class ClusterPart(Part):
         number.
         """
         self.publish(NodeProperty.VERSION, __version__)
+        if fingerprints := self._fingerprints():
+            self.publish(NodeProperty.SECRETS, " ".join(fingerprints))
         if self.processes is not None:
             self.publish(NodeProperty.PROCESS, self.processes.open(self._node.reactor, self._port))
         listener = self.listener
@@ -256,8 +278,10 @@ class ClusterPart(Part):
 
     async def start(self) -> None:
         if self.membership is not None and not await self._follow(self.membership):
+            # The remembered nodes come first, because cluster.join may name only servers that are gone.
+            await self.membership.rejoin(self._neighbours.addresses)
             await self.membership.join()
-            if not await self.membership.rejoin(self._neighbours.addresses):
+            if not self.membership.gossip.member.peers.up:
                 self._neighbours.store([])
         self.joined = True
 

@@ -33,6 +33,7 @@ from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.names import CapitalizedTenants, inherit_marks
 from pico.node.fleet.membership.records import AgentRecord
 from pico.node.fleet.membership.tokens import AgentTokens
+from pico.node.fleet.membership.unknown import UnknownAgents
 from pico.node.fleet.model import DatabaseHealth, PublicSettings, Reach
 from pico.node.fleet.releases.downloads import Downloads
 from pico.node.fleet.releases.rollouts import advance_all, forget_removed, note_report
@@ -113,6 +114,8 @@ class FleetPart(Part):
             time_of_day=node.time_of_day,
         )
         self._announcer = Announcer(ledger, node.clock)
+        self._unknown = UnknownAgents(ledger, node.removals, node.deadlines)
+        tokens.presented.subscribe(self._unknown.token_presented)
         self._joining = Joining(
             ledger,
             tokens,
@@ -141,6 +144,11 @@ class FleetPart(Part):
             "0 if the fleet's database has lost changes and no operator has accepted that yet, else 1.",
         )
 
+        node.metrics.gauge(
+            "pico_fleet_unknown_agents",
+            "Agents that have a token but no record, because a restored backup lacks them.",
+            lambda: self._unknown.count,
+        )
         node.metrics.gauges(
             "pico_fleet_stranded_agents",
             "Joined agents that dial a host which is neither domain nor in former_domains, and are all offline.",
@@ -259,6 +267,7 @@ class FleetPart(Part):
 
     async def start(self) -> None:
         self.ledger.start()
+        self._unknown.start()
         if self._config.database.url and not self._node.view.has_active_others:
             # No other node has told this one which agents were removed while it was down.
             end = self._node.clock.seconds() + FIRST_CHECK_TIMEOUT
@@ -290,6 +299,7 @@ class FleetPart(Part):
         self._downloads.stop()
         self.releases.close()
         self._announcer.stop()
+        self._unknown.stop()
         self.ledger.stop()
 
 

@@ -5,9 +5,11 @@ and to backends.
 from __future__ import annotations
 
 from pico.config.exposure import login_host
+from pico.node.fleet.api.adoption import Adoption
 from pico.node.fleet.api.callers import Callers
 from pico.node.fleet.api.connections import Connections
 from pico.node.fleet.api.inviting import Inviting
+from pico.node.fleet.api.keys import KeyRoutes
 from pico.node.fleet.api.listing import AgentListing
 from pico.node.fleet.api.management import Management
 from pico.node.fleet.api.releases import Releases
@@ -17,6 +19,7 @@ from pico.node.fleet.api.routes import API
 from pico.node.fleet.api.services import Services
 from pico.node.fleet.api.summary import SummaryRoutes
 from pico.node.fleet.api.updating import Updating
+from pico.node.server.cluster import ClusterPart
 from pico.node.server.facts import SharedFacts
 from pico.node.server.fleet import FleetPart
 from pico.node.server.history import HistoryPart
@@ -38,6 +41,7 @@ class FleetAPI(Part):
         self,
         node: Node,
         verifiers: PortVerifiers,
+        cluster: ClusterPart,
         facts: SharedFacts,
         fleet: FleetPart,
         history: HistoryPart,
@@ -46,9 +50,12 @@ class FleetAPI(Part):
         ledger = fleet.ledger
         flush = history.flush
         self.callers = Callers(node.config.state_dir, verifiers.status, verifiers.fleet, node.time_of_day)
+        adoption = Adoption(ledger, node.removals)
         routes = [
             *Inviting(ledger, fleet.tokens, fleet.terms_of, fleet.releases).routes,
-            *Management(ledger, node.removals, facts.order).routes,
+            *Management(ledger, node.removals, facts.order, adoption).routes,
+            *adoption.routes,
+            *KeyRoutes(ledger, cluster.describe_keys, node.seen_tokens, node.time_of_day).routes,
             *Updating(ledger, fleet.releases).routes,
             *Releases(fleet.releases, fleet.is_cluster).routes,
             *AgentListing(ledger, flush).routes,

@@ -10,6 +10,7 @@ without a secret, and only that note lets the keys be kept.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from hashlib import sha256
@@ -37,16 +38,16 @@ class KeyHistory(msgspec.Struct, frozen=True, omit_defaults=True):
     """The content of the file. Times are in seconds since the epoch, and 0 stands for never.
 
     :ivar standalone: the hash of the key for tokens, if the node last ran without a cluster secret.
-    :ivar pending: the fingerprint of a secret that the node accepts, and with which it is about to sign.
-    :ivar rotated: when the node began to sign with its current secret, if ``pico keys rotate`` has made that secret.
+    :ivar rotated: when the node began to sign with its current secret in place of an earlier key.
     :ivar retired: when ``pico keys retire`` last ended the former keys.
+    :ivar certificates: the fingerprints of the automatic certificates that the node had then, and has to replace.
     """
 
     standalone: str = ""
     former: FormerKeys = FormerKeys()
-    pending: str = ""
     rotated: float = 0.0
     retired: float = 0.0
+    certificates: tuple[str, ...] = ()
 
 
 def history_file(state_dir: Path | str) -> StateFile[KeyHistory]:
@@ -91,7 +92,7 @@ def keep_own_keys(state_dir: Path, token_key: str) -> None:
 
     if (history_file(state_dir).read() or KeyHistory()).standalone == _hash(token_key):
         former = FormerKeys(token_key, read_hex(FLEET_KEY), read_hex(VISITORS_KEY), read(SSH_HOST_KEY))
-        change_history(state_dir, lambda history: replace(history, standalone="", former=former))
+        change_history(state_dir, lambda history: replace(history, standalone="", former=former, rotated=time.time()))
 
 
 def with_former_keys(config: ServerConfig, in_use: ServerConfig | None = None) -> ServerConfig:

@@ -70,6 +70,9 @@ from pico.node.server.verifiers import make_port_verifiers
 #: The ports that can use inherited sockets, by the names of their sections in the configuration.
 PORTS = ("proxy", "upstream", "admin", "redirect")
 
+#: The file that is in ``state_dir`` while ``pico restore`` writes there.
+UNFINISHED_RESTORE = "restoring"
+
 
 def with_ssh(config: ServerConfig, is_new: bool = False) -> ServerConfig:
     """Return the configuration with ``ssh.active`` set to whether the node accepts SSH.
@@ -93,6 +96,8 @@ def _complete(config: ServerConfig) -> tuple[ServerConfig, bool]:
     if config.workers > 1:
         raise ConfigError("workers: must be 0 or 1: a node serves with one process; for more, run several nodes")
     check_domain(config)
+    if config.state_dir and os.path.exists(os.path.join(config.state_dir, UNFINISHED_RESTORE)):
+        raise ConfigError(f"state_dir: a restore into {config.state_dir} was interrupted; repeat that command")
     config, new_key = with_own_keys(config)
     config = with_former_keys(config)
     config = with_addresses(with_ssh(config, is_new=new_key))
@@ -210,7 +215,7 @@ def _assemble(
         joined_tenants=lambda: fleet.capitalized.names,
     )
     history = HistoryPart(node, fleet, certificates, upstream, proxy_part)
-    fleet_api = FleetAPI(node, verifiers, facts, fleet, history, proxy_part)
+    fleet_api = FleetAPI(node, verifiers, cluster, facts, fleet, history, proxy_part)
     logins = Logins(node, verifiers, proxy_part, fleet_api)
     raw_ports: RawPortsPart = RawPortsPart(node, cluster, upstream, proxy_part)
     ssh = Part()

@@ -97,6 +97,16 @@ def with_own_keys(config: ServerConfig, in_use: Sequence[str] = (), *, keep: boo
     return replace(config, upstream=replace(config.upstream, auth=auth)), key != stored
 
 
+def read_token_key(state_dir: Path) -> str:
+    """Return the key with which a node signs tokens; empty if it has none.
+
+    :raises OSError: the file cannot be read right now.
+    """
+    with suppress(FileNotFoundError):
+        return _decode_key((state_dir / TOKEN_KEY).read_bytes())
+    return ""
+
+
 def explain_deleted_key(config: ServerConfig) -> Sequence[str]:
     """Return a warning if the running node has a key for tokens whose file was deleted."""
     path = Path(config.state_dir) / TOKEN_KEY
@@ -184,6 +194,11 @@ def _decode_key(data: bytes) -> str:
     """Return the key that signs agents' tokens from the content of its file; an empty string if the file is blank."""
     text = decode_secret(data).strip()
     return text if bare(text) else ""
+
+
+def fingerprint_of(key: bytes) -> str:
+    """Return a short name for one of the :func:`cluster_keys`, from which the key cannot be computed."""
+    return hmac.digest(key, b"pico fingerprint 1", "sha256").hex()[:12]
 
 
 def cluster_keys(secret_keys: Sequence[str], cluster_name: str) -> tuple[bytes, ...]:

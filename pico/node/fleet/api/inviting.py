@@ -63,6 +63,9 @@ from pico.wire.releases import ReleaseKey
 #: Holds for an invitation that is open at a time.
 IS_OPEN: Final = "used < uses AND withdrawn IS NULL AND expires > ?"
 
+#: The length of the ID of an invitation whose secret is derived from the nodes' key. Other IDs are shorter.
+DERIVED_ID_LENGTH: Final = 20
+
 
 class Terms(NamedTuple):
     """What a node's settings mean for an invitation.
@@ -118,7 +121,7 @@ class Inviting:
         release, no_release = await self._release_for(wanted)
         key = retry.idempotency_key
         if key:
-            invitation_id = sha256(f"{tenant}/{key}".encode()).hexdigest()[:20]
+            invitation_id = sha256(f"{tenant}/{key}".encode()).hexdigest()[:DERIVED_ID_LENGTH]
         else:
             invitation_id = random_text(12)
         # The database has only the hash of a secret, so a secret that must be shown again is derived. It depends on the

@@ -11,6 +11,7 @@ from msgspec import UNSET
 from pico.base.names import OWN_NAME
 from pico.errors import RemoteProtocolError, RequestError, Unavailable
 from pico.node.facts import FactKey, Period
+from pico.node.fleet.api.adoption import Adoption
 from pico.node.fleet.api.callers import APICaller, check_operator
 from pico.node.fleet.api.inviting import check_invitation
 from pico.node.fleet.api.listing import describe_agent, get_agent
@@ -21,6 +22,7 @@ from pico.node.fleet.membership.invitations import InvitationRecord, check_patte
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.records import AgentRecord, find_agent, remove_agent, stored_as, update_agent
 from pico.node.fleet.membership.removals import Removals, fact_of
+from pico.node.fleet.membership.unknown import select_unknown
 from pico.node.fleet.model import (
     MAX_LABELS,
     Acceptance,
@@ -42,12 +44,17 @@ class Management:
     """Handles the API routes that change and remove agents, and that check and accept the database."""
 
     def __init__(
-        self, ledger: Ledger, removals: Removals, order: Callable[[FactKey, Period], Awaitable[Mapping[str, str]]]
+        self,
+        ledger: Ledger,
+        removals: Removals,
+        order: Callable[[FactKey, Period], Awaitable[Mapping[str, str]]],
+        adoption: Adoption,
     ) -> None:
         """:param order: spreads a fact, and returns why each node has not stored it."""
         self._ledger = ledger
         self._removals = removals
         self._order = order
+        self._adoption = adoption
         self.routes = [
             APIRoute("PATCH", "/fleet/agents/{name}", self.change_agent, Agent, NamedAgent, AgentChange),
             APIRoute("DELETE", "/fleet/agents/{name}", self.remove_agent, Removal, NamedAgent),
@@ -102,7 +109,14 @@ class Management:
 
         def remove(transaction: Transaction) -> tuple[AgentRecord | None, list[InvitationRecord]]:
             withdrawn = withdraw_name(transaction, tenant, named.name)
-            if withdrawn and find_agent(transaction, tenant, named.name) is None:
+            has_record = find_agent(transaction, tenant, named.name) is not None
+            unknown = select_unknown(transaction, self._removals, "name = ? AND tenant = ?", named.name, tenant)
+            if unknown and not has_record:
+                # The fact is all that such an agent needs.
+                agent = unknown[0].as_record(transaction.now)
+                caller.check(tenant, agent.endpoints, agent.ports)
+                return msgspec.structs.replace(agent, removed=transaction.now), withdrawn
+            if withdrawn and not has_record:
                 for invitation in withdrawn:
                     check_invitation(caller, invitation)
                 return None, withdrawn
@@ -150,9 +164,9 @@ class Management:
 
     async def accept_database(self, caller: APICaller, _: Arguments) -> Acceptance:
         """Let agents join and renew again after a backup was restored. This withdraws all open invitations, and
-        disconnects the agents that the backup lacks.
+        disconnects the agents that the backup lacks, unless they are adopted.
         """
         check_operator(caller)
         if not (self._ledger.mark.changes or self._ledger.health is DatabaseHealth.RESTORED):
             raise RemoteProtocolError(409, "nothing to accept", "the nodes remember no changes of the fleet")
-        return Acceptance(*await self._ledger.accept())
+        return Acceptance(*await self._ledger.accept(self._adoption.complete))

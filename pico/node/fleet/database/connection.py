@@ -20,7 +20,7 @@ from pico.errors import ConfigError, LocalProtocolError
 from pico.net.blocking_tls import system_bundle
 from pico.node.fleet.database.column_types import check_types
 from pico.node.fleet.database.schema import MIGRATIONS, TABLES, OnlyPostgreSQL
-from pico.node.fleet.database.transaction import DatabaseUnavailable, Mode, NoRecords, Row, Transaction
+from pico.node.fleet.database.transaction import DatabaseMoved, DatabaseUnavailable, Mode, NoRecords, Row, Transaction
 
 #: Seconds to wait for a new connection, and for another process to finish its transaction.
 _TIMEOUT: Final = 5
@@ -287,7 +287,10 @@ class _SQLite(Connection):
         return self._path.exists() and self._path.stat().st_ino == self._inode
 
     def _has_tables(self) -> bool:
-        return bool(self.execute("SELECT 1 FROM sqlite_master WHERE name = 'fleet'"))
+        tables = {row.name for row in self.execute("SELECT name FROM sqlite_master WHERE name IN ('fleet', 'moved')")}
+        if "moved" in tables:
+            raise DatabaseMoved(self.execute("SELECT url FROM moved")[0].url)
+        return bool(tables)
 
     def _begin(self, mode: Mode) -> float:
         self._mode = mode

@@ -13,8 +13,9 @@ from twisted.internet.defer import Deferred, fail
 from twisted.internet.interfaces import IDelayedCall, IReactorFromThreads, IReactorTime
 from twisted.python.failure import Failure
 
-from pico.node.fleet.database.connection import Connection
-from pico.node.fleet.database.transaction import DatabaseUnavailable, Mode, Transaction
+from pico.config.fleet import DatabaseAddress
+from pico.node.fleet.database.connection import Connection, make_connection
+from pico.node.fleet.database.transaction import DatabaseMoved, DatabaseUnavailable, Mode, Transaction
 
 _T = TypeVar("_T")
 
@@ -59,9 +60,18 @@ class Database:
         cancellation, a transaction that has not begun is dropped, but one that has begun may still be committed.
         """
 
-        def run() -> _T:
+        def attempt() -> _T:
             with self._connection.transaction(mode, create=create) as transaction:
                 return work(transaction)
+
+        def run() -> _T:
+            try:
+                return attempt()
+            except DatabaseMoved as moved:
+                # Every process switches by itself, including one that was replaced and reads no new address.
+                self._connection = make_connection(DatabaseAddress(url=moved.url), self._clock.seconds)
+                self._connection.max_seconds = MAX_DURATION
+                return attempt()
 
         self._waiting = deque(job for job in self._waiting if not job.result.called)
         if self._is_closed or len(self._waiting) >= MAX_WAITING:

@@ -51,7 +51,8 @@ class OnlyPostgreSQL(str):
 _RESTORES: Final = (
     OnlyPostgreSQL("ALTER TABLE history ADD PRIMARY KEY (last_event)"),
     # The count of changes with which a restored backup was last accepted, and when. Until that happens, a row whose
-    # time is 0 has the count that "pico database copy" has overwritten.
+    # time is 0 has the count that "pico database copy" has overwritten, and a negative time says when the backup of
+    # "pico restore" was made.
     "CREATE TABLE IF NOT EXISTS restores (changes BIGINT PRIMARY KEY, accepted DOUBLE PRECISION NOT NULL)",
     "CREATE INDEX IF NOT EXISTS invitations_by_name ON invitations (tenant, name)",
     # One row for each receiver whose last attempts have all failed in a way that concerns every event.
@@ -118,6 +119,14 @@ _NAMES: Final = (
     "CREATE INDEX IF NOT EXISTS invitations_by_folded_tenant ON invitations (lower(tenant))",
 )
 
+_UNKNOWN: Final = (
+    # pico.node.fleet.membership.unknown describes the columns, and bounds the rows.
+    """CREATE TABLE IF NOT EXISTS unknown_agents (
+        id TEXT PRIMARY KEY, tenant TEXT NOT NULL, name TEXT NOT NULL, key TEXT NOT NULL, expires BIGINT NOT NULL,
+        claims TEXT NOT NULL, seen DOUBLE PRECISION NOT NULL, adopted BIGINT NOT NULL)""",
+    "CREATE INDEX IF NOT EXISTS unknown_by_key ON unknown_agents (key)",
+)
+
 #: The statements of each migration. A database's version is the number of migrations that it has had.
 MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (
     _RECORDS,
@@ -127,6 +136,7 @@ MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (
     _REMOTE,
     _ROLLOUTS,
     _NAMES,
+    _UNKNOWN,
 )
 
 
@@ -149,7 +159,7 @@ JSON_COLUMNS: Final = frozenset(
     {
         "agents.endpoints", "agents.labels", "invitations.endpoints", "invitations.labels", "rollouts.scope",
         "presence.serves", "presence.state", "visits.tunnels", "events.data",
-        "agent_instructions.data", "agent_reports.data", "invitation_services.data",
+        "agent_instructions.data", "agent_reports.data", "invitation_services.data", "unknown_agents.claims",
     }
 )  # fmt: skip
 
@@ -158,6 +168,7 @@ HISTORY_TABLES: Final = frozenset(
     {
         "history", "reporters", "visits", "presence", "events", "daily_usage",
         "receivers", "paused_receivers", "deliveries", "client_connections", "agent_reports", "endpoint_names",
+        "unknown_agents",
     }
 )  # fmt: skip
 

@@ -58,6 +58,17 @@ class NoRecords(DatabaseUnavailable):
     """The database has none of Pico's tables, or its file does not exist."""
 
 
+class DatabaseMoved(DatabaseUnavailable):
+    """``pico cluster init`` has moved the records of an SQLite file to PostgreSQL.
+
+    :ivar url: the address of the new database, with its password.
+    """
+
+    def __init__(self, url: str) -> None:
+        super().__init__("its records have moved to PostgreSQL; finish that by repeating 'pico cluster init'")
+        self.url = url
+
+
 class DamagedRecord(DatabaseUnavailable):
     """A stored value was examined, and is invalid. The message says where it is."""
 

@@ -11,7 +11,7 @@ import hmac
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, NoReturn
 
 import attrs
 import msgspec
@@ -23,6 +23,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from pico.access.limits import RequestRate
+from pico.base.bounded import BoundedDict
 from pico.base.metrics import Metrics
 from pico.errors import RemoteProtocolError, RequestError, Unavailable
 from pico.net.addresses import network_of
@@ -34,9 +35,10 @@ from pico.node.fair_table import FairTable
 from pico.node.fleet.database.transaction import ALL_TENANTS, DatabaseUnavailable, Transaction
 from pico.node.fleet.membership.invitations import Headcount, join
 from pico.node.fleet.membership.ledger import Ledger
-from pico.node.fleet.membership.records import AgentRecord, find_by_key, update_agent
+from pico.node.fleet.membership.records import RETENTION, AgentRecord, find_by_key, update_agent
 from pico.node.fleet.membership.removals import Removals
 from pico.node.fleet.membership.tokens import AgentTokens
+from pico.node.fleet.membership.unknown import select_unknown
 from pico.node.tokens.audit import log_joining, log_refusal
 from pico.wire.check_in import Instructions, Report
 from pico.wire.fleet import (
@@ -75,6 +77,10 @@ _MAX_TEXT: Final = 100
 
 _NAMES: Final = {CHALLENGE_PATH: "challenge", JOIN_PATH: "join", TOKEN_PATH: "token"}
 
+#: Seconds in which an agent without a record can present its token after a restore, before it is told to give up.
+UNKNOWN_KEY_GRACE: Final = 120.0
+
+_NOT_ADOPTED: Final = "the fleet was restored from a backup that lacks this agent; its operator has to adopt it"
 _SEE_LOG: Final = "the node's log says more; try again"
 _UNKNOWN: Final = "the fleet has no record of this agent, so it was removed or forgotten; it needs a new invitation"
 
@@ -139,6 +145,8 @@ class Joining:
         self._key_rate = RequestRate(MAX_REQUESTS, 60)
         self._guess_rate = RequestRate(MAX_GUESSES, 60)
         self._headcount = Headcount()
+        #: When some keys without a record first asked for a token. Only the database's thread uses this.
+        self._first_asked: BoundedDict[str, float] = BoundedDict(MAX_WAITING)
         self._responses = metrics.counters(
             "pico_fleet_requests",
             "Requests of agents for a challenge, to join the fleet, or for a new token, by HTTP status.",
@@ -243,11 +251,26 @@ class Joining:
                 transaction, proof, self._removals.generation_of, self._headcount, self._ledger.run_triggers
             )
         else:
-            agent = _renew(transaction, proof)
+            agent = _renew(transaction, proof) or self._refuse_unknown(transaction, proof.key)
             is_new = False
         if len(transaction.problems) > problems:
             raise Unavailable("database unavailable", _SEE_LOG)
         return _Found(agent, is_new, self._instructions(transaction, agent, proof, is_new))
+
+    def _refuse_unknown(self, transaction: Transaction, key: str) -> NoReturn:
+        """Refuse a key without a record. Status 410 would make the agent give up, so an agent that a restore may have
+        lost gets 503 instead: at first so that it presents its token, and then until the operator has decided.
+        """
+        if select_unknown(transaction, self._removals, "key = ?", key):
+            raise Unavailable("agent not adopted", _NOT_ADOPTED)
+        is_decided = transaction.execute("SELECT 1 FROM unknown_agents WHERE key = ?", key)
+        is_restored = transaction.execute("SELECT 1 FROM restores WHERE accepted > ?", transaction.now - RETENTION)
+        if is_restored and not is_decided:
+            first = self._first_asked.get(key, transaction.now)
+            self._first_asked.put(key, first)
+            if transaction.now < first + UNKNOWN_KEY_GRACE:
+                raise Unavailable("agent not adopted", _NOT_ADOPTED)
+        raise RemoteProtocolError(410, UNKNOWN_AGENT, _UNKNOWN)
 
     def _instructions(
         self, transaction: Transaction, agent: AgentRecord, proof: Proof, is_new: bool
@@ -325,10 +348,10 @@ def _check_signature(proof: Proof) -> None:
         raise RemoteProtocolError(401, "invalid signature", "sign the challenge with the agent's key") from None
 
 
-def _renew(transaction: Transaction, proof: Proof) -> AgentRecord:
+def _renew(transaction: Transaction, proof: Proof) -> AgentRecord | None:
     agent = find_by_key(transaction, proof.key)
     if agent is None:
-        raise RemoteProtocolError(410, UNKNOWN_AGENT, _UNKNOWN)
+        return None
     said = {"host": proof.host, "system": proof.system, "version": proof.version}
     if agent.removed is None and (agent.ephemeral or any(getattr(agent, name) != said[name] for name in said)):
         with transaction.uncounted():

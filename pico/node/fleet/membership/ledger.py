@@ -26,6 +26,7 @@ from pico.config.text import format_duration
 from pico.errors import RemoteProtocolError, RequestError, Unavailable
 from pico.net.deadlines import Deadlines
 from pico.net.waiters import background
+from pico.node.fleet.database.backup import time_of_backup
 from pico.node.fleet.database.connection import make_connection
 from pico.node.fleet.database.runner import TIMEOUT, Database
 from pico.node.fleet.database.transaction import (
@@ -87,6 +88,7 @@ class AcceptedRestore(NamedTuple):
     withdrawn_invitations: int
     removed_agents: list[str]
     restricted_agents: list[str]
+    adopted_agents: list[str]
 
 
 class Ledger:
@@ -224,9 +226,11 @@ class Ledger:
         self._removals.recorded(facts)
         return result
 
-    async def accept(self) -> AcceptedRestore:
+    async def accept(self, complete: Callable[[Transaction], list[str]]) -> AcceptedRestore:
         """Trust the database as it is. Open invitations are withdrawn, known removals and restrictions are applied
         again, and all agents have to get a new token.
+
+        :param complete: adds the agents that the operator has adopted, and returns their names.
         """
 
         def accept(transaction: Transaction, known: Mark) -> AcceptedRestore:
@@ -235,13 +239,15 @@ class Ledger:
                 detail = "the database has all changes that the nodes remember"
                 raise RemoteProtocolError(409, "nothing to accept", detail)
             self._check_clock(transaction)
+            if time_of_backup(transaction):
+                lost = max(known.changes - transaction.changes, 0)  # Nobody knows how many more there were.
             record_restore(transaction, known.changes, facts)
             if known.changes and transaction.id != known.id:
                 transaction.execute("UPDATE fleet SET replaces = ?", known.id)
             withdrawn = withdraw_invitations(transaction, "1 = 1")
-            return AcceptedRestore(
-                lost, len(withdrawn), *record_facts(transaction, facts, self._time_of_day(), self.run_triggers)
-            )
+            adopted = complete(transaction)
+            removed, restricted = record_facts(transaction, facts, self._time_of_day(), self.run_triggers)
+            return AcceptedRestore(lost, len(withdrawn), removed, restricted, adopted)
 
         facts = self._removals.all()
         result = await self._change(_name_of(accept), accept, 3 * TIMEOUT, create=True)

@@ -16,6 +16,8 @@ from twisted.internet.interfaces import IReactorThreads, IReactorTime
 from twisted.logger import Logger
 
 from pico.base.state_files import json_file
+from pico.config.text import format_time
+from pico.node.fleet.database.backup import time_of_backup
 from pico.node.fleet.database.transaction import Transaction
 
 _log: Final = Logger(namespace="fleet")
@@ -54,6 +56,11 @@ class Mark(msgspec.Struct, frozen=True):
         lost = self.lost_changes(transaction)
         if not lost:
             return ""
+        if saved := time_of_backup(transaction):
+            return (
+                f"the fleet was restored from a backup of {format_time(saved)}, and may lack later removals and "
+                f"revocations; check 'pico fleet list' and 'pico fleet unknown', and run {ACCEPT}"
+            )
         if self.is_lost and transaction.replaces != self.id:
             return (
                 f"{MARK_FILE} in state_dir was damaged, so the node cannot tell whether an old backup was restored; "

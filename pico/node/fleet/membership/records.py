@@ -176,6 +176,7 @@ def forget_old(transaction: Transaction) -> None:
     for table, condition, seconds in (
         ("invitations", "expires < ?", RETENTION),
         ("agents", "removed < ?", RETENTION),
+        ("unknown_agents", "seen < ?", RETENTION),
         ("agents", "ephemeral = 1 AND removed IS NULL AND renewed < ?", EPHEMERAL_LIFETIME),
     ):
         old = f"SELECT id FROM {table} WHERE {condition} LIMIT {_MAX_FORGOTTEN}"

@@ -78,7 +78,11 @@ class Removals:
 
     def revision_of(self, tenant: str, agent_id: str) -> int:
         """Return the lowest revision that is accepted for an agent."""
-        return max(self._recorded(FactKey(FactKind.RESTRICTED_AGENT, tenant, agent_id)), self.lowest_revision)
+        return max(self.last_restriction_of(tenant, agent_id), self.lowest_revision)
+
+    def last_restriction_of(self, tenant: str, agent_id: str) -> int:
+        """Return the revision at which an agent's own permissions last changed; 0 if that is not known."""
+        return self._recorded(FactKey(FactKind.RESTRICTED_AGENT, tenant, agent_id))
 
     @property
     def lowest_revision(self) -> int:

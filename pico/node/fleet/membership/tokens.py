@@ -19,9 +19,10 @@ import msgspec
 from zope.interface import implementer
 
 from pico.base.names import TenantId, authorization_of, tenant_header
+from pico.base.notifier import Notifier
 from pico.base.state_files import StateFile
 from pico.errors import RemoteProtocolError, TokenExpired, TokenOutdated, Unavailable
-from pico.node.fleet.membership.records import TOKEN_LIFETIME, AgentRecord
+from pico.node.fleet.membership.records import TOKEN_LIFETIME, AgentRecord, stored_as
 from pico.node.fleet.membership.removals import Removals
 from pico.node.interfaces import Identity, IVerifier, JoinedAgentClaims, SeenToken
 from pico.node.tokens.revocations import Revocations, Subject
@@ -45,8 +46,12 @@ _PRIVATE: Final = "private "
 REMOVED: Final = "an operator has removed this agent from the fleet, or replaced its machine; it needs a new invitation"
 
 
-class _Claims(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The claims of a token. There is no ``iat``, so a revocation of the subject covers every token."""
+class AgentClaims(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The claims of a token. There is no ``iat``, so a revocation of the subject covers every token.
+
+    :ivar key: the agent's public key, with which an operator can adopt an agent that a restored backup lacks. Tokens
+        from 0.4.0 and earlier have none.
+    """
 
     sub: str
     exp: int
@@ -58,6 +63,7 @@ class _Claims(msgspec.Struct, frozen=True, omit_defaults=True):
     generation: int
     revision: int
     private: bool = False
+    key: str = ""
 
     @property
     def id(self) -> str:
@@ -72,6 +78,8 @@ class AgentTokens:
     """The keys of the fleet's tokens, and what else decides whether a token is valid.
 
     :ivar listed: the subjects in the setting ``revoked_tokens``.
+    :ivar presented: reports each genuine token of an agent that is neither removed nor revoked, even if the token has
+        expired or a restore has outdated it.
     """
 
     def __init__(
@@ -86,6 +94,7 @@ class AgentTokens:
     ) -> None:
         """:param now: returns the time of the reactor's clock."""
         self.listed: Collection[str] = ()
+        self.presented: Notifier[[AgentClaims]] = Notifier()
         self._file = key_file(Path(state_dir) / TOKEN_KEY) if state_dir else None
         self._derived: Sequence[bytes] = ()
         self._removals = removals
@@ -144,7 +153,7 @@ class AgentTokens:
 
         :raises RequestError: the agent has been removed or revoked.
         """
-        claims = _Claims(
+        claims = AgentClaims(
             sub=agent.id,
             exp=int(self._time_of_day()) + agent.token_lifetime,
             tenant=agent.tenant,
@@ -155,6 +164,7 @@ class AgentTokens:
             generation=agent.generation,
             revision=max(agent.revision, self._removals.lowest_revision),
             private=agent.private,
+            key=stored_as(agent.key or "", private=False),
         )
         if agent.removed is not None or self._is_removed(claims):
             raise RemoteProtocolError(410, "agent removed", REMOVED, claims)
@@ -165,10 +175,10 @@ class AgentTokens:
         # The signature covers the mark, but the token does not contain it.
         return self._sign(_PRIVATE + text).removeprefix(_PRIVATE)
 
-    def _is_removed(self, claims: _Claims) -> bool:
+    def _is_removed(self, claims: AgentClaims) -> bool:
         return claims.generation < self._removals.generation_of(claims.tenant, claims.name)
 
-    def _check_revocation(self, claims: _Claims, status: int) -> None:
+    def _check_revocation(self, claims: AgentClaims, status: int) -> None:
         if claims.sub in self.listed or self._revocations.covers(Subject(claims.tenant, claims.sub), None):
             raise RemoteProtocolError(status, "invalid token", "an operator has revoked this agent's ID", claims)
 
@@ -183,11 +193,13 @@ class AgentTokens:
         signer = next((each for each in map(self._signer_of, texts) if each is not None), None)
         if signer is None:
             raise TokenOutdated(401, "invalid token", "no key of this fleet has signed it; get a new token")
-        claims = msgspec.json.decode(decode_segment(token.split(b".")[1]), type=_Claims)
+        claims = msgspec.json.decode(decode_segment(token.split(b".")[1]), type=AgentClaims)
         now = self._time_of_day()
         if self._is_removed(claims):
             raise RemoteProtocolError(401, "agent removed", REMOVED, claims)
         self._check_revocation(claims, 401)
+        if claims.revision >= self._removals.last_restriction_of(claims.tenant, claims.sub):
+            self.presented.notify(claims)
         if claims.revision < self._removals.revision_of(claims.tenant, claims.sub):
             raise TokenOutdated(401, "invalid token", "the agent's record has changed; get a new token", claims)
         if claims.exp <= now:

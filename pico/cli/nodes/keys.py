@@ -1,0 +1,182 @@
+"""The command ``pico keys``, which replaces the secret from which a node derives its keys."""
+
+from __future__ import annotations
+
+import secrets
+import sys
+import time
+from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from pico.base.state_files import write_private
+from pico.cli.admin_client import route
+from pico.cli.command import Group, argument, option
+from pico.cli.fleet.client import call
+from pico.cli.nodes.local import LocalCommand, RunningNode
+from pico.config.text import format_time
+from pico.errors import PicoError
+from pico.maintenance.local_node import LocalNode
+from pico.node.fleet.model import NodeKeys, Retirement
+from pico.runtime.terminal import is_terminal, printable
+
+assert sys.platform != "win32"  # see pico.cli.main
+
+if TYPE_CHECKING:
+    from pico.maintenance.keys import Secrets
+
+#: The minimum number of characters of a secret.
+_MIN_SECRET = 32
+
+
+@click.group("keys", cls=Group)
+def keys() -> None:
+    """Replace the secret from which the node derives all its keys, for example after a backup has leaked.
+
+    Joined agents need no visit, because they prove their own key.
+
+    \b
+    Example:
+      sudo pico keys rotate
+      sudo pico keys retire
+    """
+
+
+@keys.command("rotate", cls=LocalCommand)
+@argument(
+    "file",
+    metavar="[FILE]",
+    required=False,
+    explanation="In a cluster, the file that carries the new secret from node to node. It is created if it is missing.",
+)
+def rotate(file: str | None, node: LocalNode) -> None:
+    """Sign with a new secret, and keep accepting what the earlier ones have signed.
+
+    In a cluster, copy FILE to every node and run the command there, until it says that all nodes sign with the new
+    secret. A node signs with it only after all nodes accept it.
+
+    \b
+    Examples:
+      sudo pico keys rotate
+      sudo pico keys rotate new.secret
+    """
+    from pico.maintenance.keys import Secrets
+
+    own = Secrets(node)
+    running = RunningNode(node)
+    has_others = node.accepts_nodes or (running.is_running and len(running.keys().nodes) > 1)
+    if has_others and not file:
+        raise click.UsageError("all nodes of a cluster need the new secret; name a file for it, such as new.secret")
+    if has_others and not running.is_running and not Path(file or "").exists():
+        raise PicoError("the node does not run; start it, or name the file from the rotation that it has missed")
+    secret = _secret_in(Path(file)) if file else secrets.token_hex(32)
+    fingerprint = own.fingerprint(secret)
+    own.accept(secret)
+    if not running.is_running:
+        own.sign_with(secret)
+        click.echo("the node will sign with the new secret when it starts")
+        return
+    lacking = _reload_until(running, lambda each: fingerprint in each.secrets)
+    if lacking:
+        click.echo(printable(f"this node accepts the new secret; copy {file} to {lacking}, and run this command there"))
+        return
+    own.sign_with(secret)
+    lacking = _reload_until(running, lambda each: each.secrets[:1] == [fingerprint])
+    if lacking:
+        click.echo(printable(f"this node signs with the new secret; run this command again on {lacking}"))
+        return
+    click.echo(
+        f"{'all nodes sign' if has_others else 'the node signs'} with the new secret, and the old keys still work"
+    )
+    click.echo("issue new tokens for your backends, and then end the old keys with 'pico keys retire'")
+    if file:
+        click.echo(printable(f"run that on every node, and delete the copies of {file}"))
+
+
+def _secret_in(path: Path) -> str:
+    if not path.exists():
+        write_private(path.absolute(), f"{secrets.token_hex(32)}\n".encode())
+    secret = path.read_bytes().decode("utf-8-sig", "replace").strip()
+    if len(secret) < _MIN_SECRET or not (secret.isascii() and secret.isalnum()):
+        raise PicoError(f"{path} has no secret from 'pico keys rotate'; copy it again, or name a new file")
+    return secret
+
+
+def _reload_until(running: RunningNode, holds: Callable[[NodeKeys], bool]) -> str:
+    """Reload the node, and name the other nodes for which a condition does not hold.
+
+    :raises PicoError: it does not hold for this node.
+    """
+    running.reload()
+    own, *others = running.keys().nodes
+    if not holds(own):
+        raise PicoError("the node reads a copy of its secrets, which a reload does not refresh; restart it, and repeat")
+    return _names([each for each in others if not holds(each)])
+
+
+def _names(nodes: Sequence[NodeKeys]) -> str:
+    return ", ".join(f"{each.node} ({each.address.rpartition(':')[0]})" for each in nodes)
+
+
+@keys.command("retire", cls=LocalCommand)
+@option("--since", metavar="DATE", type=click.DateTime(), help="List the agents that have joined since then (UTC).")
+@option("--yes", is_flag=True, help="Do not ask.")
+def retire(since: datetime | None, yes: bool, node: LocalNode) -> None:
+    """End all keys but the newest, so that nothing in an earlier backup opens the node.
+
+    The command first says what will stop working, and asks. It also ends the node's open connections within the grace
+    period, and replaces its automatic certificates. In a cluster, run it on every node.
+
+    \b
+    Example:
+      sudo pico keys retire --since 2026-03-01
+    """
+    from pico.maintenance.keys import Secrets, secrets_of_operator
+
+    own = Secrets(node)
+    running = RunningNode(node)
+    first = own.fingerprint(own.current[0])
+    nodes = running.keys().nodes
+    if not own.has_former and nodes[0].secrets == [first]:
+        raise PicoError("the node has no former keys; to replace its secret, run 'pico keys rotate' first")
+    if lacking := _names([each for each in nodes if each.secrets[:1] != [first]]):
+        raise PicoError(printable(f"not all nodes sign with the same secret; finish 'pico keys rotate' on {lacking}"))
+    rotated = own.history.rotated
+    if rotated <= own.history.retired:
+        rotated = time.time()  # The operator has changed the secrets by hand.
+    request = {"rotated": format_time(rotated + 1), "since": since and format_time(since.replace(tzinfo=UTC))}
+    path = route("fleet", "keys", "retire")
+    _explain(call(running.url, "POST", path, Retirement, {**request, "dry_run": True}), own, since)
+    if not yes and not is_terminal(sys.stdin):
+        raise PicoError("nothing has changed; add --yes to retire the keys")
+    if not yes and not click.confirm("Retire the former keys?", err=True):
+        raise PicoError("nothing has changed")
+    call(running.url, "POST", path, Retirement, request)
+    own.retire()
+    if "restart the node" in running.reload() or running.keys().nodes[0].secrets != [first]:
+        raise PicoError("the former keys are deleted, but only a restart of the node ends all of them; restart it now")
+    click.echo("the former keys are retired")
+    if others := _names([each for each in nodes[1:] if len(each.secrets) > 1]):
+        click.echo(printable(f"they still work on {others}; run this command there"))
+    if foreign := ", ".join(secrets_of_operator(node.config)):
+        click.echo(f"if a backup has leaked, replace these secrets yourself: {foreign}")
+    click.echo("make a new backup, because the earlier ones no longer rebuild this node")
+
+
+def _explain(found: Retirement, own: Secrets, since: datetime | None) -> None:
+    lists = {
+        "tokens from before the rotation, of which this node has seen": found.tokens,
+        "the lines that install an agent, of the open invitations": found.lines,
+        "the invitations that were made with an Idempotency-Key": found.withdrawn_invitations,
+    }
+    click.echo("these stop working:")
+    for text, names in lists.items():
+        click.echo(printable(f"- {text}: {', '.join(names) or 'none'}"))
+    click.echo("- the sessions of visitors and staff from before the rotation, and long connections")
+    if own.history.former.ssh:
+        click.echo("- the SSH host key, so ssh warns its users once")
+    if since is not None:
+        click.echo(printable(f"agents that have joined since {since:%Y-%m-%d}: {', '.join(found.agents) or 'none'}"))

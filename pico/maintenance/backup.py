@@ -1,0 +1,200 @@
+"""Writes the archive of a node that may be running: a backup, or what a further node needs."""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from itertools import chain
+from operator import attrgetter
+from pathlib import Path
+from typing import IO, Final
+
+from pico import __version__
+from pico.base.state_files import FORMAT_FILE, is_missing, try_lock
+from pico.config.addresses import is_local, parse_address
+from pico.config.fleet import DEFAULT_FILE, DatabaseAddress
+from pico.config.named_paths import private_paths
+from pico.errors import PicoError
+from pico.maintenance.archive import CONFIG, DATABASE, STATE, Manifest, write_archive
+from pico.maintenance.first_file import MARKER, last_domain, with_flags
+from pico.maintenance.local_node import CONFIG_FILE, LocalNode
+from pico.maintenance.settings_file import Value, with_setting, with_values_replaced
+from pico.node.fleet.database.backup import copy_database, create_database, summarize
+from pico.node.fleet.membership.mark import MARK_FILE
+from pico.node.fleet.releases.store import DEFAULT_DIRECTORY
+from pico.node.server.key_history import HISTORY
+from pico.node.server.node import with_ssh
+
+#: The files in ``state_dir`` with the snapshot of the database, with the lock of its writer, and with the checksum of
+#: the archive that was restored there.
+SNAPSHOT: Final = "archive.db"
+_LOCK: Final = "archive.lock"
+RESTORED: Final = "restored"
+
+#: What a backup leaves out of ``state_dir``: databases, unfinished files, locks, and what belongs to a process.
+_LEFT_OUT: Final = re.compile(
+    rf"({re.escape(DEFAULT_FILE)}|{re.escape(SNAPSHOT)}).*|(.*/)?\.[^/]*|.*\.lock|{RESTORED}|reload|lost\+found"
+)
+
+#: What a further node gets of ``state_dir``. It learns everything else from the other nodes.
+_SHARED: Final = (FORMAT_FILE, HISTORY, "accounts", "certificates", DEFAULT_DIRECTORY)
+
+#: The sections whose addresses belong to one machine.
+_PORTS: Final = ("proxy", "upstream", "admin", "cluster.gossip")
+
+_Entries = Iterator[tuple[str, IO[bytes]]]
+
+
+class Archiver:
+    """Writes one archive.
+
+    :ivar warnings: what the archive lacks, and what else its reader should know.
+    """
+
+    def __init__(self, node: LocalNode) -> None:
+        """:raises PicoError: the settings are probably not those with which the node runs."""
+        self.warnings: list[str] = []
+        self._node = node
+        self._state = node.state_dir
+        #: The files that the configuration names, by their names in the archive.
+        self._files: dict[str, Path] = {}
+        domain = last_domain(node.config.state_dir)
+        if domain and not node.config.domain and not node.path:
+            raise PicoError(f"the node in {self._state} has had the domain {domain}; add its file with -c, or --domain")
+
+    def write_backup(self, output: IO[bytes]) -> None:
+        """:raises OSError: a file cannot be used."""
+        text = self._configuration({})
+        state = self._walk(self._state, "")
+        self._write(output, Manifest(kind="backup", version=__version__, created=int(time.time())), text, state)
+
+    def write_invitation(self, output: IO[bytes], seeds: list[str]) -> None:
+        """:param seeds: the addresses of the cluster's nodes.
+        :raises OSError: a file cannot be used.
+        """
+        config = self._node.config
+        settings: dict[str, Value | None] = {"cluster.node_id": None, "cluster.join": seeds}
+        settings |= {f"{section}.advertise_addr": None for section in _PORTS}
+        for section in _PORTS:
+            address = parse_address(attrgetter(f"{section}.bind_addr")(config) or ":0")
+            if not (address.is_everywhere or is_local(address.host)):
+                self.warnings.append(f"{section}.bind_addr names this machine's address; correct it on the new node")
+        if with_ssh(config).ssh.active:
+            settings["ssh.enabled"] = "true"
+        text = self._configuration(settings)
+        state = chain.from_iterable(self._walk(self._state / name, name) for name in _SHARED)
+        self._write(output, Manifest(kind="node", version=__version__, created=int(time.time())), text, state)
+
+    def _write(self, output: IO[bytes], manifest: Manifest, text: str, state: _Entries) -> None:
+        folder = Path(self._node.path).absolute().parent
+        manifest.copies.update({name: str(path) for name, path in self._files.items() if path != folder / name})
+        entries = chain[tuple[str, IO[bytes]]](
+            [(CONFIG + CONFIG_FILE, io.BytesIO(text.encode()))],
+            ((CONFIG + name, path.open("rb")) for name, path in self._files.items()),
+            state,
+            self._releases(),
+            # The snapshot comes last, so that it has every change that the files in state_dir remember.
+            self._database() if manifest.kind == "backup" else (),
+        )
+        write_archive(output, manifest, entries)
+
+    # The configuration
+
+    def _configuration(self, settings: Mapping[str, Value | None]) -> str:
+        """Return a configuration that has all settings of the node, and that names only files beside itself."""
+        node = self._node
+        config = node.config
+        if node.has_variables:
+            self.warnings.append(f"the archive lacks the variables in {node.path}, and the files that they name")
+        text = with_flags(node.text if node.path else MARKER + "\n", node.overrides)
+        changes: dict[str, Value | None] = {"state_dir": None, **settings}
+        if node.database is not None and node.database.path:
+            changes |= {"database.url": None, "database.url_file": None}
+        if os.path.isabs(config.fleet.releases):
+            changes["fleet.releases"] = None
+        for dotted, value in changes.items():
+            text = with_setting(text, dotted, value)
+        named = {*node.loaded.files.values(), *private_paths(config), config.cluster.tls.root_cas} - {config.log.path}
+        files = {Path(each).absolute() for each in named if os.path.isfile(each)}
+        return with_values_replaced(text, lambda value: self._relocate(value, files))
+
+    def _relocate(self, value: str, files: set[Path]) -> str:
+        """Return the names in the archive for a value that names files; any other value stays."""
+        folder = Path(self._node.path).absolute().parent
+        for parts in ([value], value.split(",")):
+            paths = [folder / each.strip() for each in parts]
+            if files.issuperset(paths):
+                return ",".join(map(self._name_of, paths))
+        return value
+
+    def _name_of(self, path: Path) -> str:
+        name = path.name
+        while name == CONFIG_FILE or self._files.setdefault(name, path) != path:
+            name = f"other-{name}"
+        return name
+
+    # The state
+
+    def _releases(self) -> _Entries:
+        location = self._node.config.fleet.releases
+        if os.path.isabs(location):
+            yield from self._walk(Path(location), DEFAULT_DIRECTORY, is_named=True)
+
+    def _walk(self, path: Path, name: str, *, is_named: bool = False) -> _Entries:
+        """Yield the files at or below a path. Each is replaced as a whole, so an open file is complete.
+
+        :param name: the path's name below ``state_dir``.
+        :param is_named: whether the path is the value of ``fleet.releases``.
+        """
+        config = self._node.config
+        is_replaced = name == DEFAULT_DIRECTORY and os.path.isabs(config.fleet.releases) and not is_named
+        database = self._node.database or DatabaseAddress()
+        is_database = str(path) in (database.path, f"{database.path}-wal", f"{database.path}-shm")
+        if _LEFT_OUT.fullmatch(name) or is_replaced or path == Path(config.log.path).absolute():
+            return
+        with suppress(FileNotFoundError):  # The node has just deleted it.
+            if path.is_symlink() and path.lstat().st_uid not in (0, path.stat().st_uid):
+                # Root would otherwise read any file for the node's account.
+                self.warnings.append(f"the archive lacks {path}, because that link leads to a file of another user")
+            elif path.is_dir():
+                for child in sorted(os.listdir(path)):
+                    yield from self._walk(path / child, f"{name}/{child}".removeprefix("/"))
+            elif path.is_file() and not is_database:
+                yield STATE + name, path.open("rb")
+
+    def _database(self) -> _Entries:
+        address = self._node.database
+        if address is None:
+            return
+        # If the node remembers a database that is gone, the copy fails and says so.
+        if is_missing(self._state / MARK_FILE) and not summarize(address).id:
+            if self._node.accepts_nodes or not self._node.config.domain:
+                return
+            # Agents that join later can be adopted only if the backup has the ID of their fleet.
+            create_database(address)
+        with snapshot_file(self._state) as snapshot:
+            copy_database(address, DatabaseAddress(path=str(snapshot)), replace=False)
+            yield DATABASE, snapshot.open("rb")
+
+
+@contextmanager
+def snapshot_file(state_dir: Path) -> Iterator[Path]:
+    """Provide the path for a temporary database, and delete what an interrupted command has left there."""
+
+    def delete() -> None:
+        for each in state_dir.glob(f"{SNAPSHOT}*"):
+            each.unlink()
+
+    lock = try_lock(state_dir / _LOCK)
+    if lock is None:
+        raise PicoError(f"another backup or restore of {state_dir} is running; wait until it has ended")
+    try:
+        delete()
+        yield state_dir / SNAPSHOT
+    finally:
+        delete()
+        os.close(lock)

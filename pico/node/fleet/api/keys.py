@@ -1,0 +1,81 @@
+"""The routes for ``pico keys`` and ``pico cluster``: which secrets the nodes use, and what old keys have made."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from pico.errors import RemoteProtocolError
+from pico.node.fleet.api.callers import APICaller, check_operator
+from pico.node.fleet.api.inviting import DERIVED_ID_LENGTH, IS_OPEN
+from pico.node.fleet.api.routes import APIRoute
+from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
+from pico.node.fleet.membership.invitations import select_invitations, withdraw_invitations
+from pico.node.fleet.membership.ledger import Ledger
+from pico.node.fleet.membership.records import select_agents
+from pico.node.fleet.model import Arguments, KeysInUse, Retirement, RetirementRequest, full_name
+from pico.node.interfaces import SeenToken
+
+#: The maximum length of each list in a response.
+_MAX_LISTED: Final = 1000
+
+
+class KeyRoutes:
+    """Handles these routes, which only the admin port has."""
+
+    def __init__(
+        self,
+        ledger: Ledger,
+        describe: Callable[[], KeysInUse],
+        tokens: Iterable[SeenToken],
+        time_of_day: Callable[[], float],
+    ) -> None:
+        self._ledger = ledger
+        self._describe = describe
+        self._tokens = tokens
+        self._time_of_day = time_of_day
+        self.routes = [
+            APIRoute("GET", "/fleet/keys", self.show_keys, KeysInUse),
+            APIRoute("POST", "/fleet/keys/retire", self.retire_keys, Retirement, Arguments, RetirementRequest),
+        ]
+
+    async def show_keys(self, caller: APICaller, _: Arguments) -> KeysInUse:
+        """Show the fingerprints of the secrets that each node uses."""
+        if not caller.is_on_admin_port or caller.is_confined or not caller.has_all_tenants:
+            raise RemoteProtocolError(403, "not permitted", "this needs the admin port, and a token without a tenant")
+        return self._describe()
+
+    async def retire_keys(self, caller: APICaller, _: Arguments, wanted: RetirementRequest) -> Retirement:
+        """List what depends on the former keys, and withdraw the invitations whose secrets were derived from them."""
+        check_operator(caller)
+        rotated = wanted.rotated.timestamp()
+        result = Retirement(tokens=self._tokens_before(rotated))
+
+        def retire(transaction: Transaction) -> None:
+            now = transaction.now
+            derived = f"length(id) = {DERIVED_ID_LENGTH} AND created < ?"
+            if wanted.dry_run:
+                withdrawn = select_invitations(transaction, f"{derived} AND {IS_OPEN}", rotated, now)
+            else:
+                withdrawn = withdraw_invitations(transaction, derived, rotated)
+            result.withdrawn_invitations = [each.id for each in withdrawn[:_MAX_LISTED]]
+            others = f"length(id) <> {DERIVED_ID_LENGTH} AND created < ? AND {IS_OPEN} LIMIT {_MAX_LISTED}"
+            result.lines = [each.id for each in select_invitations(transaction, others, rotated, now)]
+            if wanted.since is not None:
+                joined = f"joined >= ? AND removed IS NULL ORDER BY joined LIMIT {_MAX_LISTED}"
+                result.agents = [
+                    each.full_name for each in select_agents(transaction, joined, wanted.since.timestamp())
+                ]
+
+        if self._ledger.keeps_records:
+            await self._ledger.change(ALL_TENANTS, retire)
+        return result
+
+    def _tokens_before(self, rotated: float) -> list[str]:
+        """Name the valid tokens that this node has accepted, and that were issued before a time."""
+        now = self._time_of_day()
+        valid = [each for each in self._tokens if each.expires is None or each.expires > now]
+        # The tokens of joined agents have no time of issue, and renew themselves.
+        earlier = [each for each in valid if each.issued is not None and each.issued < int(rotated)]
+        names = {full_name(each.tenant, each.subject or each.id or "(no subject)") for each in earlier}
+        return sorted(names)[:_MAX_LISTED]
