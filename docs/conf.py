@@ -50,6 +50,7 @@ SEARCH = {
     "howto/kubernetes": "kubernetes helm k8s",
     "howto/systemd": "systemd systemctl unit debian deb",
     "howto/debug-a-502": "502 bad gateway 504 timeouts slow 413 uploads websockets sse streaming buffering",
+    "howto/keep-the-server-running": "backup restore rebuild adopt grow rotate retire leak erase",
     "howto/run-a-cluster": "clusters nodes production high availability ha postgresql rebalancing",
     "howto/ssh-instead-of-an-agent": "ssh openssh dropbear putty authorized_keys autossh",
     "howto/nginx": "nginx haproxy load balancer",

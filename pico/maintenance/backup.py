@@ -120,6 +120,9 @@ class Archiver:
             text = with_setting(text, dotted, value)
         named = {*node.loaded.files.values(), *private_paths(config), config.cluster.tls.root_cas} - {config.log.path}
         files = {Path(each).absolute() for each in named if os.path.isfile(each)}
+        # The files that are beside the configuration keep their names.
+        self._files = {path.name: path for path in sorted(files) if path.parent == Path(node.path).absolute().parent}
+        self._files.pop(CONFIG_FILE, None)
         return with_values_replaced(text, lambda value: self._relocate(value, files))
 
     def _relocate(self, value: str, files: set[Path]) -> str:

@@ -148,10 +148,6 @@ class ReadmeTests(PlatformTestCase):
 
     def maintain(self, server, terminal, curl):
         """Under traffic, change a setting that needs a new process, upgrade the server, and go back."""
-        terminal.type('sudo install -d -m 700 -o "$(whoami)" /etc/pico')
-        terminal.type("echo 'domain: example.com' >/etc/pico/pico.yaml")
-        terminal.type("sudo pico service install -c /etc/pico/pico.yaml")
-        eventually(lambda: terminal.type(curl) == "hello from acme\n", "the agent to return", interval=0.5)
         write_for_linux(server.root.inside("/srv/next"), "90.0.0")
         token = terminal.type("echo $TOKEN").strip()
 

@@ -46,7 +46,7 @@ COMBINED = {
 }
 
 #: The guides whose settings are for another kind of installation.
-LEFT_OUT = {"coming-from-piko", "kubernetes", "systemd"}
+LEFT_OUT = {"coming-from-piko", "keep-the-server-running", "kubernetes", "systemd"}
 
 ADA = {"sub": "ada", "email": "ada@example.com", "email_verified": True}
 

@@ -261,6 +261,34 @@ CASES: Mapping[str, Sequence[Use]] = {
         Use(_ADMIN, 1, "", "^pico: nothing to accept: .*\n$"),
         wrong("-o xml", "Invalid value for '-o'"),
     ),
+    "backup": (
+        Use("{folder}/b --state-dir={folder}/none", 1, "", "^pico: no node has its state in .*\n$"),
+        wrong("", "Missing argument 'FILE'"),
+    ),
+    "restore": (
+        Use("{folder}/agent.yaml --config-dir={folder}/c", 1, "", "^pico: this is not an archive .*\n$"),
+        wrong("x --replace --keep-database", "use either"),
+    ),
+    "cluster": (wrong("", "Missing command"), wrong("int", "No such command 'int'. Did you mean 'in")),
+    "cluster init": (
+        Use("--state-dir={folder}", 1, "", "^pico: the node has no cluster secret; .*\n$"),
+        wrong("--state-dir=x --database=postgresql://a:otter@db/pico", "--database: other users can see"),
+    ),
+    "cluster invite": (
+        Use("x --state-dir={folder}", 1, "", "^pico: this node is not ready for other nodes; .*\n$"),
+        wrong("", "Missing argument 'FILE'"),
+    ),
+    "keys": (wrong("", "Missing command"), wrong("rotat", "No such command 'rotat'. Did you mean 'rotate'")),
+    "keys rotate": (
+        Use("--state-dir={folder}", 1, "", "^pico: the node has no cluster secret; .*\n$"),
+        wrong("a b", "Got unexpected extra argument"),
+    ),
+    "keys retire": (
+        Use("--state-dir={folder}", 1, "", "^pico: the node has no cluster secret; .*\n$"),
+        wrong("--since=soon", "Invalid value for '--since'"),
+    ),
+    "fleet unknown": (Use(_ADMIN, out="^no unknown agent has connected\n$"), wrong("x", "Got unexpected extra")),
+    "fleet adopt": (Use(f"x {_ADMIN}", 1, "", "^pico: no such agent: .*\n$"), wrong("", "Missing argument")),
     "drain": (
         Use(_ADMIN, out=r"^node \S+ is leaving( \(unchanged\))?; it has \d+ tunnels?\n$"),
         Use("--server.url=http://127.0.0.1:{free}", 1, "", "^pico: .*connection refused.*\n$"),

@@ -66,7 +66,7 @@ class ServiceCommandTests(MachineCase):
         return self.machine.run(f"cd /home/ada; SUDO_UID=1000 {_PICO} {arguments}")
 
     def test_home_server_starts_at_boot_and_keeps_its_links(self):
-        self.assertIn("User=ada", self.by_sudo("service install server --proxy.bind-addr=127.0.0.1:80"))
+        self.assertIn("runs as ada", self.by_sudo("service install server --proxy.bind-addr=127.0.0.1:80"))
         self.machine.run("systemctl start user@1000.service")
         install = "pico service install agent http shop 4000 2>&1"
         self.assertIn("run: sudo loginctl enable-linger ada", self.as_ada(install))

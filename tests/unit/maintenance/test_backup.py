@@ -1,0 +1,165 @@
+"""Writing a node's archive, and unpacking it."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import json
+import os
+import sqlite3
+import tarfile
+from contextlib import closing
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from pico.cli.nodes.local import load_node
+from pico.config.fleet import DatabaseAddress
+from pico.errors import ConfigError, PicoError
+from pico.maintenance.backup import Archiver
+from pico.maintenance.restore import Records, Restore
+from pico.node.fleet.database.backup import summarize
+from pico.runtime.sources import check_server
+
+SECRET = "ab" * 32
+
+
+def archive_with(*entries, manifest=None):
+    """Write an archive from the description of its format, with a correct checksum."""
+    manifest = {"format": 1, "kind": "backup", "version": "0.5.0", "created": 1, **(manifest or {})}
+    files = [("manifest.json", json.dumps(manifest).encode()), ("config/pico.yaml", b"{}"), *entries]
+    digest = hashlib.sha256(b"".join(b"%b\0%d\0%b" % (name.encode(), len(data), data) for name, data in files))
+    output = io.BytesIO()
+    with tarfile.open(fileobj=output, mode="w") as tar:
+        for name, data in [*files, ("checksum", digest.hexdigest().encode())]:
+            entry = tarfile.TarInfo(name)
+            entry.size = len(data)
+            if name.endswith("link"):
+                entry.type, entry.linkname = tarfile.SYMTYPE, "/etc"
+            tar.addfile(entry, io.BytesIO(data))
+    return output.getvalue()
+
+
+class BackupTests(SynchronousTestCase):
+    def setUp(self):
+        self.patch(os, "fsync", lambda descriptor: None)
+        self.old = Path(self.mktemp()).absolute()
+        self.new = Path(self.mktemp()).absolute()
+        self.write("etc/secret", SECRET)
+        self.write("state/token.key", "cd" * 32)
+        self.configure()
+
+    def write(self, name, text):
+        (self.old / name).parent.mkdir(parents=True, exist_ok=True)
+        (self.old / name).write_text(text)
+        (self.old / name).chmod(0o600)
+
+    def configure(self, more=""):
+        self.write("etc/pico.yaml", f"# mine\ndomain: example.com\ncluster:\n  secret_keys_file: secret\n{more}")
+
+    def load(self, root, flags=(), **variables):
+        environment = {"STATE_DIRECTORY": str(root / "state"), **variables}
+        return load_node({"config.path": str(root / "etc/pico.yaml"), **dict(flags)}, environment)
+
+    def back_up(self, flags=(), **variables):
+        output = io.BytesIO()
+        self.archiver = Archiver(self.load(self.old, flags, **variables))
+        self.archiver.write_backup(output)
+        return output.getvalue()
+
+    def restore(self, data, load=None):
+        restoring = Restore(io.BytesIO(data), self.new / "etc", self.new / "state")
+        restoring.unpack(load or (lambda: self.load(self.new).config), Records.REFUSE)
+        return restoring
+
+    def files(self):
+        return sorted(str(path.relative_to(self.new)) for path in self.new.rglob("*") if path.is_file())
+
+    def test_restored_node_has_the_settings_from_file_flags_and_variables_and_needs_no_other_file(self):
+        self.write("elsewhere/secret", "k" * 40)
+        self.write("elsewhere/releases/0.5.0/release.json", "{}")
+        self.configure(
+            f"tenants: [{{id: acme, auth: {{hmac_secret_key_file: {self.old}/elsewhere/secret}}}}]\n"
+            f"fleet: {{releases: {self.old}/elsewhere/releases}}\nstate_dir: {self.old}/state\n"
+        )
+        data = self.back_up({"log.level": "debug"}, PICO_GRACE_PERIOD="7s", PICO_PROTECTED_MODE="false")
+        restoring = self.restore(data)
+        config = self.load(self.new).config
+        self.assertEqual(config.cluster.secret_keys, (SECRET,))
+        self.assertEqual(config.tenants[0].auth.hmac_secret_key, "k" * 40)
+        self.assertEqual((config.log.level, config.grace_period, config.protected_mode), ("debug", 7, True))
+        text = (self.new / "etc/pico.yaml").read_text()
+        self.assertTrue(text.startswith("# mine\n"))
+        self.assertNotIn(str(self.old), text)
+        self.assertIn("state/releases/0.5.0/release.json", self.files())
+        self.assertEqual(list(restoring.manifest.copies.values()), [f"{self.old}/elsewhere/secret"])
+        self.assertEqual({(self.new / name).stat().st_mode & 0o777 for name in self.files()}, {0o600})
+
+    def test_restored_database_is_that_of_the_same_fleet_and_knows_the_time_of_the_backup(self):
+        self.configure("  gossip: {bind_addr: '127.0.0.1:8003'}\n")
+        restoring = self.restore(self.back_up())
+        before, after = (
+            summarize(DatabaseAddress(path=f"{root}/state/fleet/fleet.db")) for root in (self.old, self.new)
+        )
+        self.assertTrue(before.id)
+        self.assertEqual(after, before._replace(backup_time=restoring.manifest.created))
+        self.assertEqual(list(self.old.glob("state/archive.db*")), [])
+
+    def test_backup_fails_if_the_database_that_the_node_remembers_is_gone(self):
+        self.write("state/fleet/database.json", '{"id": "x", "changes": 3}')
+        self.assertIn("its file does not exist", str(self.assertRaises(PicoError, self.back_up)))
+
+    def test_backup_fails_if_the_domain_of_a_node_without_a_file_is_not_named(self):
+        self.write("state/agent-command", "pico agent --connect.url https://example.com --connect.token x")
+        node = load_node({"state_dir": str(self.old / "state")}, {})
+        self.assertIn("has had the domain example.com", str(self.assertRaises(PicoError, Archiver, node)))
+
+    def test_file_for_further_nodes_has_neither_records_nor_anything_of_one_node(self):
+        self.configure("  node_id: first\n  gossip: {advertise_addr: '10.0.0.1:8003'}\n")
+        for name in ("neighbours.json", "fleet/operator.key", "keys.json", "releases/0.5.0/release.json"):
+            self.write(f"state/{name}", "{}")
+        with closing(sqlite3.connect(self.old / "state/fleet/fleet.db")) as database:
+            database.execute("CREATE TABLE records (x)")
+        output = io.BytesIO()
+        Archiver(self.load(self.old)).write_invitation(output, ["10.0.0.1:8003"])
+        self.assertFalse(self.restore(output.getvalue()).needs_acceptance)
+        cluster = self.load(self.new).config.cluster
+        self.assertEqual((cluster.node_id, cluster.gossip.advertise_addr, cluster.join), ("", "", ("10.0.0.1:8003",)))
+        state = [name for name in self.files() if name.endswith((".json", ".key", ".db"))]
+        self.assertEqual(state, ["state/keys.json", "state/releases/0.5.0/release.json"])
+
+    def test_archive_that_is_cut_off_or_damaged_is_refused_before_anything_is_written(self):
+        data = self.back_up()
+        end = data.rindex(b"checksum") + 512 + 64
+        flipped = [data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :] for at in (data.index(SECRET.encode()), end - 1)]
+        for damaged in [*(data[:length] for length in range(0, end, 4099)), data[: end - 1], *flipped]:
+            self.assertRaises(PicoError, self.restore, damaged)
+            self.assertFalse(self.new.exists())
+
+    def test_no_entry_leaves_its_folder(self):
+        for name in ("state/../x", "config/a/../../x", "/etc/x", "state//etc/x", "other/x", "state/", "state/link"):
+            self.assertRaises(PicoError, self.restore, archive_with((name, b"")))
+            self.assertFalse(self.new.exists())
+
+    def test_archive_of_format_1_is_read_and_a_newer_one_is_refused(self):
+        error = self.assertRaises(PicoError, self.restore, archive_with(manifest={"format": 2, "kind": 5}))
+        self.assertIn("a newer version", str(error))
+        self.restore(archive_with(("state/access/key", b"kept")))
+        self.assertEqual((self.new / "state/access/key").read_bytes(), b"kept")
+
+    def test_nothing_is_overwritten(self):
+        data = self.back_up()
+        for name in ("etc/pico.yaml", "state/token.key", "state/fleet/fleet.db"):
+            self.new = Path(self.mktemp()).absolute()
+            (self.new / name).parent.mkdir(parents=True)
+            (self.new / name).write_text("mine")
+            self.assertIn(f"{name} exists", str(self.assertRaises(PicoError, self.restore, data)))
+            self.assertEqual(self.files(), [name])
+
+    def test_no_node_starts_from_an_interrupted_restore_and_only_the_same_archive_finishes_it(self):
+        data = self.back_up()
+        self.assertRaises(ZeroDivisionError, self.restore, data, lambda: 1 / 0)
+        self.assertIn("interrupted", str(self.assertRaises(ConfigError, check_server, self.load(self.new).config)))
+        self.assertRaises(PicoError, self.restore, archive_with())
+        self.assertTrue(self.restore(data).is_done)
+        check_server(self.load(self.new).config)
