@@ -156,6 +156,15 @@ groups:
           description: >-
             Agents cannot join or renew their tokens until an operator accepts the database or restores a newer backup.
           runbook_url: https://pico.example/howto/alerts.html#picodatabaserestored
+      - alert: PicoTokenExpiresSoon
+        expr: min by (job, token) (pico_token_expiry_timestamp_seconds) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The token of {{ $labels.token }} is in use, and expires soon"
+          description: Its holder loses access when the token expires.
+          runbook_url: https://pico.example/howto/alerts.html#picotokenexpiressoon
       - alert: PicoConnectionsRefused
         expr: >-
           rate(pico_proxy_connections_refused_total[5m]) + rate(pico_upstreams_connections_refused_total[5m]) > 0

@@ -368,6 +368,22 @@ tests:
                 backup.
               runbook_url: https://pico.example/howto/alerts.html#picodatabaserestored
 
+  - name: PicoTokenExpiresSoon
+    interval: 1m
+    input_series:
+      - {series: 'pico_token_expiry_timestamp_seconds{job="pico", instance="a", token="backend"}', values: "86400x60"}
+      - {series: 'pico_token_expiry_timestamp_seconds{job="pico", instance="b", token="backend"}', values: "86400x60"}
+    alert_rule_test:
+      - {alertname: PicoTokenExpiresSoon, eval_time: 10m, exp_alerts: []}
+      - alertname: PicoTokenExpiresSoon
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: pico, token: backend}
+            exp_annotations:
+              summary: The token of backend is in use, and expires soon
+              description: Its holder loses access when the token expires.
+              runbook_url: https://pico.example/howto/alerts.html#picotokenexpiressoon
+
   - name: PicoHighLatency
     interval: 30s
     input_series:

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from pico.config.text import format_duration
 from pico.tunnel.handshake import USUAL_KEEPALIVE
 from pico.wire.backoff import Backoff, ReconnectPolicy, is_permanent
-from pico.wire.jwt import lifetime_of
+from pico.wire.jwt import lifetime_of, notice_of
 
 #: Seconds for which a replaced tunnel still accepts streams. The old node drops the tunnel on the agent's GOAWAY and
 #: learns of the new tunnel by gossip, which takes some tenths of a second in a large cluster.
@@ -269,6 +269,8 @@ class TokenPlan:
         #: How many seconds before its expiry the token should be replaced.
         self._margin = 0.0
         self._warned = False
+        #: How many seconds before the expiry of a long-lived token to give an early warning; 0 once that is done.
+        self._notice = 0.0
         self.text = ""
 
     def use(self, text: str, now: float, time_of_day: float) -> bool:
@@ -284,6 +286,7 @@ class TokenPlan:
         if text != self.text:
             self._margin = 0.0 if lifetime is None else min(lifetime * _LAST_PART, _LONGEST_MARGIN)
             self._warned = False
+            self._notice = notice_of(text)
             self.text = text
         elif expires >= self._expires - 1:
             return False
@@ -297,19 +300,20 @@ class TokenPlan:
     def next_read(self, now: float) -> float:
         """Seconds until the token should be read again; may be infinite."""
         left = self._expires - now
-        delay = left - self._margin
+        delay = left - max(self._margin, self._notice)
         if delay <= 0:
             delay = min(left / 30, _MAX_RETRY) if left > 0 else _MAX_RETRY
         return min(max(delay, MIN_RETRY), self._interval)
 
     def warning(self, now: float) -> str:
-        """Return a warning, once per token, if the token is about to expire without a replacement; else an empty
-        string.
+        """Return a warning if the token is about to expire without a replacement; else an empty string. There is one
+        warning for each token, and an earlier one for a token that was issued for weeks.
         """
         left = self._expires - now
-        if self._warned or left > self._margin / 2 or left == inf:
+        if self._warned or left > max(self._margin / 2, self._notice) or left == inf:
             return ""
-        self._warned = True
+        self._warned = left <= self._margin / 2
+        self._notice = 0.0
         if left >= 1:
             return f"the token expires in {format_duration(int(left))}"
         return "the token has expired"

@@ -8,6 +8,10 @@ from functools import lru_cache
 
 from pico.errors import RemoteProtocolError
 
+#: The seconds from which a token counts as long-lived, and the most seconds by which a warning precedes its expiry.
+_LONG_LIFETIME = 14 * 86_400
+_LONGEST_NOTICE = 30 * 86_400
+
 
 def read_token(token: bytes) -> dict[str, object]:
     """Return the ``header`` and the ``claims`` of a token, without any check.
@@ -73,6 +77,26 @@ def lifetime_of(token: str, now: float) -> float | None:
     if not isinstance(expires, int | float):
         return None
     return max(0.0, expires - max(now, issued if isinstance(issued, int | float) else now))
+
+
+def notice_period(issued: object, expires: object) -> float:
+    """Return how many seconds before a token's end its owner has to be warned, given its claims ``iat`` and ``exp``.
+
+    The result is 0 unless the token was issued for weeks, because programs replace shorter tokens by themselves.
+    """
+    if not (isinstance(issued, int | float) and isinstance(expires, int | float)):
+        return 0.0
+    lifetime = expires - issued
+    return min(lifetime / 4, _LONGEST_NOTICE) if lifetime >= _LONG_LIFETIME else 0.0
+
+
+def notice_of(token: str) -> float:
+    """Return the :func:`notice_period` of a JWT, without verifying it."""
+    try:
+        claims = read_token(token.encode())["claims"]
+    except RemoteProtocolError:
+        return 0.0
+    return notice_period(claims.get("iat"), claims.get("exp")) if isinstance(claims, dict) else 0.0
 
 
 def decode_segment(segment: bytes) -> bytes:

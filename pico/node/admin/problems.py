@@ -36,6 +36,8 @@ _STRANDED = re.compile(r'^pico_fleet_stranded_agents\{host="([a-z0-9._-]+)"\} (\
 
 _UNKNOWN = re.compile(r"^pico_fleet_unknown_agents ([1-9]\d*)", re.MULTILINE)
 
+_TOKEN = re.compile(r'^pico_token_expiry_timestamp_seconds\{token="([\w/@.+-]+)"\} (\S+)', re.MULTILINE)
+
 #: The metrics that show problems of a node, except for those that an overview lists one by one: automatic certificates,
 #: and services that are down.
 METRICS = frozenset(
@@ -45,6 +47,7 @@ METRICS = frozenset(
         "pico_fleet_unknown_agents",
         "pico_notify_failing_receivers",
         "pico_tls_certificate_expiry_timestamp_seconds",
+        "pico_token_expiry_timestamp_seconds",
     }
 )
 
@@ -103,6 +106,8 @@ def problems_in(metrics: str, now: float) -> Sequence[str]:
     if down is not None:
         what = "the service of 1 agent is" if down[1] == "1" else f"the services of {down[1]} agents are"
         found.append(f"{what} down; 'pico status upstream tunnels' says why")
+    for name, end in _TOKEN.findall(metrics):
+        found.append(f"the token of {name} is in use, and expires in {format_age(float(end) - now)}; issue a new one")
     for port, end in _EXPIRY.findall(metrics):
         left = float(end) - now
         if left < EXPIRES_SOON:

@@ -107,6 +107,7 @@ EVENT_TYPES: Final = (
     "target.allowed",
     "target.ended",
     "certificate.failed",
+    "token.expiring",
 )
 
 
@@ -121,6 +122,7 @@ class EventData(msgspec.Struct, omit_defaults=True):
     endpoint: str | None = None
     problem: str | None = None
     certificate: str | None = None
+    token: Annotated[str, msgspec.Meta(description="The tenant and the subject of a token.")] | None = None
     expires: str | None = None
     address: Annotated[str, msgspec.Meta(description="The address of a managed service.")] | None = None
     public: bool | None = None
@@ -907,6 +909,9 @@ class PublicSettings(msgspec.Struct, kw_only=True):
     releases: Annotated[bool, msgspec.Meta(description="Whether the node serves releases.")]
     update_keys: list[str]
     ssh: Annotated[str, msgspec.Meta(description="The host and port of the nodes' SSH server; empty if unknown.")]
+    release_keys: Annotated[
+        list[str], msgspec.Meta(description="The keys that have signed the published release that lines install.")
+    ] = []
 
 
 class DatabaseHealth(enum.Enum):

@@ -29,6 +29,7 @@ _SENTENCES: Final = {
     "target.allowed": "Agent {agent} reports that its owner has allowed {target} until {until}.",
     "target.ended": "Agent {agent} reports that its timed target {target} has ended ({reason}).",
     "certificate.failed": "The certificate for {certificate} cannot be renewed, and expires on {expires}: {problem}",
+    "token.expiring": "The token of {token} is in use, and expires on {expires}.",
     TEST: "This is a test of Pico's notifications.",
 }
 
@@ -38,7 +39,7 @@ def describe_event(kind: str, time: datetime, data: Mapping[str, object]) -> str
 
     :param data: the event's details as they appear in JSON.
     """
-    names = ("tenant", "name", "endpoint", "problem", "certificate", "address", "version", "target", "reason")
+    names = ("tenant", "name", "endpoint", "problem", "certificate", "address", "version", "target", "reason", "token")
     texts = {name: str(data.get(name, "")) for name in names}
     since = data.get("offline_since")
     sentence = _SENTENCES.get(kind, "{kind} {agent}").format(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -10,12 +11,13 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec.structs import replace
 
+from pico import __version__
 from pico.base.exposition import Samples
 from pico.base.names import EndpointKey, TenantId, is_public_host
 from pico.config.addresses import is_local, parse_address, parse_node_url, parse_public_url
 from pico.config.fleet import parse_database
 from pico.config.server import ServerConfig
-from pico.errors import ConfigError, RemoteProtocolError
+from pico.errors import ConfigError, RemoteProtocolError, RequestError
 from pico.net.deadlines import Deadlines
 from pico.net.http.server import HTTPServerProtocol, RequestHandler
 from pico.net.pages.site import Site
@@ -52,7 +54,7 @@ from pico.node.upstream.tunnel import TunnelUpstream
 from pico.wire.check_in import CHECK_IN, Instructions, Report
 from pico.wire.fleet import MAX_SIZE
 from pico.wire.http1.events import RequestHead
-from pico.wire.releases import RELEASES_PATH
+from pico.wire.releases import RELEASES_PATH, BadRelease, signers
 
 #: Seconds for which a node that starts alone waits for the database before it accepts agents.
 FIRST_CHECK_TIMEOUT = 2.0
@@ -243,13 +245,22 @@ class FleetPart(Part):
             raise RemoteProtocolError(409, "unknown address", detail)
         return Terms(url, destination.ca, *_reach_of(config, tenant, endpoints, private))
 
-    def public_settings(self) -> PublicSettings:
+    async def _release_keys(self) -> list[str]:
+        """Return the keys that have signed this version in the node's own folder. A web server could name any key."""
+        if not self.releases.is_remote:
+            with suppress(RequestError, BadRelease):
+                release = await self.releases.release(__version__)
+                return [key.format() for key in signers(release.data, await self.releases.signature(release))]
+        return []
+
+    async def public_settings(self) -> PublicSettings:
         config = self._config
         ssh = self._node.config.ssh
         port = parse_address(ssh.bind_addr).port if ssh.bind_addr else 0
         return PublicSettings(
             releases=bool(self.releases.location),
             update_keys=list(config.fleet.update_keys),
+            release_keys=await self._release_keys(),
             ssh=f"{config.domain}:{port or self._node.advertised.http}" if ssh.active and config.domain else "",
         )
 

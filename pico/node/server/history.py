@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from hashlib import sha256
@@ -13,6 +13,7 @@ from twisted.internet.defer import TimeoutError as TimedOut
 from twisted.logger import Logger
 
 from pico.config.server import ServerConfig
+from pico.config.text import format_time
 from pico.errors import RequestError
 from pico.net.waiters import background
 from pico.node.admin.agent_problems import find_problems
@@ -21,17 +22,20 @@ from pico.node.fleet.database.transaction import ALL_TENANTS, Transaction
 from pico.node.fleet.history import usage
 from pico.node.fleet.history.connections import ConnectionRecorder, find_excess, forget_old_connections
 from pico.node.fleet.history.delivery import Courier, give_up_old_deliveries
-from pico.node.fleet.history.events import forget_old_events, record_failed_renewal
+from pico.node.fleet.history.events import forget_old_events, record_expiring_token, record_failed_renewal
 from pico.node.fleet.history.messages import CheckedReceiver, make_destinations
 from pico.node.fleet.history.presence import HEARTBEAT, Presence
 from pico.node.fleet.history.sightings import Sightings, TunnelDetails, Who
 from pico.node.fleet.model import DatabaseHealth
+from pico.node.interfaces import SeenToken
 from pico.node.server.certificates import Certificates
 from pico.node.server.fleet import FleetPart
 from pico.node.server.part import Part
 from pico.node.server.proxy import ProxyPart
 from pico.node.server.shared import Node
 from pico.node.server.upstream import UpstreamPart
+from pico.node.tokens.expiring import find_expiring, name_of
+from pico.node.tokens.revocations import Subject
 from pico.node.upstream.tunnel import TunnelUpstream
 from pico.wire.check_in import CHECK_IN, SERVICE_STATE
 
@@ -52,6 +56,10 @@ _FEW_ROWS: Final = 1000
 
 #: The maximum length of the name of an agent that has not joined.
 _MAX_NAME: Final = 100
+
+
+#: Seconds between two searches for tokens that are about to expire.
+_TOKEN_INTERVAL = 60.0
 
 
 class HistoryPart(Part):
@@ -92,6 +100,17 @@ class HistoryPart(Part):
         self._is_running = False
         #: The names and expiry times of the certificates whose failed renewal has been recorded.
         self._failed_renewals: set[tuple[str, str]] = set()
+        #: The tokens whose coming expiry has been recorded.
+        self._expiring: set[SeenToken] = set()
+        self._next_token_check = 0.0
+        self._identities = (upstream.port.open_tunnels.identities, proxy_part.authorizer.identities)
+        self._proxy_part = proxy_part
+        node.metrics.gauges(
+            "pico_token_expiry_timestamp_seconds",
+            "When a token expires that was issued for two weeks or longer, is in use, and is about to end.",
+            ["token"],
+            lambda: {(name_of(each),): each.expires or 0.0 for each in reversed(self._expiring_tokens())}.items(),
+        )
         upstream.port.open_tunnels.changed.subscribe(self._tunnel_changed)
         self.problems = partial(find_problems, ledger)
         node.metrics.gauges(
@@ -100,6 +119,21 @@ class HistoryPart(Part):
             [],
             lambda: [((), sum(bool(each.problem) for each in self._couriers.values()))] if self._couriers else [],
         )
+
+    def _expiring_tokens(self) -> list[SeenToken]:
+        revocations = self._node.revocations
+        listed = frozenset(self._proxy_part.config.revoked_tokens)
+
+        def is_revoked(token: SeenToken) -> bool:
+            is_listed = token.subject in listed or token.id in listed
+            return is_listed or revocations.covers(Subject(token.tenant, token.subject), token.issued)
+
+        def connected() -> Iterator[SeenToken | None]:
+            return (identity.token for identities in self._identities for identity in identities())
+
+        # Joined agents have no time of issue, and staff sign in again by themselves.
+        issued = (each for each in self._node.seen_tokens if each.issued is not None and not each.names)
+        return find_expiring([each for each in issued if not is_revoked(each)], self._node.time_of_day(), connected)
 
     def _peers(self) -> list[str]:
         return [entry.peer.id for entry in self._node.table.entries if entry.serves]
@@ -171,7 +205,7 @@ class HistoryPart(Part):
         if self._is_running and self._ledger.health is not DatabaseHealth.UNREACHABLE:
             for courier in self._couriers.values():
                 courier.wake()
-            for step in (self._record_failed_renewals, self._tidy):
+            for step in (self._record_failed_renewals, self._record_expiring_tokens, self._tidy):
                 with suppress(RequestError):
                     await step()
 
@@ -187,6 +221,20 @@ class HistoryPart(Part):
             problem = failed[name, expires]
             await self._ledger.record(partial(record_failed_renewal, name=name, expires=expires, problem=problem))
             self._failed_renewals.add((name, expires))
+
+    async def _record_expiring_tokens(self) -> None:
+        now = self._node.clock.seconds()
+        if now < self._next_token_check:
+            return
+        self._next_token_check = now + _TOKEN_INTERVAL
+        found = self._expiring_tokens()
+        self._expiring &= set(found)
+        for token in [each for each in found if each not in self._expiring]:
+            expires = format_time(token.expires or 0.0)
+            await self._ledger.record(
+                partial(record_expiring_token, tenant=token.tenant, name=name_of(token), expires=expires)
+            )
+            self._expiring.add(token)
 
     async def _tidy(self) -> None:
         now = self._node.clock.seconds()

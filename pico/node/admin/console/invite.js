@@ -9,6 +9,8 @@ import { clock, command, date, fullName, labelsOf, number, plural } from "./word
 const SYSTEMS = { linux: ["Linux", "For a shell with sudo."], windows: ["Windows", "For an administrator's PowerShell."] };
 const ENDINGS = { open: "is invited", used: "has joined", expired: "was not installed in time", withdrawn: "is no longer invited" };
 
+const NO_UPDATES = "never, because the line has no update key, and only the customer can add one";
+
 const split = (text, separator = "\n") => text.split(separator).map((each) => each.trim()).filter(Boolean);
 
 async function invite(fields) {
@@ -26,7 +28,7 @@ async function invite(fields) {
     install: settings.releases ? { targets, update_keys: split(fields.keys) } : undefined,
   });
   history.replaceState(null, "", invitationLink(created));
-  return { ...created, targets };
+  return { ...created, targets, updates: settings.releases && (split(fields.keys).length ? "signed with your key" : NO_UPDATES) };
 }
 
 export function InvitePage() {
@@ -74,12 +76,13 @@ function InviteForm({ inviting }) {
       ${grantsWith("expose").length > 0 && html`<div>
         <label><span><strong>First service</strong> <${Dim}>optional<//></span><input name="endpoint" size="18" /></label>
         <label class="grow"><span>Its address</span><input name="address" placeholder="http://… or tcp://host:port" /></label></div>`}
-      <details><summary>More <${Dim}>lifetime, ${settings.releases && "keys for updates, "}labels<//></summary>
+      ${settings.releases && html`<label><strong>Public keys for updates</strong>
+        <textarea name="keys" rows="2"
+          defaultValue=${(settings.update_keys.length ? settings.update_keys : settings.release_keys).join("\n")} />
+        <small>Without a key, the agent never updates itself. Only the customer can add one later.</small></label>`}
+      <details><summary>More <${Dim}>lifetime, labels<//></summary>
         <label>Open for<select name="seconds">
           ${[7, 1, 30].map((days) => html`<option value=${days * 86400}>${plural(days, "day")}</option>`)}</select></label>
-        ${settings.releases && html`<label>Public keys for updates
-          <textarea name="keys" rows="2" defaultValue=${settings.update_keys.join("\n")} />
-          <small>Without a key, the agent never updates itself.</small></label>`}
         <label>Labels<input name="labels" placeholder="plan=gold, region=eu" /></label>
       </details>
       <p class="line"><button class="main">Create the line</button>
@@ -123,6 +126,7 @@ function Invitation({ id, created }) {
     "May serve": invitation.endpoints.join(", ").replace(/^\*$/, "any endpoint"),
     Labels: labelsOf(invitation),
     Targets: created?.targets.join(", "),
+    Updates: created?.updates,
   };
   const left = html`<dl class="editor invite terms">
     ${Object.entries(facts).map(([term, value]) => value && html`<dt>${term}</dt><dd>${value}</dd>`)}</dl>`;

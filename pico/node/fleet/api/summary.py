@@ -94,7 +94,7 @@ class SummaryRoutes:
     """Handles the API routes for the numbers of agents and for the node's settings."""
 
     def __init__(
-        self, ledger: Ledger, prepare: Callable[[], Awaitable[None]], settings: Callable[[], PublicSettings]
+        self, ledger: Ledger, prepare: Callable[[], Awaitable[None]], settings: Callable[[], Awaitable[PublicSettings]]
     ) -> None:
         """:param prepare: see :class:`pico.node.fleet.api.listing.AgentListing`."""
         self._ledger = ledger
@@ -113,4 +113,4 @@ class SummaryRoutes:
 
     async def show_settings(self, caller: APICaller, _: Arguments) -> PublicSettings:
         """Show the settings that a client needs to invite agents and to reach their services."""
-        return self._settings()
+        return await self._settings()

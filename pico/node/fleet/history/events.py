@@ -87,10 +87,20 @@ def record_membership(transaction: Transaction, agent: AgentRecord) -> None:
 
 def record_failed_renewal(transaction: Transaction, name: str, expires: str, problem: str) -> None:
     """Record that a certificate cannot be renewed, unless a node has already done so for this certificate."""
-    event_id = "evt_" + sha256(f"{name} {expires}".encode()).hexdigest()[:24]
+    data = EventData(certificate=name, expires=expires, problem=problem)
+    _record_once(transaction, f"{name} {expires}", "certificate.failed", data)
+
+
+def record_expiring_token(transaction: Transaction, tenant: str, name: str, expires: str) -> None:
+    """Record that a token is about to expire, unless a node has already done so for this token."""
+    data = EventData(tenant=tenant or None, token=name, expires=expires)
+    _record_once(transaction, f"token {name} {expires}", "token.expiring", data)
+
+
+def _record_once(transaction: Transaction, subject: str, kind: str, data: EventData) -> None:
+    event_id = "evt_" + sha256(subject.encode()).hexdigest()[:24]
     if not transaction.execute("SELECT 1 FROM events WHERE id = ?", event_id):
-        data = EventData(certificate=name, expires=expires, problem=problem)
-        record_events(transaction, [NewEvent(event_id, "certificate.failed", transaction.now, data)])
+        record_events(transaction, [NewEvent(event_id, kind, transaction.now, data)])
 
 
 def select_events(transaction: Transaction, condition: str, *values: object) -> list[Event]:
