@@ -158,9 +158,8 @@ def note_refused_rights(config: ServerConfig) -> None:
     """
     directory = Path(config.state_dir)
     clients = "proxy" if config.proxy.auth.can_verify else "upstream"
-    ports = {"serve": "upstream", "ports": "upstream", "connect": clients}
-    ports |= dict.fromkeys(("status", "operate"), "admin")
-    ports |= dict.fromkeys(FLEET_RIGHTS, "upstream" if config.fleet.public_api else "admin")
+    ports = dict.fromkeys(FLEET_RIGHTS, "upstream" if config.fleet.public_api else "admin")
+    ports |= {"serve": "upstream", "ports": "upstream", "connect": clients, "status": "admin", "operate": "admin"}
     with suppress(OSError):
         key = _decode_key((directory / TOKEN_KEY).read_bytes()) if config.state_dir else ""
         refused = {}
