@@ -370,6 +370,11 @@ CASES: Mapping[str, Sequence[Use]] = {
     "fleet events": (Use(_ADMIN, out="^no events\n$"), wrong("--after=x", "Invalid value for '--after'")),
     "fleet connections": (Use(_ADMIN, out="^no connections; "), wrong("--since=soon", "Invalid value for '--since'")),
     "fleet notify": (Use(f"--test {_ADMIN}", 1, "", "^pico: the node has no receivers; .*\n$"), wrong("", "add --")),
+    "fleet erase": (
+        Use(_ADMIN + " initech --yes", out="(?s)^the database has no records of initech; .*Not erased: "),
+        wrong("acme", "erasing cannot be undone; add --yes"),
+        wrong("acme/hq --yes", "the tenant must have"),
+    ),
     "fleet usage": (Use(f"-o csv {_ADMIN}", out="^day,tenant,endpoint,"), wrong("--month=12", "--month: '12' is not")),
     "token inspect": (
         Use("nonsense --key={folder}/token.pub", 1, "", "^pico: this is not a token; .*\n$"),

@@ -14,6 +14,7 @@ from tests.unit.node.fleet import (
     test_api,
     test_connections,
     test_delivery,
+    test_erasure,
     test_failures,
     test_interleaving,
     test_joining,
@@ -123,6 +124,14 @@ class ConnectionTests(OnPostgreSQL, test_connections.ConnectionTests):
 
 
 class DeliveryTests(OnPostgreSQL, test_delivery.DeliveryTests):
+    pass
+
+
+class AuthorTests(OnPostgreSQL, test_erasure.AuthorTests):
+    pass
+
+
+class ErasureTests(OnPostgreSQL, test_erasure.ErasureTests):
     pass
 
 

@@ -11,9 +11,11 @@ import msgspec
 from pico.base.names import OWN_NAME
 from pico.cli.admin_client import AdminURL, route
 from pico.cli.command import Decorated, Group, argument, option, output_flag, read_duration
-from pico.cli.fleet.client import PAGE, APIRefusal, FleetCommand, call, print_json, split_name, table
+from pico.cli.fleet.client import APIRefusal, FleetCommand, call, print_json, split_name
 from pico.cli.fleet.connections import connections
 from pico.cli.fleet.console import console
+from pico.cli.fleet.erase import erase
+from pico.cli.fleet.invitations import fetch_invitations, invitation_table
 from pico.cli.fleet.listing import list_agents, show
 from pico.cli.fleet.publish import publish
 from pico.cli.fleet.replicas import can_ask, choose, is_unknown_to_node, replicas, strict_flag, wants_replicas
@@ -23,7 +25,7 @@ from pico.cli.fleet.unknown import adopt, unknown
 from pico.cli.fleet.updates import update, updates
 from pico.cli.options import warn
 from pico.config.doubts import doubt_endpoint, doubt_target
-from pico.config.text import format_duration, format_time
+from pico.config.text import format_duration
 from pico.errors import PicoError
 from pico.node.fleet.model import (
     SHARED_NAME,
@@ -31,7 +33,6 @@ from pico.node.fleet.model import (
     Agent,
     CreatedInvitation,
     Invitation,
-    InvitationPage,
     PublicSettings,
     Removal,
     full_name,
@@ -59,6 +60,7 @@ for _command in (list_agents, show, expose, unexpose, check, update, updates, ev
 fleet.add_command(replicas)
 fleet.add_command(unknown)
 fleet.add_command(adopt)
+fleet.add_command(erase)
 fleet.add_command(publish)
 fleet.add_command(console)
 
@@ -310,33 +312,13 @@ def invitations(tenant: str, everything: bool, url: AdminURL, output: str) -> No
     Example:
       pico fleet invitations --all
     """
-    found: list[Invitation] = []
-    after: str | None = ""
-    while after is not None:
-        page = call(url, "GET", route("fleet", "invitations", tenant=tenant, after=after, limit=PAGE), InvitationPage)
-        found += [each for each in page.invitations if everything or each.state == "open"]
-        after = page.next
-    found.sort(key=lambda each: each.created)
+    found = [each for each in fetch_invitations(url, tenant=tenant) if everything or each.state == "open"]
     if output == "json":
         print_json({"invitations": found})
     elif not found:
         click.echo(f"no {'' if everything else 'open '}invitations; create one with 'pico fleet invite'")
     else:
-        columns = ("ID", "AGENT", "STATE", "USED", "EXPIRES", "ENDPOINTS", "LABELS")
-        click.echo(table(columns, map(_invitation_row, found), spare=["LABELS"]))
-
-
-def _invitation_row(each: Invitation) -> list[str]:
-    name = each.name if each.name and each.uses == 1 else f"{each.name or 'HOST'}-*"
-    labels = ", ".join(f"{label}={value}" for label, value in each.labels.items())
-    used = f"{each.used} of {each.uses}"
-    expires = format_time(each.expires)
-    return [each.id, full_name(each.tenant, name), each.state, used, expires, _endpoints(each), labels]
-
-
-def _endpoints(invitation: Invitation) -> str:
-    endpoints = ", ".join(invitation.endpoints)
-    return f"{endpoints} (private)" if invitation.private else endpoints
+        click.echo(invitation_table(found))
 
 
 @fleet.command("withdraw", cls=FleetCommand)

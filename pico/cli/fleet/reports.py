@@ -116,14 +116,7 @@ def usage(month: str, tenant: str, endpoint: str, url: AdminURL, output: str) ->
     """
     if not re.fullmatch(MONTH, month):
         raise click.UsageError(f"--month: {month!r} is not a month; write it like 2026-12")
-    found: list[Usage] = []
-    after: str | None = ""
-    while after is not None:
-        path = route("fleet", "usage", month=month, tenant=tenant, endpoint=endpoint, after=after, limit=PAGE)
-        page = call(url, "GET", path, UsagePage)
-        found += page.usage
-        after = page.next
-        month = found[0].day[:7] if found else month
+    found = fetch_usage(url, month, tenant, endpoint)
     if output == "json":
         print_json({"usage": found})
     elif output == "csv":
@@ -134,6 +127,18 @@ def usage(month: str, tenant: str, endpoint: str, url: AdminURL, output: str) ->
         amounts = ("REQUESTS", "CONNECTIONS", "FROM CLIENTS", "TO CLIENTS")
         rows = map(_usage_row, [*found, *_totals(found)])
         click.echo(table(("DAY", "TENANT", "ENDPOINT", *amounts), rows, right=amounts).rstrip())
+
+
+def fetch_usage(url: AdminURL, month: str, tenant: str, endpoint: str = "") -> list[Usage]:
+    found: list[Usage] = []
+    after: str | None = ""
+    while after is not None:
+        path = route("fleet", "usage", month=month, tenant=tenant, endpoint=endpoint, after=after, limit=PAGE)
+        page = call(url, "GET", path, UsagePage)
+        found += page.usage
+        after = page.next
+        month = found[0].day[:7] if found else month
+    return found
 
 
 def _totals(rows: Sequence[Usage]) -> list[Usage]:

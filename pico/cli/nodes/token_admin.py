@@ -13,10 +13,12 @@ import msgspec
 
 from pico.cli.admin_client import TIMEOUT, AdminCommand, AdminURL, fetch, route
 from pico.cli.command import argument, option, output_flag
-from pico.cli.fleet.client import print_json
+from pico.cli.fleet.client import APIRefusal, call, print_json
+from pico.cli.fleet.invitations import fetch_invitations, invitation_table, is_author
 from pico.cli.options import warn
 from pico.config.text import format_duration, format_time
 from pico.errors import PicoError
+from pico.node.fleet.model import Invitation
 from pico.runtime.terminal import is_terminal, printable
 
 _T = TypeVar("_T")
@@ -120,13 +122,15 @@ def list_tokens(url: AdminURL, output: str) -> None:
     default="",
     help="Tenant of the tokens. A token for several tenants has none. [default: tokens without a tenant]",
 )
+@option("--withdraw-invitations", is_flag=True, help="Also withdraw the open invitations that the subject has created.")
 @output_flag(["text", "json"], "Output format.")
-def revoke(subject: str, tenant: str, url: AdminURL, output: str) -> None:
+def revoke(subject: str, tenant: str, withdraw_invitations: bool, url: AdminURL, output: str) -> None:
     """Revoke all tokens issued to a subject so far, and close their connections on all nodes.
 
     A token that is issued afterwards works. The command says how many tokens and connections it has matched, and names
     the nodes that did not confirm. It fails if no node could store the revocation, if it has matched nothing although
-    a similar subject is in use, or if the clocks disagree so much that it may have missed tokens.
+    a similar subject is in use, or if the clocks disagree so much that it may have missed tokens. It also lists
+    the subject's open invitations, which still work.
 
     Nodes accept this command from their own machine and from the addresses in admin.allow_control_from.
 
@@ -145,13 +149,21 @@ def revoke(subject: str, tenant: str, url: AdminURL, output: str) -> None:
     similar = result.similar or [_Similar(other, subject) for other in result.other_tenants]
     suggestions = [printable(_suggestion(result, each)) for each in similar]
     has_missed = result.matched_tokens == 0 and bool(similar)
+    invitations, failure = _invitations_of(url, subject, tenant, withdraw=withdraw_invitations)
     if output == "json":
-        print_json({**msgspec.structs.asdict(result), "suggestions": suggestions})
+        print_json({**msgspec.structs.asdict(result), "suggestions": suggestions, "invitations": invitations})
     elif not has_missed:
         click.echo(
             f"revoked {_describe(result)}; {_matched(result)}confirmed by {printable(', '.join(result.confirmed))}"
         )
+    if invitations and output == "text":
+        click.echo(printable(f"invitations that {subject} has created:"))
+        click.echo(invitation_table(invitations).rstrip())
+        if not withdraw_invitations:
+            click.echo("these invitations still work; to end them, run the command again with --withdraw-invitations")
     warn([printable(each) for each in _warnings(result)])
+    if failure and not withdraw_invitations:
+        warn([f"the tokens are revoked, but open invitations were not looked for: {failure}"])
     if has_missed:
         raise PicoError(
             f"the revocation was stored, but it matches no token that a node has seen; {'; '.join(suggestions)}"
@@ -162,6 +174,32 @@ def revoke(subject: str, tenant: str, url: AdminURL, output: str) -> None:
             f"the clocks disagree, so tokens that were issued after {printable(result.issued_before)} and have not "
             "been used yet may still work; correct the clocks, and run the command again"
         )
+    if failure and withdraw_invitations:
+        raise PicoError(f"the tokens are revoked, but invitations may still be open: {failure}")
+
+
+def _invitations_of(url: AdminURL, subject: str, tenant: str, *, withdraw: bool) -> tuple[list[Invitation], str]:
+    """Find a subject's open invitations, and withdraw them if that is wanted.
+
+    :return: the invitations as they are afterwards, and the reason if some could not be found or withdrawn.
+    """
+    try:
+        similar = fetch_invitations(url, by=subject, open="true")
+    except APIRefusal as refusal:
+        if refusal.answer.get("error") == "invalid request":
+            return [], "this node does not know their authors; upgrade it" if withdraw else ""
+        has_no_fleet = refusal.answer.get("error") == "no shared database"
+        return [], "" if has_no_fleet and not withdraw else str(refusal)
+    except PicoError as error:
+        return [], str(error)
+    found = [each for each in similar if each.by_tenant == tenant and is_author(subject, each.by)]
+    failure = ""
+    for index, each in enumerate(found if withdraw else ()):
+        try:
+            found[index] = call(url, "DELETE", route("fleet", "invitations", each.id), Invitation)
+        except PicoError as error:
+            failure = str(error)
+    return found, failure
 
 
 def _matched(result: _Result) -> str:

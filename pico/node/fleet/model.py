@@ -94,6 +94,7 @@ def full_name(tenant: str, name: str) -> str:
 EVENT_TYPES: Final = (
     "agent.joined",
     "agent.removed",
+    "agent.copied",
     "agent.offline",
     "agent.online",
     "agent.updated",
@@ -655,6 +656,8 @@ class Invitation(msgspec.Struct, kw_only=True):
     created: Time
     expires: Time
     private: bool = False
+    by: Annotated[str, msgspec.Meta(description="The subject of the operator who has created it, if known.")] = ""
+    by_tenant: Annotated[str, msgspec.Meta(description="The tenant of that operator's token, if it has one.")] = ""
 
 
 class CreatedInvitation(Invitation, kw_only=True):
@@ -680,6 +683,7 @@ class InvitationFilter(Arguments, frozen=True):
     id: PlainText = ""
     open: Annotated[bool, msgspec.Meta(description="Whether to list only the invitations that can be used.")] = False
     search: Annotated[PlainText, msgspec.Meta(description="Part of `TENANT/NAME`.")] = ""
+    by: Annotated[PlainText, msgspec.Meta(description="Part of the field `by`.")] = ""
     after: Annotated[str, matching("[a-z0-9]{0,32}", "the field next of the previous page")] = ""
     limit: Limit = 100
 
@@ -874,6 +878,31 @@ class Removal(msgspec.Struct):
     confirmed: Annotated[list[str], msgspec.Meta(description="The nodes that have stored the removal.")]
     unconfirmed: list[Unconfirmed]
     withdrawn_invitations: Annotated[list[str], msgspec.Meta(description="The open invitations for the name.")] = []
+
+
+class NamedTenant(Arguments, frozen=True):
+    tenant: Annotated[str, matching(r"[^/\x00-\x1f]+", TENANT_RULE, max_length=MAX_NAME)]
+
+
+class RemainingNames(msgspec.Struct):
+    """Names that the nodes keep together with an erased tenant's name, so that old credentials stay refused."""
+
+    kind: Annotated[str, msgspec.Meta(description="The file in `state_dir`, such as `removed-agents`.")]
+    names: list[str]
+    until: Annotated[Time | None, msgspec.Meta(description="When the last of them expires; `null` for never.")]
+
+
+class Erasure(msgspec.Struct, kw_only=True):
+    """The result of erasing a tenant."""
+
+    tenant: str
+    removed_agents: int
+    deleted_records: int
+    connected_agents: Annotated[int, msgspec.Meta(description="The agents with ordinary tokens, which still work.")]
+    confirmed: Annotated[list[str], msgspec.Meta(description="The nodes that have stored the erasure.")]
+    unconfirmed: list[Unconfirmed]
+    remaining: list[RemainingNames]
+    problem: Annotated[str, msgspec.Meta(description="Why SQLite's files may still contain the deleted records.")]
 
 
 # The fleet as a whole

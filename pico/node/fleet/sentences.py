@@ -15,7 +15,8 @@ SERVICE_COLUMNS: Final = ("Managed service", "Address", "State", "Access", "By")
 
 _SENTENCES: Final = {
     "agent.joined": "Agent {agent} has joined.",
-    "agent.removed": "Agent {agent} was removed.",
+    "agent.removed": "Agent {agent} was removed{by}.",
+    "agent.copied": "Agent {agent} is connected from several machines, so its identity was copied.",
     "agent.offline": "Agent {agent} has been offline since {time}.",
     "agent.online": "Agent {agent} is back online after {absence}.",
     "agent.updated": "Agent {agent} now runs version {version}.",

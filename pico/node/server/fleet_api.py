@@ -8,6 +8,7 @@ from pico.config.exposure import login_host
 from pico.node.fleet.api.adoption import Adoption
 from pico.node.fleet.api.callers import Callers
 from pico.node.fleet.api.connections import Connections
+from pico.node.fleet.api.erasing import Erasing
 from pico.node.fleet.api.inviting import Inviting
 from pico.node.fleet.api.keys import KeyRoutes
 from pico.node.fleet.api.listing import AgentListing
@@ -56,6 +57,7 @@ class FleetAPI(Part):
             *Management(ledger, node.removals, facts.order, adoption).routes,
             *adoption.routes,
             *KeyRoutes(ledger, cluster.describe_keys, node.seen_tokens, node.time_of_day).routes,
+            *Erasing(ledger, node.removals, node.facts, facts.order, flush).routes,
             *Updating(ledger, fleet.releases).routes,
             *Releases(fleet.releases, fleet.is_cluster).routes,
             *AgentListing(ledger, flush).routes,

@@ -265,6 +265,11 @@ class HistoryPart(Part):
             background(self._locked_write().addBoth(_fire, written), _log, "writing to the database")
             await written
 
+    def forget_usage(self, tenant: str, erased: float) -> None:
+        """Drop the usage of an erased tenant that this process has not written yet."""
+        self._collect()
+        self._usage.forget_tenant(tenant, erased)
+
     async def _create_database(self) -> None:
         """Create the default database of a single node, unless it exists."""
         self._ledger.check_shared()

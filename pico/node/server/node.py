@@ -49,6 +49,7 @@ from pico.node.server.certificates import Certificates
 from pico.node.server.client_listeners import ClientListeners
 from pico.node.server.cluster import ClusterPart, StaticCluster
 from pico.node.server.conflicts import check_domain, check_tokens
+from pico.node.server.erasures import Erasures
 from pico.node.server.facts import SharedFacts
 from pico.node.server.fleet import FleetPart
 from pico.node.server.fleet_api import FleetAPI
@@ -218,6 +219,8 @@ def _assemble(
     fleet_api = FleetAPI(node, verifiers, cluster, facts, fleet, history, proxy_part)
     logins = Logins(node, verifiers, proxy_part, fleet_api)
     raw_ports: RawPortsPart = RawPortsPart(node, cluster, upstream, proxy_part)
+    forgetters = [upstream.privacy.forget_tenant, upstream.guarded.forget_tenant, raw_ports.known.forget_tenant]
+    erasures = Erasures(node, fleet.ledger, history, forgetters)
     ssh = Part()
     shared_ssh = None
     if ssh_keys is not None:
@@ -247,6 +250,7 @@ def _assemble(
         proxy_part,
         client_listeners,
         raw_ports,
+        erasures,
         ssh,
     )
     watch_tls(node.metrics, {name: listener.tls for name, listener in parts.listeners.items()})

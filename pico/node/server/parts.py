@@ -12,6 +12,7 @@ from pico.node.server.admin import AdminPart
 from pico.node.server.certificates import Certificates
 from pico.node.server.client_listeners import ClientListeners
 from pico.node.server.cluster import ClusterPart
+from pico.node.server.erasures import Erasures
 from pico.node.server.facts import SharedFacts
 from pico.node.server.fleet import FleetPart
 from pico.node.server.fleet_api import FleetAPI
@@ -44,6 +45,7 @@ class Parts:
     proxy: ProxyPart
     client_listeners: ClientListeners
     raw_ports: RawPortsPart
+    erasures: Erasures
     ssh: Part
 
     def __iter__(self) -> Iterator[Part]:

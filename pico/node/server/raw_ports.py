@@ -43,6 +43,7 @@ class RawPortsPart(Part):
     :ivar tcp: the public ports of TCP endpoints.
     :ivar udp: the public ports of UDP endpoints.
     :ivar passthrough: handles the clients of services that terminate TLS themselves, on the proxy port too.
+    :ivar known: the passthrough endpoints that this node remembers.
     :ivar listener: the listener of the dedicated passthrough port; ``None`` if there is no such port.
     """
 
@@ -53,11 +54,12 @@ class RawPortsPart(Part):
         self._node = node
         self._cluster = cluster
         ids = RequestIds(random.Random())
+        self.known = self._known_endpoints(upstream.port)
         self.passthrough = Passthrough(
             proxy,
             endpoints_of=port.endpoints_of,
             protocol_of=cluster.selector.protocol,
-            known=self._known_endpoints(upstream.port),
+            known=self.known,
             streams=port.streams,
             ids=ids,
         )

@@ -41,6 +41,7 @@ class UpstreamPart(Part):
     :ivar port: the upstream port.
     :ivar privacy: knows which endpoints are private.
     :ivar protection: knows which endpoints have agents with access rules.
+    :ivar guarded: the endpoints whose last ordinary agent had access rules.
     """
 
     def __init__(
@@ -72,8 +73,10 @@ class UpstreamPart(Part):
         self._bandwidths = node.bandwidths
         known = _known_endpoints(node, _PRIVATE_ENDPOINTS, "are private")
         self.privacy = Privacy(node.registry, node.table, known, node.deadlines)
-        known = _known_endpoints(node, _GUARDED_ENDPOINTS, "had access rules")
-        self.protection = Protection(node.registry, node.members, node.facts, node.deadlines, node.time_of_day, known)
+        self.guarded = _known_endpoints(node, _GUARDED_ENDPOINTS, "had access rules")
+        self.protection = Protection(
+            node.registry, node.members, node.facts, node.deadlines, node.time_of_day, self.guarded
+        )
         checks = TunnelChecks(
             closing_of=node.removals.closing_of,
             check_without_rules=self.protection.check_agent_without_rules,

@@ -80,6 +80,10 @@ class KnownEndpoints:
             self._keys.pop(key)
             self._write_soon()
 
+    def forget_tenant(self, tenant: str) -> None:
+        for key in [key for key in self if key.tenant == tenant]:
+            self.discard(key)
+
     def flush(self) -> None:
         """Write the changes that have not been written yet."""
         writing = self._writing

@@ -75,6 +75,13 @@ class Privacy:
         for key in {*changes.private, *changed}:
             self._decide(key)
 
+    def forget_tenant(self, tenant: str) -> None:
+        """Forget the private endpoints of an erased tenant, except those that keep a tunnel of this node private."""
+        for key in [key for key in self._known if key.tenant == tenant]:
+            if not (self._registry.tunnels(key) or self._registry.without_rules(key)):
+                self._known.discard(key)
+                self._decide(key)
+
     def _decide(self, key: EndpointKey, more: Sequence[TunnelUpstream] = ()) -> None:
         registered = [*self._registry.tunnels(key), *self._registry.without_rules(key)]
         tunnels = [*registered, *more]

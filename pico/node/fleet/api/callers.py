@@ -58,7 +58,7 @@ class APICaller:
     :ivar grants: everything that the client's credential permits.
     :ivar needs: a grant counts only if it has one of these rights.
     :ivar tenant: the tenant of a token for one tenant, which is the default for its requests; otherwise empty.
-    :ivar subject: names the client in events and in the logs of agents.
+    :ivar full_subject: the subject by which the client's tokens are revoked.
     :ivar is_confined: whether the client sees only the endpoints that its grants cover. That holds for staff and for
         tokens for several tenants, while other tokens see all endpoints of their tenant.
     :ivar is_staff: whether the client is a person who has signed in.
@@ -68,7 +68,7 @@ class APICaller:
     grants: Sequence[Grant] = ()
     needs: frozenset[str] = READING
     tenant: str = DEFAULT_TENANT
-    subject: str = ""
+    full_subject: str = ""
     is_confined: bool = False
     is_staff: bool = False
     is_on_admin_port: bool = True
@@ -76,9 +76,8 @@ class APICaller:
     @classmethod
     def of(cls, identity: Identity, rights: Collection[str] = ()) -> APICaller:
         """:param rights: those of an identity that has no grants."""
-        subject = identity.subject[:_MAX_SUBJECT]
         if identity.grants is not None:
-            return cls(identity.grants, subject=subject, is_confined=True)
+            return cls(identity.grants, full_subject=identity.subject, is_confined=True)
         tenants = Tenants(frozenset([identity.tenant])) if identity.tenant else EVERY_TENANT
         granted = {*rights, "status"} - {"connect"}
         if identity.ports:
@@ -88,7 +87,12 @@ class APICaller:
             # A token without a tenant manages all tenants, but connects to none of them.
             reached = tenants if identity.tenant else Tenants(frozenset(), untenanted=True)
             grants.append(Grant(reached, identity.endpoints, frozenset({"connect"})))
-        return cls(grants, tenant=identity.tenant, subject=subject)
+        return cls(grants, tenant=identity.tenant, full_subject=identity.subject)
+
+    @property
+    def subject(self) -> str:
+        """The name of the client in events and in the logs of agents."""
+        return self.full_subject[:_MAX_SUBJECT]
 
     def needing(self, *rights: str) -> APICaller:
         """Return the same client for a request that needs any of these rights."""

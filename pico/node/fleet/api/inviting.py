@@ -66,6 +66,11 @@ IS_OPEN: Final = "used < uses AND withdrawn IS NULL AND expires > ?"
 #: The length of the ID of an invitation whose secret is derived from the nodes' key. Other IDs are shorter.
 DERIVED_ID_LENGTH: Final = 20
 
+#: Holds for an invitation whose author's subject contains a text.
+_HAS_AUTHOR: Final = (
+    "id IN (SELECT invitation FROM invitation_authors WHERE replace(lower(subject), lower(?), '') <> lower(subject))"
+)
+
 
 class Terms(NamedTuple):
     """What a node's settings mean for an invitation.
@@ -147,7 +152,7 @@ class Inviting:
             for secret in (_secret(seed, record.created) for seed in seeds):
                 if stored_as(hash_of(secret), private=record.private) == record.hash:
                     overlaps = list(_overlaps(transaction, record)) if is_named else []
-                    return _describe(record, transaction.now), transaction.id, secret, overlaps
+                    return _describe(transaction, record), transaction.id, secret, overlaps
             detail = f"the invitation {record.id} was created with this Idempotency-Key by another request"
             raise RemoteProtocolError(409, "idempotency key reused", f"{detail}; use a new key")
 
@@ -190,11 +195,12 @@ class Inviting:
                 "id = ?": wanted.id,
                 f"id IN (SELECT id FROM invitations WHERE {IS_OPEN})": wanted.open and transaction.now,
                 "replace(lower(tenant || '/' || name), lower(?), '') <> lower(tenant || '/' || name)": wanted.search,
+                _HAS_AUTHOR: wanted.by,
             }
             given = {condition: value for condition, value in conditions.items() if value}
             query = " AND ".join([*given, "id > ? ORDER BY id LIMIT ?"])
             found = select_invitations(transaction, query, *given.values(), wanted.after, wanted.limit + 1)
-            return [_describe(each, transaction.now) for each in found]
+            return [_describe(transaction, each) for each in found]
 
         found = await self._ledger.read(scope, select) if self._ledger.is_used else []
         for invitation in found:
@@ -218,7 +224,7 @@ class Inviting:
                 # An invitation that is used up or has expired may still have a line that downloads releases.
                 transaction.execute("UPDATE invitations SET withdrawn = ? WHERE id = ?", transaction.now, record.id)
                 record = msgspec.structs.replace(record, withdrawn=transaction.now)
-            return _describe(record, transaction.now)
+            return _describe(transaction, record)
 
         return await self._ledger.change(caller.tenant, withdraw)
 
@@ -264,6 +270,11 @@ def _add(
         expires=transaction.now + wanted.expires_in,
     )
     add_invitation(transaction, record)
+    with transaction.uncounted():
+        # A node of 0.4.0 deletes an old invitation without this row, and an Idempotency-Key may bring its ID back.
+        transaction.execute("DELETE FROM invitation_authors WHERE invitation = ?", record.id)
+        author = (record.id, tenant, caller.full_subject, caller.tenant)
+        transaction.insert("invitation_authors", "invitation, tenant, subject, subject_tenant", [author])
     if wanted.services:
         add_invitation_services(transaction, record.id, _first_services(caller, record, wanted.services))
     return record
@@ -362,10 +373,12 @@ def _widest(endpoints: Sequence[str], name: str, uses: int) -> list[str]:
     return [each.replace(OWN_NAME, names) for each in endpoints]
 
 
-def _describe(record: InvitationRecord, now: float) -> Invitation:
+def _describe(transaction: Transaction, record: InvitationRecord) -> Invitation:
+    query = "SELECT subject, subject_tenant FROM invitation_authors WHERE invitation = ?"
+    by, by_tenant = next(iter(transaction.execute(query, record.id)), ("", ""))
     return Invitation(
         id=record.id,
-        state=record.state(now),
+        state=record.state(transaction.now),
         tenant=record.tenant,
         name=record.name,
         endpoints=record.endpoints,
@@ -378,4 +391,6 @@ def _describe(record: InvitationRecord, now: float) -> Invitation:
         used=record.used,
         created=time_of(record.created),
         expires=time_of(record.expires),
+        by=by,
+        by_tenant=by_tenant,
     )

@@ -108,6 +108,7 @@ class Management:
         key, period = self._removals.plan(tenant, named.name)
 
         def remove(transaction: Transaction) -> tuple[AgentRecord | None, list[InvitationRecord]]:
+            transaction.author = caller.subject
             withdrawn = withdraw_name(transaction, tenant, named.name)
             has_record = find_agent(transaction, tenant, named.name) is not None
             unknown = select_unknown(transaction, self._removals, "name = ? AND tenant = ?", named.name, tenant)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import codecs
 import os
 import secrets
+import shutil
 import socket
 import sqlite3
 from collections import namedtuple
@@ -30,6 +31,12 @@ _MIGRATION_LOCK: Final = 0x7069636F
 
 #: The SQLSTATE of a statement that has waited too long for a lock.
 _LOCK_TIMEOUT: Final = "55P03"
+
+#: How the names of SQLite's errors begin if it cannot create or write a file.
+_FILE_ERRORS: Final = ("SQLITE_IOERR", "SQLITE_CANTOPEN", "SQLITE_FULL")
+
+#: The free bytes below which a disk counts as full.
+_FULL_DISK_BYTES: Final = 1024 * 1024
 
 #: What to do about some errors of PostgreSQL, by their SQLSTATE.
 _ADVICE: Final = {
@@ -205,6 +212,12 @@ class Connection:
     def prefer_index_order(self) -> None:
         """See :meth:`.Transaction.prefer_index_order`."""
 
+    def compact(self) -> None:
+        """Remove what is left of deleted rows from the database's files, as far as a client can.
+
+        :raises DatabaseUnavailable: the files may still contain deleted rows.
+        """
+
     def batches(self, sql: str, size: int) -> Generator[list[tuple[Any, ...]], None, None]:
         """Read the rows of a query within a transaction, with at most ``size`` rows in memory."""
         cursor = self._cursor()
@@ -275,8 +288,35 @@ class _SQLite(Connection):
             with locked(self._path.parent):
                 self.execute("PRAGMA journal_mode = WAL")
         self.execute("PRAGMA synchronous = FULL")
+        self.execute("PRAGMA secure_delete = ON")
         # Savepoints and sorting need temporary files, for which a container may have no writable directory.
         self.execute("PRAGMA temp_store = MEMORY")
+
+    def compact(self) -> None:
+        with self._closing_after_errors():
+            self.close()
+            self._open(create=False)
+            # VACUUM makes a temporary copy of the database, which belongs in memory only if it has no other place.
+            try:
+                self.execute("PRAGMA temp_store = FILE")
+                self.execute("VACUUM")
+            except sqlite3.OperationalError as error:
+                if not error.sqlite_errorname.startswith(_FILE_ERRORS):
+                    raise
+                self.execute("PRAGMA temp_store = MEMORY")
+                self.execute("VACUUM")
+            self.execute("PRAGMA temp_store = MEMORY")
+            ((is_busy, _, _),) = self.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+            if is_busy:
+                raise DatabaseUnavailable("another process, such as a backup, is reading it")
+
+    def describe(self, error: Exception) -> str:
+        # If SQLite cannot create or extend the files beside the database, its error does not say why.
+        if getattr(error, "sqlite_errorname", "").startswith(_FILE_ERRORS):
+            with suppress(OSError):
+                if shutil.disk_usage(self._path).free < _FULL_DISK_BYTES:
+                    return f"its disk is full ({error})"
+        return super().describe(error)
 
     def _is_frozen(self) -> bool:
         """Return whether the file is in a read-only folder, and has no log of further changes beside it."""

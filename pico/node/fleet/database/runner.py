@@ -73,6 +73,13 @@ class Database:
                 self._connection.max_seconds = MAX_DURATION
                 return attempt()
 
+        return self._submit(run, timeout)
+
+    def compact(self) -> Deferred[None]:
+        """Call :meth:`.Connection.compact` between two transactions."""
+        return self._submit(self._connection.compact, 2 * MAX_DURATION)
+
+    def _submit(self, run: Callable[[], _T], timeout: float) -> Deferred[_T]:
         self._waiting = deque(job for job in self._waiting if not job.result.called)
         if self._is_closed or len(self._waiting) >= MAX_WAITING:
             return fail(DatabaseUnavailable("the node is stopping" if self._is_closed else "it is overloaded"))

@@ -119,12 +119,15 @@ _NAMES: Final = (
     "CREATE INDEX IF NOT EXISTS invitations_by_folded_tenant ON invitations (lower(tenant))",
 )
 
-_UNKNOWN: Final = (
+_YEARS: Final = (
     # pico.node.fleet.membership.unknown describes the columns, and bounds the rows.
     """CREATE TABLE IF NOT EXISTS unknown_agents (
         id TEXT PRIMARY KEY, tenant TEXT NOT NULL, name TEXT NOT NULL, key TEXT NOT NULL, expires BIGINT NOT NULL,
         claims TEXT NOT NULL, seen DOUBLE PRECISION NOT NULL, adopted BIGINT NOT NULL)""",
     "CREATE INDEX IF NOT EXISTS unknown_by_key ON unknown_agents (key)",
+    # "subject" and "subject_tenant" identify whose token has created the invitation. Rows stay as long as it does.
+    """CREATE TABLE IF NOT EXISTS invitation_authors (
+        invitation TEXT PRIMARY KEY, tenant TEXT NOT NULL, subject TEXT NOT NULL, subject_tenant TEXT NOT NULL)""",
 )
 
 #: The statements of each migration. A database's version is the number of migrations that it has had.
@@ -136,7 +139,7 @@ MIGRATIONS: Final[tuple[tuple[str, ...], ...]] = (
     _REMOTE,
     _ROLLOUTS,
     _NAMES,
-    _UNKNOWN,
+    _YEARS,
 )
 
 

@@ -104,6 +104,7 @@ class Transaction:
     :ivar changes: the number of joins, changes, removals and withdrawals so far.
     :ivar replaces: the ID of a lost database that this one has replaced; may be empty.
     :ivar tenant: the only tenant whose rows the statements reach; empty if there is no single such tenant.
+    :ivar author: the operator who has ordered the work, for the events of removals; empty if that is not known.
     :ivar problems: describe the damaged values that the transaction has found, and has gone on without.
     :ivar failures: the errors of parts that the transaction has gone on without, by the name of their work.
     """
@@ -114,6 +115,7 @@ class Transaction:
         self._is_counted = False
         self.now = now
         self.tenant = ALL_TENANTS
+        self.author = ""
         self._filter = _Filter()
         self.problems: list[str] = []
         self.failures: dict[str, Exception] = {}

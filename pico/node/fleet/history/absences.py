@@ -25,6 +25,10 @@ DAMPING_INTERVAL: Final = 600.0
 #: Additional seconds for agents to reconnect after a time in which no node may have been there for them.
 COMEBACK: Final = 30.0
 
+#: Seconds for which several machines must be connected as one agent before that is reported. After a reboot, the
+#: tunnels from before look like a second machine until they time out.
+COPIED_AFTER: Final = 120.0
+
 #: A node converts its times to the database's clock for each report, so a repeated report differs by up to this much.
 _JITTER: Final = 0.5
 
@@ -93,6 +97,8 @@ class AgentState(msgspec.Struct, omit_defaults=True):
     :ivar reported: whether the last event said that the agent is offline.
     :ivar down: the endpoints whose last event said that their service is down.
     :ivar failing: some of the endpoints whose service fails right now, according to an open tunnel.
+    :ivar copied: since when several machines have been connected as the agent; ``None`` unless they are.
+    :ivar copy_reported: whether an event has said so.
     :ivar due: when the agent has to be judged again even if no visit changes; ``None`` for never.
     """
 
@@ -105,6 +111,8 @@ class AgentState(msgspec.Struct, omit_defaults=True):
     failures: Allowance = msgspec.field(default_factory=Allowance)
     due: float | None = None
     failing: list[str] = []
+    copied: float | None = None
+    copy_reported: bool = False
 
     def judge(self, visits: Iterable[ConnectedPeriod], times: Times) -> list[Change]:
         """Update the state. Afterwards, the visits that closed by ``seen`` are no longer needed."""
@@ -157,6 +165,22 @@ class AgentState(msgspec.Struct, omit_defaults=True):
                 else:
                     self.due = min(self.failures.next_time, inf if self.due is None else self.due)
         return changes
+
+    def judge_machines(self, machines: int, now: float) -> list[Change]:
+        """Report once that several machines are connected as the agent. Call this after the other judgements."""
+        if machines < 2:
+            self.copied = None
+            self.copy_reported = False
+            return []
+        if self.copied is None:
+            self.copied = now
+        if self.copy_reported:
+            return []
+        if now < self.copied + COPIED_AFTER:
+            self.due = min(self.copied + COPIED_AFTER, inf if self.due is None else self.due)
+            return []
+        self.copy_reported = True
+        return [Change("agent.copied", self.copied)]
 
     def _leave(self, time: float) -> list[Change]:
         self.online = False

@@ -38,7 +38,7 @@ def make_id() -> str:
     return f"evt_{secrets.token_hex(12)}"
 
 
-def agent_event(agent: AgentRecord, change: Change) -> NewEvent:
+def agent_event(agent: AgentRecord, change: Change, by: str = "") -> NewEvent:
     """Describe a change of an agent or of one of its services."""
     data = EventData(
         agent.id,
@@ -48,6 +48,7 @@ def agent_event(agent: AgentRecord, change: Change) -> NewEvent:
         offline_since=None if change.since is None else time_of(change.since),
         endpoint=change.endpoint or None,
         problem=change.problem or None,
+        by=by or None,
     )
     return NewEvent(make_id(), change.type, change.time, data)
 
@@ -82,7 +83,7 @@ def record_membership(transaction: Transaction, agent: AgentRecord) -> None:
     """Record that an agent has joined or was removed; see :data:`pico.node.fleet.membership.records.Trigger`."""
     if not agent.ephemeral:
         change = Change("agent.joined" if agent.removed is None else "agent.removed", transaction.now)
-        record_events(transaction, [agent_event(agent, change)])
+        record_events(transaction, [agent_event(agent, change, transaction.author)])
 
 
 def record_failed_renewal(transaction: Transaction, name: str, expires: str, problem: str) -> None:

@@ -285,6 +285,7 @@ class _Judgement:
             return
         changes = state.judge([visit.times for visit in visits], self._times)
         state.failing = sorted({tunnel.endpoint for tunnel in tunnels if tunnel.problem})[:_MAX_FAILING]
+        machines = len({tunnel.boot for tunnel in tunnels})
         if record is not None and not record.ephemeral:
             problems: dict[str, list[str | None]] = {}
             for tunnel in tunnels:
@@ -292,10 +293,10 @@ class _Judgement:
                 problems.setdefault(tunnel.endpoint, []).append(None if is_unknown else tunnel.problem)
             if state.due is None:
                 changes += state.judge_services(problems, self._times.now)
+            changes += state.judge_machines(machines, self._times.now)
             self._changes += [(record, change) for change in changes]
         self._used_visits += [visit.key for visit in visits if not state.needs(visit.times)]
         self._states.append((int(state.online), state.since, msgspec.json.encode(state).decode(), state.due, agent))
-        machines = len({tunnel.boot for tunnel in tunnels})
         serves = sorted({tunnel.endpoint for tunnel in tunnels} - {""})
         if record is not None and tunnels:
             self._served[agent, record.tenant] = serves

@@ -86,6 +86,13 @@ class UsageRecorder:
                 old.bytes_out + bytes_out,
             )
 
+    def forget_tenant(self, tenant: str, erased: float) -> None:
+        """Drop an erased tenant's totals, so that a new customer with the same name starts from zero."""
+        self._day = ""  # The next totals get a new writer.
+        for key, row in list(self.outbox.unwritten.items()):
+            if row.tenant == tenant and row.day <= day_of(erased):
+                del self.outbox.unwritten[key]
+
     def forget_old_files(self) -> None:
         before = day_of(self.outbox.now() - RETENTION_DAYS * 86_400)
         self.outbox.forget_files(lambda row: row.day < before)

@@ -254,6 +254,14 @@ class Ledger:
         self._report(DatabaseHealth.OK)
         return result
 
+    async def compact(self) -> None:
+        """Remove what is left of deleted rows from the database's files; see :meth:`.Connection.compact`."""
+        try:
+            if self._database is not None:
+                await self._database.compact()
+        except DatabaseUnavailable as error:
+            raise DatabaseProblem("database unavailable", f"cannot compact {self.address!r}: {error}") from None
+
     async def _change(self, name: str, work: Callable[[Transaction, Mark], _T], timeout: float, create: bool) -> _T:
         def run(transaction: Transaction) -> tuple[_T, Mark, Mark, tuple[list[AgentRecord], list[tuple[int, float]]]]:
             # Nodes hear of a count only after its commit, and this transaction has the lock. So the database must have

@@ -187,6 +187,7 @@ def forget_old(transaction: Transaction) -> None:
         ("agent_reports", "agent", "agents"),
         ("agent_updates", "agent", "agents"),
         ("invitation_services", "invitation", "invitations"),
+        ("invitation_authors", "invitation", "invitations"),
     ):
         has_owner = f"SELECT 1 FROM {owners} WHERE {owners}.id = {table}.{key}"
         with transaction.uncounted():

@@ -119,15 +119,22 @@ class Removals:
         """
         now = int(self._time_of_day())
         lifetime = LONG_LIFETIME if self.check_room(tenant) < _FEW else LIFETIME
+        return FactKey(FactKind.REMOVED_AGENT, tenant, name), Period(self.next_generation(tenant, name), now + lifetime)
+
+    def next_generation(self, tenant: str, name: str) -> int:
+        """Return a generation that no agent with this name has had. Any thread may call this."""
         # Generations come from earlier facts, which may have expired. The time is higher than those. An agent that has
         # joined after a restore may be one generation ahead of the facts.
-        generation = max(now, self.generation_of(tenant, name) + 2)
-        return FactKey(FactKind.REMOVED_AGENT, tenant, name), Period(generation, now + lifetime)
+        return max(int(self._time_of_day()), self.generation_of(tenant, name) + 2)
 
-    def check_room(self, tenant: str) -> int:
-        """Check that a tenant may add a fact, and return the number of facts of all tenants."""
+    def check_room(self, tenant: str, more: int = 0) -> int:
+        """Check that a tenant may add ``more`` + 1 facts, and return the number of facts of all tenants."""
         counts = Counter(key.tenant for key, _ in self._facts.items(_KINDS))
-        if counts.total() >= MAX_AGENT_FACTS or counts[tenant] >= MAX_AGENT_FACTS * 3 // 4:
+        room = min(MAX_AGENT_FACTS - counts.total(), MAX_AGENT_FACTS * 3 // 4 - counts[tenant])
+        if 0 < room <= more:
+            detail = f"the nodes have room for only {room - 1} removals; remove some agents, and wait two weeks"
+            raise RemoteProtocolError(409, "too many removals", detail)
+        if room <= 0:
             detail = "too many agents were removed or changed in the last two weeks; use 'pico token revoke ID'"
             raise RemoteProtocolError(409, "too many removals", detail)
         return counts.total()

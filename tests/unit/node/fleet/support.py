@@ -112,9 +112,15 @@ class Fleet(Network):
     def api(
         self, method: str, path: str, body: object = None, *lines: str, token: str = OPERATOR, node: str = "a"
     ) -> Client:
+        return self.answered(self.begin_api(method, path, body, *lines, token=token, node=node))
+
+    def begin_api(
+        self, method: str, path: str, body: object = None, *lines: str, token: str = OPERATOR, node: str = "a"
+    ) -> Client:
+        """Like :meth:`api`, but do not wait for the response."""
         data = b"" if body is None else body if isinstance(body, bytes) else json.dumps(body).encode()
         headers = [*lines, *([f"Authorization: Bearer {token}"] if token else []), "Connection: close"]
-        return self.answered(self.request(request_bytes(method, path, *headers, body=data), ADMIN, node=node))
+        return self.request(request_bytes(method, path, *headers, body=data), ADMIN, node=node)
 
     def invite(self, name: str | None = "hq", *, node: str = "a", **terms: object) -> str:
         response = self.api("POST", "/fleet/invitations", {"name": name, "endpoints": ["*"], **terms}, node=node)

@@ -6,6 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.node.fleet.history.absences import (
     COMEBACK,
+    COPIED_AFTER,
     DAMPING_BURST,
     DAMPING_INTERVAL,
     AgentState,
@@ -47,6 +48,17 @@ class AbsenceTests(SynchronousTestCase):
         state, deadline = AgentState(), 500 + COMEBACK + 30
         self.assertEqual(judge(state, [(10, 100)], deadline - 1, resumed=500), [])
         self.assertEqual(judge(state, [], deadline, resumed=500), [(OFFLINE, 100)])
+
+    def test_second_machine_is_reported_once_and_only_if_it_stays(self):
+        for counts, expected in [
+            ([(0, 2), (COPIED_AFTER - 1, 2)], []),
+            ([(0, 2), (60, 1), (70, 2), (COPIED_AFTER, 2)], []),
+            ([(0, 2), (COPIED_AFTER, 2), (900, 3)], [0]),
+            ([(0, 2), (COPIED_AFTER, 2), (500, 1), (600, 2), (900, 2)], [0, 600]),
+        ]:
+            state = AgentState()
+            times = [change.time for now, count in counts for change in state.judge_machines(count, now)]
+            self.assertEqual(times, expected, counts)
 
     def test_repeated_report_causes_no_further_event(self):
         state = AgentState()

@@ -115,6 +115,15 @@ class AdoptionTests(FleetTestCase):
         self.present(tokens[1])
         self.assertEqual(self.unknown(), {})
 
+    def test_erasing_a_tenant_ends_its_unknown_agents_too(self):
+        _, token = self.fleet.member("late", tenant="acme")
+        self.fleet.restore(self.backup)
+        self.accept()
+        self.present(token)
+        self.assertEqual(self.fleet.api("DELETE", "/fleet/tenants/acme").status, 200)
+        self.present(token)
+        self.assertEqual(self.unknown(), {})
+
     def test_tenant_sees_only_its_own_unknown_agents_and_adopts_none(self):
         tokens = [self.fleet.member(tenant, tenant=tenant)[1] for tenant in ("acme", "globex")]
         self.rebuild()

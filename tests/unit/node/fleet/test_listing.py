@@ -6,7 +6,10 @@ import json
 from pathlib import Path
 from urllib.parse import quote
 
+from msgspec.structs import replace
+
 from pico.config.server import ServerConfig
+from pico.node.fleet.history.absences import COPIED_AFTER
 from tests.unit.node.fleet.history import HistoryTestCase
 from tests.unit.node.server.support import UPGRADE, UPSTREAM, Network, Service
 from tests.unit.node.tokens.support import sign
@@ -88,6 +91,14 @@ class ListingTests(HistoryTestCase):
         self.open_tunnel(json.loads((self.fleet.directory / "acme-hq.json").read_text())["token"], boot="another")
         self.assertEqual([each["machines"] for each in self.fleet.call("/fleet/agents")["agents"]], [0, 2, 1])
         self.assertIn("acme/hq is connected from several machines", str(self.fleet.call("/status/cluster/problems")))
+
+    def test_copied_identity_causes_one_event(self):
+        token = json.loads((self.fleet.directory / "acme-hq.json").read_text())["token"]
+        for machine in self.fleet.machines.values():
+            machine.reload(upstream=replace(machine.processes[-1].config.upstream, keepalive_interval=0))
+        self.open_tunnel(token, boot="another")
+        self.fleet.advance(2 * COPIED_AFTER + 20)
+        self.assertEqual(self.fleet.receiver.types("hq"), ["agent.joined", "agent.copied"])
 
     def test_offline_agent_needs_attention_until_it_is_removed(self):
         self.assertIn("Agent globex/plant is offline", self.page("/dashboard")[1])

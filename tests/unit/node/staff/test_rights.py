@@ -199,6 +199,17 @@ class ModelTests(StaffTestCase):
             self.assertEqual(status == 200, model.may_have(tenant, agent), (seed, model.rules, agent))
             self.operator("DELETE", f"agents/{name}?tenant={tenant}")
 
+    def test_person_erases_a_tenant_only_with_one_rule_for_all_of_it(self):
+        self.net.invite(tenant="acme")
+        for rules, status in [
+            ([(("globex",), "*", "fleet ports")], 403),
+            ([(("acme",), "*", "status expose ports"), (("globex",), "*", "fleet ports")], 403),
+            ([(("acme",), "*", "fleet"), (("acme",), "al*", "fleet ports")], 403),
+            ([(("acme",), "*", "fleet ports")], 200),
+        ]:
+            self.reload(login=login_with(*(rule("ada@example.com", *each) for each in rules)))
+            self.assertEqual(self.person.api("DELETE", "tenants/acme").status, status, rules)
+
     def test_rules_of_a_person_never_combine(self):
         for seed in range(SEEDS):
             rng = random.Random(seed)
