@@ -82,7 +82,7 @@ class BrowserGuard:
     def __init__(self, *, trust_address_bar: bool = False) -> None:
         """:param trust_address_bar: whether to pass on every request with ``Sec-Fetch-Site: none``."""
         self._trusts_address_bar = trust_address_bar
-        #: The pages that ``/`` has redirected to. Whoever may open ``/`` gets there anyway.
+        #: The pages that ``/`` has redirected to. A request that may open ``/`` gets there anyway.
         self._start_pages: BoundedDict[bytes, None] = BoundedDict(_MAX_PAGES)
         #: The pages that the user has reached from their own site.
         self._visited: BoundedDict[bytes, None] = BoundedDict(_MAX_PAGES)

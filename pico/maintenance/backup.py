@@ -21,7 +21,7 @@ from pico.config.named_paths import private_paths
 from pico.errors import PicoError
 from pico.maintenance.archive import CONFIG, DATABASE, STATE, Manifest, write_archive
 from pico.maintenance.first_file import MARKER, last_domain, with_flags
-from pico.maintenance.local_node import CONFIG_FILE, LocalNode
+from pico.maintenance.local_node import CONFIG_FILE, NodeSetup
 from pico.maintenance.settings_file import Value, with_setting, with_values_replaced
 from pico.node.fleet.database.backup import copy_database, create_database, summarize
 from pico.node.fleet.membership.mark import MARK_FILE
@@ -55,7 +55,7 @@ class Archiver:
     :ivar warnings: what the archive lacks, and what else its reader should know.
     """
 
-    def __init__(self, node: LocalNode) -> None:
+    def __init__(self, node: NodeSetup) -> None:
         """:raises PicoError: the settings are probably not those with which the node runs."""
         self.warnings: list[str] = []
         self._node = node

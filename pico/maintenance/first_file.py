@@ -70,7 +70,7 @@ def write_first_file(directory: Path, flags: Mapping[str, str], config: ServerCo
     """
     state = Path(config.state_dir)
     text = MARKER + "\n" + _DOMAIN
-    # Whoever sets these has other nodes, which would know neither the secret nor its certificates.
+    # An operator who sets these has other nodes, which would know neither the secret nor its certificates.
     if not any(name.startswith("cluster.") or name == "protected_mode" for name in flags):
         text += _CLUSTER
         if key := read_token_key(state):

@@ -11,7 +11,7 @@ from pico.config.addresses import is_local, parse_address
 from pico.config.exposure import with_addresses
 from pico.config.fleet import DEFAULT_FILE, DatabaseAddress, parse_database
 from pico.errors import PicoError
-from pico.maintenance.local_node import DATABASE_FILE, LocalNode, rewrite
+from pico.maintenance.local_node import DATABASE_FILE, NodeSetup, rewrite
 from pico.maintenance.settings_file import Value
 from pico.node.fleet.database.backup import move_database, summarize
 
@@ -32,7 +32,7 @@ def database_address(url: str, password: str) -> DatabaseAddress:
     return DatabaseAddress(url=address.url.replace("@", f":{quote(password, safe='')}@", 1))
 
 
-def prepare_cluster(node: LocalNode, target: DatabaseAddress | None, address: str, *, replace: bool) -> str:
+def prepare_cluster(node: NodeSetup, target: DatabaseAddress | None, address: str, *, replace: bool) -> str:
     """Move the records and change the configuration file, as far as that has not been done. The node needs a reload.
 
     :param target: the new database; ``None`` if the node uses PostgreSQL already.
@@ -67,7 +67,7 @@ def prepare_cluster(node: LocalNode, target: DatabaseAddress | None, address: st
     return f"moved the fleet's records to {target!r}"
 
 
-def _port_settings(node: LocalNode, address: str) -> dict[str, Value | None]:
+def _port_settings(node: NodeSetup, address: str) -> dict[str, Value | None]:
     bound = parse_address(with_addresses(node.config).cluster.gossip.bind_addr)
     settings: dict[str, Value | None] = {}
     if is_local(bound.host):
@@ -78,7 +78,7 @@ def _port_settings(node: LocalNode, address: str) -> dict[str, Value | None]:
     return settings
 
 
-def abandoned_files(node: LocalNode) -> list[Path]:
+def abandoned_files(node: NodeSetup) -> list[Path]:
     """Return the files of the SQLite database whose records have moved; none if there is no such database."""
     own = node.database
     path = Path(own.path) if own is not None and own.path else node.state_dir / DEFAULT_FILE

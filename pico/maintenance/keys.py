@@ -16,7 +16,7 @@ from pico.config.cluster import FormerKeys
 from pico.config.keys import keys_of
 from pico.config.server import ServerConfig
 from pico.errors import PicoError
-from pico.maintenance.local_node import LocalNode, rewrite
+from pico.maintenance.local_node import NodeSetup, rewrite
 from pico.node.acme.store import CertificateStore
 from pico.node.fleet.operator_key import OPERATOR_KEY
 from pico.node.server.key_history import (
@@ -40,7 +40,7 @@ class Secrets:
     :ivar current: the secrets in the file. The node signs with the first, and accepts all of them.
     """
 
-    def __init__(self, node: LocalNode) -> None:
+    def __init__(self, node: NodeSetup) -> None:
         """:raises PicoError: the secrets are not in a file."""
         self._node = node
         self._state = node.state_dir

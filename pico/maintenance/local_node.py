@@ -29,7 +29,7 @@ DATABASE_FILE: Final = "database"
 
 
 @attrs.frozen
-class LocalNode:
+class NodeSetup:
     """A node's settings, as the node itself would load them.
 
     :ivar path: its configuration file; empty if it has none.

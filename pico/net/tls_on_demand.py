@@ -41,7 +41,7 @@ _UNAVAILABLE = b"\x15\x03\x03\x00\x02\x02\x50"
 UNKNOWN_NAME = b"\x15\x03\x03\x00\x02\x02\x70"
 
 
-class KeyPair(Protocol):
+class PEMPair(Protocol):
     """A certificate and its private key, both in PEM format."""
 
     @property
@@ -53,20 +53,20 @@ class KeyPair(Protocol):
 class IssuedCertificates(Protocol):
     """A source of automatically issued certificates."""
 
-    def find(self, name: str) -> KeyPair | None:
+    def find(self, name: str) -> PEMPair | None:
         """Return a valid certificate for a server name, if one is available now.
 
         :param name: the name in lowercase; empty if the client has sent none.
         """
 
-    def obtain(self, name: str) -> Deferred[KeyPair | None] | None:
+    def obtain(self, name: str) -> Deferred[PEMPair | None] | None:
         """Request a certificate that :meth:`find` did not have.
 
         :return: ``None`` if the name is not eligible. Otherwise a Deferred, which fires with ``None`` if no certificate
             is available now. Cancelling it only stops the waiting.
         """
 
-    def answer(self, name: str) -> Deferred[KeyPair | None]:
+    def answer(self, name: str) -> Deferred[PEMPair | None]:
         """Return the certificate that answers a CA's tls-alpn-01 challenge for a name (RFC 8737)."""
 
     def first_expiry(self) -> datetime | None:
@@ -198,10 +198,10 @@ class OnDemandTLSPort(TLSPortFactory):
             return self._wait(name, obtained, self._prepare)
         return self.certificates.default
 
-    def _make_answer(self, pair: KeyPair) -> Context:
+    def _make_answer(self, pair: PEMPair) -> Context:
         return self.certificates.make_context(pair.chain, pair.key, ACME_PROTOCOL)
 
-    def _prepare(self, pair: KeyPair) -> Context:
+    def _prepare(self, pair: PEMPair) -> Context:
         contexts = self.certificates.contexts
         # Not by name, because clients can ask for any below a wildcard.
         context = contexts.pop(pair.chain, None) or self.certificates.make_context(pair.chain, pair.key)
@@ -211,12 +211,12 @@ class OnDemandTLSPort(TLSPortFactory):
         return context
 
     def _wait(
-        self, name: str, obtained: Deferred[KeyPair | None], prepare: Callable[[KeyPair], Context]
+        self, name: str, obtained: Deferred[PEMPair | None], prepare: Callable[[PEMPair], Context]
     ) -> Deferred[Context | None]:
         self._by_name[name] += 1
         self.waiting += 1
 
-        def ended(result: KeyPair | Failure | None) -> KeyPair | Failure | None:
+        def ended(result: PEMPair | Failure | None) -> PEMPair | Failure | None:
             self.waiting -= 1
             self._by_name[name] -= 1
             if not self._by_name[name]:

@@ -25,6 +25,7 @@ from pico.config.server import ServerConfig
 from pico.node.acme.account import AccountFiles
 from pico.node.acme.store import CertificateStore
 from pico.node.cluster.neighbours import Neighbours
+from pico.node.server.key_history import HISTORY
 from pico.node.server.node import make_server
 from pico.node.server.own_keys import with_own_keys
 from pico.node.server.ssh import load_host_key
@@ -143,6 +144,7 @@ class SampleTests(SynchronousTestCase):
         for sample in self.samples("public"):
             state = shutil.copytree(sample, Path(self.mktemp()))
             _, needs_new_tokens = with_own_keys(ServerConfig(domain=DOMAIN, state_dir=str(state)))
+            (state / HISTORY).unlink()  # This is the only file that a start adds.
             store = CertificateStore(state / "certificates", Saver(Clock()))
             self.assertEqual({each.name for each in store.load()}, {DOMAIN, f"my-http.{DOMAIN}"})
             self.assertEqual(list(store.load_orders().full_at), [DOMAIN])

@@ -13,6 +13,7 @@ from pico.base.state_files import Saver
 from pico.config.server import ServerConfig
 from pico.node.acme.account import AccountFiles
 from pico.node.acme.store import CertificateStore
+from pico.node.server.key_history import HISTORY
 from pico.node.server.own_keys import with_own_keys
 from pico.node.upstream.known_endpoints import KnownEndpoints
 from tests.log_events import keep_log_events
@@ -30,6 +31,7 @@ class StateDirectoryTests(SynchronousTestCase):
         directory = Path(self.mktemp())
         shutil.copytree(SAVED, directory)
         config, is_new = with_own_keys(ServerConfig(domain="example.test", state_dir=str(directory)))
+        (directory / HISTORY).unlink()  # This is the only file that a start adds.
         self.assertEqual(config.upstream.auth.own_keys, ((SAVED / "token.key").read_text(encoding="ascii").strip(),))
         store = CertificateStore(directory / "certificates", Saver(Clock()))
         self.assertEqual([each.name for each in store.load()], ["my-app.example.test"])

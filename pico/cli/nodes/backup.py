@@ -20,7 +20,7 @@ from pico.config.directories import configuration_directory, state_directory
 from pico.config.text import format_time
 from pico.errors import PicoError
 from pico.installer.systemd import is_root
-from pico.maintenance.local_node import CONFIG_FILE, SYSTEM_DIRECTORY, LocalNode, explaining_errors, rewrite
+from pico.maintenance.local_node import CONFIG_FILE, SYSTEM_DIRECTORY, NodeSetup, explaining_errors, rewrite
 from pico.maintenance.settings_file import with_setting
 from pico.runtime.terminal import printable
 
@@ -35,7 +35,7 @@ _SPOOL = "/var/tmp"
 
 @click.command("backup", cls=LocalCommand)
 @argument("file", metavar="FILE", explanation="The archive to write, or - for standard output.")
-def backup(file: str, node: LocalNode) -> None:
+def backup(file: str, node: NodeSetup) -> None:
     """Write everything that rebuilds this node into one file, while the node runs.
 
     The archive has the configuration and the files that it names, the state, the fleet's database and the releases. It
@@ -107,7 +107,7 @@ def unpack(
         raise click.UsageError("this user has no directory for state; add --state-dir")
     state = os.path.abspath(state)
 
-    def load() -> LocalNode:
+    def load() -> NodeSetup:
         if state_dir:
             rewrite(path, with_setting(path.read_text(encoding="utf-8"), "state_dir", state))
         return load_node({"config.path": str(path)}, environment)

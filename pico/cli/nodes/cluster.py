@@ -15,7 +15,7 @@ from pico.cli.nodes.local import LocalCommand, RunningNode, secret_output
 from pico.cli.options import warn
 from pico.config.addresses import is_local, parse_address
 from pico.errors import PicoError
-from pico.maintenance.local_node import LocalNode
+from pico.maintenance.local_node import NodeSetup
 from pico.runtime.terminal import is_terminal, printable
 
 assert sys.platform != "win32"  # see pico.cli.main
@@ -38,7 +38,7 @@ def cluster() -> None:
 @option("--password-file", metavar="FILE", default="", help="File with its password, or - for standard input.")
 @option("--address", metavar="HOST", default="", help="Where other nodes reach this one. [default: it is detected]")
 @option("--replace", is_flag=True, help="Overwrite the records of another fleet in that database.")
-def init(url: str, password_file: str, address: str, replace: bool, node: LocalNode) -> None:
+def init(url: str, password_file: str, address: str, replace: bool, node: NodeSetup) -> None:
     """Move the fleet's records to PostgreSQL, and let this node accept other nodes.
 
     The node keeps serving, and changes of the fleet wait during the copy. If the command is interrupted, repeat it.
@@ -88,7 +88,7 @@ def _read_password(file: str) -> str:
 
 @cluster.command("invite", cls=LocalCommand)
 @argument("file", metavar="FILE", explanation="The archive to write, or - for standard output.")
-def invite(file: str, node: LocalNode) -> None:
+def invite(file: str, node: NodeSetup) -> None:
     """Write the file with which further servers join this cluster.
 
     It has the configuration, the secrets and the releases, and works for any number of servers. Delete it afterwards.

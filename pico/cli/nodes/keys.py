@@ -19,7 +19,7 @@ from pico.cli.fleet.client import call
 from pico.cli.nodes.local import LocalCommand, RunningNode
 from pico.config.text import format_time
 from pico.errors import PicoError
-from pico.maintenance.local_node import LocalNode
+from pico.maintenance.local_node import NodeSetup
 from pico.node.fleet.model import NodeKeys, Retirement
 from pico.runtime.terminal import is_terminal, printable
 
@@ -52,7 +52,7 @@ def keys() -> None:
     required=False,
     explanation="In a cluster, the file that carries the new secret from node to node. It is created if it is missing.",
 )
-def rotate(file: str | None, node: LocalNode) -> None:
+def rotate(file: str | None, node: NodeSetup) -> None:
     """Sign with a new secret, and keep accepting what the earlier ones have signed.
 
     In a cluster, copy FILE to every node and run the command there, until it says that all nodes sign with the new
@@ -124,7 +124,7 @@ def _names(nodes: Sequence[NodeKeys]) -> str:
 @keys.command("retire", cls=LocalCommand)
 @option("--since", metavar="DATE", type=click.DateTime(), help="List the agents that have joined since then (UTC).")
 @option("--yes", is_flag=True, help="Do not ask.")
-def retire(since: datetime | None, yes: bool, node: LocalNode) -> None:
+def retire(since: datetime | None, yes: bool, node: NodeSetup) -> None:
     """End all keys but the newest, so that nothing in an earlier backup opens the node.
 
     The command first says what will stop working, and asks. It also ends the node's open connections within the grace

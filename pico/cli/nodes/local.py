@@ -21,7 +21,7 @@ from pico.config.exposure import with_addresses
 from pico.config.keys import FILE_LEAVES, keys_of
 from pico.config.server import ServerConfig
 from pico.errors import PicoError
-from pico.maintenance.local_node import CONFIG_FILE, SYSTEM_DIRECTORY, LocalNode, absolute_flags, explaining_errors
+from pico.maintenance.local_node import CONFIG_FILE, SYSTEM_DIRECTORY, NodeSetup, absolute_flags, explaining_errors
 from pico.node.fleet.model import KeysInUse
 from pico.runtime.terminal import is_terminal, printable
 
@@ -46,7 +46,7 @@ class LocalCommand(SettingsCommand, Command):
             return super().invoke(ctx)
 
 
-def find_node(flags: Mapping[str, str]) -> LocalNode:
+def find_node(flags: Mapping[str, str]) -> NodeSetup:
     """Load the settings that flags or variables name, or else those of the installed service, or else the system's
     configuration file.
     """
@@ -64,7 +64,7 @@ def find_node(flags: Mapping[str, str]) -> LocalNode:
     return load_node(absolute_flags(flags, os.getcwd()), os.environ)
 
 
-def load_node(flags: Mapping[str, str], environment: Mapping[str, str]) -> LocalNode:
+def load_node(flags: Mapping[str, str], environment: Mapping[str, str]) -> NodeSetup:
     from pico.runtime.sources import gather
 
     sources = gather(flags, environment)
@@ -72,7 +72,7 @@ def load_node(flags: Mapping[str, str], environment: Mapping[str, str]) -> Local
     names = [name for name in environment if name in variables and name not in _OF_SUPERVISOR]
     overrides = absolute_flags({variables[name].dotted: environment[name] for name in names}, os.getcwd())
     overrides |= sources.flags
-    return LocalNode(sources.path, sources.text or "", sources.load(ServerConfig), overrides, sources.expand_env)
+    return NodeSetup(sources.path, sources.text or "", sources.load(ServerConfig), overrides, sources.expand_env)
 
 
 def flags_of(service: InstalledService) -> dict[str, str]:
@@ -101,7 +101,7 @@ class RunningNode:
     :ivar url: the admin port.
     """
 
-    def __init__(self, node: LocalNode) -> None:
+    def __init__(self, node: NodeSetup) -> None:
         admin = with_addresses(node.config).admin
         address = parse_address(admin.bind_addr)
         self._address = (address.local_host, address.port)

@@ -28,7 +28,7 @@ from pico.maintenance.local_node import (
     DATABASE_FILE,
     SECRET_FILE,
     SYSTEM_DIRECTORY,
-    LocalNode,
+    NodeSetup,
     absolute_flags,
     explaining_errors,
     rewrite,
@@ -169,7 +169,7 @@ class ServerFiles:
                 f"{domain}' to {flags.get(_PATH)}, or add --domain= to the command 'server' to run without one"
             )
 
-    def _load(self, flags: Mapping[str, str]) -> LocalNode:
+    def _load(self, flags: Mapping[str, str]) -> NodeSetup:
         try:
             return load_node(flags, self._environment)
         except PicoError as error:

@@ -22,7 +22,7 @@ from twisted.python.failure import Failure
 from pico.base.bounded import BoundedDict
 from pico.base.names import NodeId
 from pico.errors import ListenError, PicoError
-from pico.net.tls_on_demand import KeyPair
+from pico.net.tls_on_demand import PEMPair
 from pico.net.waiters import Waiters, background
 from pico.node.acme.copies import Copier
 from pico.node.acme.dns import FindChallenges as FindProofs
@@ -200,11 +200,11 @@ class AutomaticCertificates:
 
     # IssuedCertificates
 
-    def find(self, name: str) -> KeyPair | None:
+    def find(self, name: str) -> PEMPair | None:
         held = self._find(name)
         return held.issued if held is not None and not self._expired(held) else None
 
-    def obtain(self, name: str) -> Deferred[KeyPair | None] | None:
+    def obtain(self, name: str) -> Deferred[PEMPair | None] | None:
         permission = self._permitted(name)
         if permission is None:
             return None
@@ -221,7 +221,7 @@ class AutomaticCertificates:
         """Whether clients can get a certificate for a name."""
         return self._permitted(name) is not None
 
-    def answer(self, name: str) -> Deferred[KeyPair | None]:
+    def answer(self, name: str) -> Deferred[PEMPair | None]:
         return Deferred.fromCoroutine(self._challenges.certificate(name))
 
     def first_expiry(self) -> datetime | None:
@@ -282,7 +282,7 @@ class AutomaticCertificates:
         held = self._held
         return held.get(name) or held.get(f"*.{name.partition('.')[2]}") or held.get(f"*.{name}")
 
-    def _last(self, name: str) -> KeyPair | None:
+    def _last(self, name: str) -> PEMPair | None:
         """Return the certificate for a name even if it has expired. Some clients accept that, and none can connect
         without it.
         """

@@ -16,7 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.config.sections import TLS, ClientTLS
 from pico.net.connecting import make_client_endpoint
 from pico.net.tls_endpoint import TLSEndpoint, TLSFailed, make_trust
-from pico.net.tls_on_demand import MAX_WAIT, MAX_WAITING, KeyPair, OnDemandTLSPort
+from pico.net.tls_on_demand import MAX_WAIT, MAX_WAITING, OnDemandTLSPort, PEMPair
 from pico.net.tls_server import ACME_PROTOCOL, ServerCertificates
 from pico.testing import MemoryNetwork, RecordingProtocol
 from pico.wire.client_hello import ClientHello
@@ -35,19 +35,19 @@ class Issued:
 
     def __init__(self) -> None:
         self.known: dict[str, Pair] = {}
-        self.asked: dict[str, list[Deferred[KeyPair | None]]] = {}
+        self.asked: dict[str, list[Deferred[PEMPair | None]]] = {}
 
     def find(self, name: str) -> Pair | None:
         return self.known.get(name)
 
-    def obtain(self, name: str) -> Deferred[KeyPair | None] | None:
+    def obtain(self, name: str) -> Deferred[PEMPair | None] | None:
         if not name.endswith(".example.com"):
             return None
-        waiting: Deferred[KeyPair | None] = Deferred()
+        waiting: Deferred[PEMPair | None] = Deferred()
         self.asked.setdefault(name, []).append(waiting)
         return waiting
 
-    def answer(self, name: str) -> Deferred[KeyPair | None]:
+    def answer(self, name: str) -> Deferred[PEMPair | None]:
         return succeed(self.known.get(f"challenge for {name}"))
 
     def first_expiry(self) -> datetime | None:

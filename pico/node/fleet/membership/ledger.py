@@ -240,7 +240,7 @@ class Ledger:
                 raise RemoteProtocolError(409, "nothing to accept", detail)
             self._check_clock(transaction)
             if time_of_backup(transaction):
-                lost = max(known.changes - transaction.changes, 0)  # Nobody knows how many more there were.
+                lost = max(known.changes - transaction.changes, 0)  # There may have been more.
             record_restore(transaction, known.changes, facts)
             if known.changes and transaction.id != known.id:
                 transaction.execute("UPDATE fleet SET replaces = ?", known.id)
