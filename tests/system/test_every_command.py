@@ -288,6 +288,7 @@ CASES: Mapping[str, Sequence[Use]] = {
         wrong("--since=soon", "Invalid value for '--since'"),
     ),
     "fleet unknown": (Use(_ADMIN, out="^no unknown agent has connected\n$"), wrong("x", "Got unexpected extra")),
+    "fleet replicas": (Use(f"x {_ADMIN}", 1, "", "^pico: no such service: .*\n$"), wrong("", "Missing argument")),
     "fleet adopt": (Use(f"x {_ADMIN}", 1, "", "^pico: no such agent: .*\n$"), wrong("", "Missing argument")),
     "drain": (
         Use(_ADMIN, out=r"^node \S+ is leaving( \(unchanged\))?; it has \d+ tunnels?\n$"),

@@ -27,9 +27,8 @@ def cluster() -> None:
 
     \b
     Example:
-      sudo pico cluster init --database postgresql://pico@db.internal/pico --password-file -
+      sudo pico cluster init --database postgresql://pico@db/pico
       sudo pico cluster invite node.pico
-      sudo pico service install server --from node.pico    # on each further server
     """
 
 
@@ -45,7 +44,8 @@ def init(url: str, password_file: str, address: str, replace: bool, node: NodeSe
 
     \b
     Example:
-      sudo pico cluster init --database postgresql://pico@db.internal/pico --password-file -
+      sudo pico cluster init --database postgresql://pico@db/pico \\
+          --password-file -
     """
     from pico.maintenance.growth import abandoned_files, database_address, prepare_cluster
     from pico.node.fleet.membership.ledger import CHECK_INTERVAL
