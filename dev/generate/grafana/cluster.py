@@ -204,6 +204,17 @@ _LOAD = (
         ('1 - pico_database_complete{instance=~"$node"}', "{{instance}} restored"),
     ),
     lines(
+        "Agents that the nodes cannot serve",
+        "They dial a name that is not in former_domains, or a restored backup lacks them. 'pico status' says more.",
+        ('pico_fleet_stranded_agents{instance=~"$node"}', "{{instance}} dial {{host}}"),
+        ('pico_fleet_unknown_agents{instance=~"$node"}', "{{instance}} unknown"),
+    ),
+    lines(
+        "Days until a token expires",
+        "Only long-lived tokens that are in use and near their end.",
+        ('(pico_token_expiry_timestamp_seconds{instance=~"$node"} - time()) / 86400', "{{instance}} {{token}}"),
+    ),
+    lines(
         "Days until a certificate expires",
         "Of ports with TLS. Renewed files are loaded within seconds.",
         (

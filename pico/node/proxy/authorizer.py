@@ -14,6 +14,7 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from math import inf
 from typing import Final, Protocol, cast
 
+import attrs
 from twisted.logger import Logger
 
 from pico.base.names import CAPITALS_HEADER, DEFAULT_TENANT, EndpointKey, TenantId, tenant_header
@@ -466,7 +467,8 @@ class Authorizer:
         refusal = self._decide_again(connection)
         if refusal is not None:
             raise RemoteProtocolError(refusal.status, _describe(refusal))
-        return _attempt_of(connection).token or identity
+        token = _attempt_of(connection).token
+        return identity if token is None else attrs.evolve(identity, expires=token.expires)
 
     def _token_expired(self, connection: Exchange | RawConnection) -> None:
         attempt = _attempt_of(connection)

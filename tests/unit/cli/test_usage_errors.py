@@ -13,8 +13,8 @@ class UsageErrorTests(SynchronousTestCase):
                 "xyz",
                 "pico: No such command 'xyz'. "
                 "Must be agent, run, join, login, logout, requests, replay, link, access, forward, server, token, "
-                "fleet, database, status, drain, undrain, service, reload, health, config, doctor, demo, bench, "
-                "completion, help or version.",
+                "fleet, backup, restore, cluster, keys, database, status, drain, undrain, service, reload, health, "
+                "config, doctor, demo, bench, completion, help or version.",
             ),
             ("status upstream xyz", "pico status upstream: No such command 'xyz'. Must be endpoints or tunnels."),
             ("nodes", "pico: No such command 'nodes'. Did you mean 'status cluster nodes'?"),

@@ -46,6 +46,7 @@ SAMPLES: dict[Kind, tuple[str, str, str]] = {
     Kind.PATHS: ("a.pem", "b.pem,c.pem", "d.pem"),
     Kind.DOMAIN: ("one.example", "two.example", "three.example"),
     Kind.PUBLIC_URL: ("https://*.one.example", "http://*.two.example:1002", "https://*.three.example"),
+    Kind.OWN_DOMAINS: ("one.example", "one.example,two.example", "three.example"),
     Kind.DOMAINS: ("*.one.example", "*.one.example,two.example=two", "three.example=three"),
     Kind.PUBLIC_KEY_HASHES: (
         "sha256//1gLNv85U4+izRgGWVO4leAgiKivkk3JVg0xFgHsXCK4=",

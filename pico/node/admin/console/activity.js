@@ -10,6 +10,7 @@ const shown = query.get("show") ?? "";
 // The sign and the sentence for each type of event.
 const SENTENCES = {
   "agent.joined": () => ["ok", "The agent joined"],
+  "agent.copied": () => ["warn", "The agent connected from several machines"],
   "agent.offline": () => ["fail", "The agent went offline"],
   "agent.online": ({ offline_since }, time) =>
     ["ok", `The agent came back after ${duration(between(offline_since ?? time, time))}`],

@@ -44,6 +44,9 @@ class Erasing:
         if not caller.covers(tenant, ["*"], ports=True):
             detail = "erasing a tenant needs the rights fleet and ports for its endpoint *"
             raise RemoteProtocolError(403, "not permitted", detail)
+        if caller.tenant:
+            detail = "a tenant's own token cannot erase the usage for which the tenant may be billed"
+            raise RemoteProtocolError(403, "not permitted", detail)
         await self._prepare()
         self._removals.check_room(tenant, more=await self._ledger.read(tenant, count_agents))
         key, period = self._removals.plan(tenant, ERASED)

@@ -141,6 +141,7 @@ class ErasureTests(CustomersTestCase):
             (PATH, token_of("x", rights=rights, tenant=["globex", "acme"]), 403),
             (PATH, token_of("x", rights=rights, endpoints=["web"]), 403),
             (PATH, token_of("x", rights=["fleet"]), 403),
+            (PATH, token_of("x", rights=rights, tenant=TENANT), 403),
             ("/fleet/tenants/", OPERATOR, 404),
             ("/fleet/tenants/%2F", OPERATOR, 400),
             (f"{PATH}?tenant=", OPERATOR, 400),

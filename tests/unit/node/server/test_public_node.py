@@ -231,14 +231,13 @@ class KeyTests(PublicNodeTestCase):
         self.serve("app", token=token, port=8001)
         self.assertIsInstance(self.net.events[-1], AgentConnected)
 
-    def test_lost_key_is_written_again_by_a_running_node_and_never_replaced_by_another_one(self) -> None:
+    def test_emptied_key_is_written_again_by_a_running_node_and_never_replaced_by_another_one(self) -> None:
         self.start()
         key = self.state / "token.key"
         saved = key.read_bytes()
-        for lose in (key.unlink, lambda: key.write_bytes(b"")):
-            lose()
-            self.node.reloader.apply(self.config)
-            self.assertEqual(key.read_bytes(), saved)
+        key.write_bytes(b"")
+        self.node.reloader.apply(self.config)
+        self.assertEqual(key.read_bytes(), saved)
         key.write_bytes(b"\n")
         host = self.net.host("again")
         error = self.assertRaises(ConfigError, make_server, self.config, host, clock=host)

@@ -12,7 +12,7 @@ from pico.config.proxy import Proxy
 from pico.config.server import Upstream
 from pico.config.ssh import SSH
 from pico.errors import ConfigError
-from pico.node.server.own_keys import explain_deleted_key
+from pico.node.server.own_keys import explain_deleted_key, read_refused_rights
 from tests.unit.node.fleet.support import Device, Fleet, FleetTestCase, json_of
 from tests.unit.node.server.support import PROXY, UPGRADE, request_bytes
 from tests.unit.node.tokens.support import sign
@@ -91,6 +91,12 @@ class KeyTests(FleetTestCase):
         self.assertIn("still accepts", explain_deleted_key(self.fleet.reloader.config)[0])
         self.fleet.restart()
         self.assertEqual(self.fleet.public(backend).status, 401)
+
+    def test_keys_of_the_admin_port_refuse_only_the_rights_of_that_port(self):
+        key = self.fleet.directory / "a" / "token.key"
+        self.assertEqual(read_refused_rights(key).keys(), {"status", "operate"})
+        self.fleet.restart_with(fleet=FleetSettings())
+        self.assertEqual(read_refused_rights(key).keys(), {"status", "operate", "fleet", "expose", "update"})
 
 
 class DerivedTLSTests(FleetTestCase):
