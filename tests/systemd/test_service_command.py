@@ -45,7 +45,7 @@ class MachineCase(SystemTestCase):
         eventually(lambda: self.machine.try_run(ask).stdout == str(status), f"status {status} for {url}")
 
 
-class ServiceCommandTests(MachineCase):
+class UserCase(MachineCase):
     def setUp(self):
         super().setUp()
         root = self.machine.root
@@ -65,6 +65,8 @@ class ServiceCommandTests(MachineCase):
     def by_sudo(self, arguments):
         return self.machine.run(f"cd /home/ada; SUDO_UID=1000 {_PICO} {arguments}")
 
+
+class ServiceCommandTests(UserCase):
     def test_home_server_starts_at_boot_and_keeps_its_links(self):
         self.assertIn("runs as ada", self.by_sudo("service install server --proxy.bind-addr=127.0.0.1:80"))
         self.machine.run("systemctl start user@1000.service")

@@ -149,7 +149,7 @@ class ErasureTests(CustomersTestCase):
             self.assertEqual(fleet.api("DELETE", path, token=token).status, status, (path, token))
         self.assertEqual(fleet.call("/fleet/tenants/INITECH", "DELETE")["deleted_records"], 0)
         self.assertEqual(fleet.names(), ["hq", "hq"])
-        self.assertEqual(fleet.call(PATH, "DELETE", tenant=TENANT)["removed_agents"], 1)
+        self.assertEqual(fleet.call(PATH, "DELETE", tenant=[TENANT])["removed_agents"], 1)
 
     def test_new_customer_with_the_name_keeps_its_records_and_inherits_none(self):
         fleet = self.begin()
@@ -263,7 +263,7 @@ class SQLiteTests(CustomersTestCase):
             reader.execute("BEGIN")
             reader.execute("SELECT * FROM agents").fetchall()
             self.assertIn("another process", fleet.call(PATH, "DELETE")["problem"])
-            self.assertNotIn("fleet.db", fleet.call(PATH, "DELETE", tenant=TENANT)["problem"])
+            self.assertNotIn("fleet.db", fleet.call(PATH, "DELETE", tenant=[TENANT])["problem"])
         self.assertEqual(fleet.call(PATH, "DELETE")["problem"], "")
 
 
