@@ -157,7 +157,8 @@ class Archiver:
         is_replaced = name == DEFAULT_DIRECTORY and os.path.isabs(config.fleet.releases) and not is_named
         database = self._node.database or DatabaseAddress()
         is_database = str(path) in (database.path, f"{database.path}-wal", f"{database.path}-shm")
-        if _LEFT_OUT.fullmatch(name) or is_replaced or path == Path(config.log.path).absolute():
+        is_log_or_configuration = path in (Path(config.log.path).absolute(), Path(self._node.path).absolute())
+        if _LEFT_OUT.fullmatch(name) or is_replaced or (is_log_or_configuration and name):
             return
         with suppress(FileNotFoundError):  # The node has just deleted it.
             if path.is_symlink() and path.lstat().st_uid not in (0, path.stat().st_uid):

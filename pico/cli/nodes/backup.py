@@ -112,7 +112,7 @@ def unpack(
             rewrite(path, with_setting(path.read_text(encoding="utf-8"), "state_dir", state))
         return load_node({"config.path": str(path)}, environment)
 
-    with explaining_errors(), _seekable(file) as archive:
+    with explaining_errors(), _seekable(file, state) as archive:
         restoring = Restore(archive, config_dir, Path(state))
         if restoring.is_done:
             click.echo(printable(f"this archive was unpacked here before; to start again, move {state} away"))
@@ -127,13 +127,14 @@ def unpack(
 
 
 @contextmanager
-def _seekable(file: str) -> Iterator[IO[bytes]]:
+def _seekable(file: str, state: str) -> Iterator[IO[bytes]]:
+    """Open an archive so that it can be read twice. In a container, only its volume may be writable."""
     with open(sys.stdin.fileno() if file == "-" else file, "rb", closefd=file != "-") as source:
         if source.seekable():
             yield source
             return
-        has_default = "TMPDIR" in os.environ or not os.access(_SPOOL, os.W_OK)
-        with tempfile.TemporaryFile(dir=None if has_default else _SPOOL) as copy:
+        writable = (each for each in (os.environ.get("TMPDIR", ""), _SPOOL, state) if os.access(each, os.W_OK))
+        with tempfile.TemporaryFile(dir=next(writable, None)) as copy:
             shutil.copyfileobj(source, copy)
             yield copy
 

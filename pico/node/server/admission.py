@@ -13,7 +13,7 @@ from pathlib import Path
 from pico.config.addresses import parse_address
 from pico.config.exposure import with_addresses
 from pico.config.server import ServerConfig
-from pico.node.server.key_history import read_history
+from pico.node.server.key_history import with_former_keys
 from pico.node.server.node import with_ssh
 
 #: The bind hosts that mean all addresses of the machine. ``0.0.0.0`` is not listed because it excludes IPv6.
@@ -42,7 +42,7 @@ class AcceptedSettings:
             "cluster.name": old.cluster.name != new.cluster.name,
             "cluster.tls": old.cluster.tls != new.cluster.tls,
             "cluster.secret_keys": bool(new.cluster.secret_keys) and not old.cluster.secret_keys,
-            "the retired keys": old.cluster.keys_retired != read_history(new.state_dir).retired,
+            "the retired keys": old.cluster.keys_retired != with_former_keys(new, old).cluster.keys_retired,
             "proxy.tls": new.proxy.tls.enabled and not old.proxy.tls.enabled,
             "upstream.tls": new.upstream.tls.enabled and not old.upstream.tls.enabled,
             "admin.tls": new.admin.tls.enabled and not old.admin.tls.enabled,
