@@ -91,6 +91,7 @@ class CombinedTests(SharedTestbedTestCase):
         cls.admin, cls.url = f"localhost:{free_port()}", f"https://localhost:{free_port()}"
         config["proxy"]["bind_addr"], config["admin"]["bind_addr"] = f"127.0.0.1:{cls.port}", cls.admin
         config["upstream"]["bind_addr"], config["fleet"]["url"] = urlsplit(cls.url).netloc, cls.url
+        del config["fleet"]["public_api"]  # The guide for tokens replaces the node's own key.
         config["cluster"] = {"secret_keys": ["ab" * 32], "gossip": {"bind_addr": "127.0.0.1:0"}}
         config["database"], config["state_dir"] = {}, str(cls.folder / "state")
         config["login"]["issuer"] = f"http://localhost:{provider}"

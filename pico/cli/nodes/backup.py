@@ -24,8 +24,6 @@ from pico.maintenance.local_node import CONFIG_FILE, SYSTEM_DIRECTORY, NodeSetup
 from pico.maintenance.settings_file import with_setting
 from pico.runtime.terminal import printable
 
-assert sys.platform != "win32"  # see pico.cli.main
-
 if TYPE_CHECKING:
     from pico.maintenance.restore import Restore
 
@@ -48,7 +46,8 @@ def backup(file: str, node: NodeSetup) -> None:
     """
     from pico.maintenance.backup import Archiver
 
-    os.nice(10)  # Traffic comes first.
+    if sys.platform != "win32":
+        os.nice(10)  # Traffic comes first.
     archiver = Archiver(node)
     with secret_output(file) as output:
         archiver.write_backup(output)

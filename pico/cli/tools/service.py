@@ -134,8 +134,6 @@ def _install_server(
     former: InstalledService | None,
     manager: Manager,
 ) -> None:
-    if sys.platform == "win32":
-        return
     from pico.cli.tools.service_command import examine
     from pico.cli.tools.service_server import ServerFiles
     from pico.installer.install import install as install_service

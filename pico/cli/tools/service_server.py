@@ -36,8 +36,6 @@ from pico.maintenance.local_node import (
 from pico.maintenance.settings_file import with_setting
 from pico.node.server.key_history import HISTORY, TOKEN_KEY
 
-assert sys.platform != "win32"  # see pico.cli.tools.service
-
 _PATH = FILE_LEAVES[0].dotted
 
 
@@ -183,7 +181,7 @@ class ServerFiles:
     def _give_to_account(self, paths: Sequence[Path]) -> None:
         """Let the service read its files itself, because a reload would not refresh copies from systemd."""
         account = self._account
-        if account is None:
+        if account is None or sys.platform == "win32":
             return
         for path in filter(os.path.lexists, paths):
             os.lchown(path, account.uid, account.gid)
