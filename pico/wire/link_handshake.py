@@ -78,6 +78,8 @@ class Purpose(enum.IntEnum):
     ADMIN = 3
     #: Requests between nodes about ACME certificates.
     CERTIFICATES = 4
+    #: HTTP requests for the files of releases.
+    RELEASES = 5
 
 
 class HandshakeFailure(enum.IntEnum):

@@ -81,15 +81,16 @@ class PublishTests(SystemTestCase):
             self.assertIn(message, self.fleet("publish", self.dist, "--sign", key, status=status))
         self.assertEqual((self.published.exists(), (self.dist / SIGNATURE).exists()), (False, False))
 
-    def test_each_node_of_a_cluster_says_what_the_others_need_and_gets_the_same_signature(self):
+    def test_other_node_of_a_cluster_copies_the_release_with_its_signature(self):
         cluster = {"cluster.secret_keys": "s" * 40}
         self.start(**cluster)
         first, shared = self.node, self.home / "srv"
         other = {"state_dir": self.home / "other", "fleet.releases": shared}
         self.start(**cluster, **other, **{"cluster.join": f"127.0.0.1:{first.gossip}"})
-        self.assertIn("The other nodes of the cluster need", self.fleet("publish", self.dist, "--sign", self.key))
+        self.assertIn("The other nodes copy it", self.fleet("publish", self.dist, "--sign", self.key))
+        first.wait_for_log("copied the release")
         self.node = first
-        self.assertIn("The other nodes of the cluster need", self.fleet("publish", self.dist))
+        self.assertIn("is already published", self.fleet("publish", self.dist))
         self.assertEqual(*((each / SIGNATURE).read_bytes() for each in (self.published, shared / __version__)))
 
     def test_root_writes_as_the_owner_of_the_directory_and_so_follows_no_link_to_its_own_files(self):

@@ -111,6 +111,6 @@ def _describe(version: str, folder: str, status: ReleaseStatus, changed: bool) -
         yield f"  ssh-keygen -Y sign -n {NAMESPACE} -f KEY {Path(folder, MANIFEST)}"
     if status.is_cluster and not status.is_remote:
         yield (
-            f"The other nodes of the cluster need the same files. Unless they share this directory, copy {folder} to "
-            "each of them, and run 'pico fleet publish' there."
+            "The other nodes copy it by themselves. On nodes of 0.4.0, and on nodes whose fleet.releases names a "
+            "directory of their own, run this command too."
         )

@@ -50,18 +50,23 @@ def find_node(flags: Mapping[str, str]) -> NodeSetup:
     """Load the settings that flags or variables name, or else those of the installed service, or else the system's
     configuration file.
     """
-    from pico.installer.install import read_service
-    from pico.installer.systemd import Manager
-    from pico.installer.units import UNIT_NAMES
-
     if not flags and FILE_LEAVES[0].variable not in os.environ:
-        for manager in (Manager(is_system=False), Manager(is_system=True)):
-            if (service := read_service(UNIT_NAMES["server"], manager)) is not None:
-                return load_node(flags_of(service), environment_of(service))
+        if (service := find_service()) is not None:
+            return load_node(flags_of(service), environment_of(service))
         path = os.path.join(SYSTEM_DIRECTORY, CONFIG_FILE)
         if os.path.exists(path):
             flags = {FILE_LEAVES[0].dotted: path}
     return load_node(absolute_flags(flags, os.getcwd()), os.environ)
+
+
+def find_service() -> InstalledService | None:
+    """Return the node from ``pico service install server``; that of the user comes before that of the system."""
+    from pico.installer.install import read_service
+    from pico.installer.systemd import Manager
+    from pico.installer.units import UNIT_NAMES
+
+    services = (read_service(UNIT_NAMES["server"], Manager(is_system)) for is_system in (False, True))
+    return next(filter(None, services), None)
 
 
 def load_node(flags: Mapping[str, str], environment: Mapping[str, str]) -> NodeSetup:

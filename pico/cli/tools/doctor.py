@@ -6,7 +6,7 @@ import json
 import os
 import shutil
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING
@@ -53,8 +53,9 @@ def doctor(timeout: str | None, output: str | None, show_all: bool, **values: ob
     """Diagnose problems with a node or agent, and suggest solutions. If there are no problems, print one line.
 
     Unless you add "server" or "agent", the command infers from the configuration file, the environment variables or an
-    identity from pico join whether to check a node or an agent. Without any settings, it examines the agents that are
-    installed as services. Running programs are not disturbed. The exit status is 1 if something will not work.
+    identity from pico join whether to check a node or an agent. Without any settings, it examines the agents or the
+    node that are installed as services. Running programs are not disturbed. The exit status is 1 if something will not
+    work.
 
     \b
     Examples:
@@ -77,6 +78,8 @@ def doctor(timeout: str | None, output: str | None, show_all: bool, **values: ob
             program = sources.detect_program(["listeners"] if has_joined else [])
         except ConfigError:
             program = SERVER  # its check reports the error
+        if program is SERVER and not has_settings and (node := _installed_node()) is not None:
+            _run("server", node[0], None, None, False, environment=node[1])
         ctx.invoke(agent if program is AGENT else server)
 
 
@@ -134,6 +137,16 @@ def _installed_findings(timeout: str) -> Iterator[Finding] | None:
     return chain(*checks) if checks else None
 
 
+def _installed_node() -> tuple[dict[str, str], dict[str, str]] | None:
+    """Return the flags and the variables of the node that is installed as a service, if there is one."""
+    if sys.platform == "win32":
+        return None
+    from pico.cli.nodes.local import environment_of, find_service, flags_of
+
+    service = find_service()
+    return None if service is None else (flags_of(service), environment_of(service))
+
+
 def _run(
     kind: str,
     flags: dict[str, str],
@@ -143,6 +156,7 @@ def _run(
     given: Iterator[Finding] | None = None,
     *,
     is_installed: bool = False,
+    environment: Mapping[str, str] = os.environ,
 ) -> None:
     """Run the diagnostic checks of ``pico doctor`` for a node or an agent, print their results, and exit.
 
@@ -162,7 +176,7 @@ def _run(
     width = shutil.get_terminal_size().columns if sys.stdout.isatty() else 0
     color = use_color_on(sys.stdout)
     findings = []
-    for finding in given or _findings(kind, flags, limit, is_installed):
+    for finding in given or _findings(kind, flags, environment, limit, is_installed):
         findings.append(finding)
         _show_progress("")
         is_news = finding.level is not Level.OK or (given is not None and finding.subject.startswith("pico-"))
@@ -170,14 +184,16 @@ def _run(
             click.echo(format_finding(finding, width=width, color=color), color=color)
     if as_json:
         path = FILE_LEAVES[0]
-        file = flags.get(path.dotted, os.environ.get(path.variable, ""))
+        file = flags.get(path.dotted, environment.get(path.variable, ""))
         click.echo(json.dumps(as_data(kind, file, findings), indent=2))
     else:
         click.echo(f"{'node' if kind == 'server' else kind}: {summarize(findings)}")
     sys.exit(1 if any(finding.level is Level.FAIL for finding in findings) else 0)
 
 
-def _findings(kind: str, flags: dict[str, str], limit: float, is_installed: bool) -> Iterator[Finding]:
+def _findings(
+    kind: str, flags: dict[str, str], environment: Mapping[str, str], limit: float, is_installed: bool
+) -> Iterator[Finding]:
     from pico.runtime.sources import check_parts, gather
     from pico.tools.doctor.checks import checks_of_agent, checks_of_server, node_was_reached
     from pico.tools.doctor.finding import Check, fail, ok, run_checks, warn
@@ -186,7 +202,7 @@ def _findings(kind: str, flags: dict[str, str], limit: float, is_installed: bool
     first: Sequence[Check]
     second: Sequence[Check] = ()
     try:
-        sources = gather(flags)
+        sources = gather(flags, environment)
         if kind == "server":
             node = sources.load(ServerConfig)
             check_parts(node.config)

@@ -106,6 +106,8 @@ class NodeProperty(enum.Enum):
     DATABASE = b"database"
     #: The fingerprints of the cluster secrets that the node accepts, beginning with the one that it signs with.
     SECRETS = b"secrets"
+    #: The releases that other nodes can copy; see :mod:`pico.node.fleet.releases.copies`.
+    RELEASES = b"releases"
     #: Tells the previous processes of a node that an operator has drained it. They are all leaving in any case.
     DRAINED = b"drained"
 

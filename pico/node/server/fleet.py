@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -37,6 +38,7 @@ from pico.node.fleet.membership.records import AgentRecord
 from pico.node.fleet.membership.tokens import AgentTokens
 from pico.node.fleet.membership.unknown import UnknownAgents
 from pico.node.fleet.model import DatabaseHealth, PublicSettings, Reach
+from pico.node.fleet.releases.copies import ReleaseCopies, make_release_site
 from pico.node.fleet.releases.downloads import Downloads
 from pico.node.fleet.releases.rollouts import advance_all, forget_removed, note_report
 from pico.node.fleet.releases.store import ReleaseStore, check_location
@@ -54,6 +56,7 @@ from pico.node.upstream.tunnel import TunnelUpstream
 from pico.wire.check_in import CHECK_IN, Instructions, Report
 from pico.wire.fleet import MAX_SIZE
 from pico.wire.http1.events import RequestHead
+from pico.wire.link_handshake import Purpose
 from pico.wire.releases import RELEASES_PATH, BadRelease, signers
 
 #: Seconds for which a node that starts alone waits for the database before it accepts agents.
@@ -81,6 +84,7 @@ class FleetPart(Part):
 
     :ivar ledger: the way to the database.
     :ivar releases: the releases that agents download.
+    :ivar copies: exchanges them with other nodes.
     :ivar agent_routes: responds to the requests of agents on the upstream port.
     """
 
@@ -135,6 +139,15 @@ class FleetPart(Part):
             metrics=node.metrics,
         )
         self.releases = ReleaseStore(check_location(config.fleet.releases), config.state_dir, node.reactor, node.clock)
+        self.copies = ReleaseCopies(
+            self.releases,
+            node.reactor,
+            node.deadlines,
+            partial(cluster.endpoint_of, Purpose.RELEASES),
+            partial(cluster.publish, NodeProperty.RELEASES),
+        )
+        if cluster.has_secret:
+            cluster.accept(Purpose.RELEASES, make_release_site(self.releases, node.clock))
         self._downloads = Downloads(self.releases, ledger, tokens, node.clock, config.fleet.release_bandwidth)
         self.agent_routes = _AgentRoutes(self._joining, self._downloads, node.deadlines)
         upstream.port.open_tunnels.changed.subscribe(self._tunnel_changed)
@@ -225,6 +238,9 @@ class FleetPart(Part):
         if changes.nodes:
             others = [entry for entry in self._node.table.entries if entry.serves and not entry.udp_port]
             self.ledger.use_others({entry.peer.id: entry.properties.get(NodeProperty.DATABASE, "") for entry in others})
+            if self._cluster.has_secret:  # Without one, anyone can be a node.
+                offers = {entry.peer.id: entry.properties.get(NodeProperty.RELEASES, "") for entry in others}
+                self.copies.use_others(offers)
 
     def is_cluster(self) -> bool:
         return bool(self._config.cluster.join) or len(self._node.view.statuses()) > 1
@@ -314,6 +330,7 @@ class FleetPart(Part):
     async def close(self) -> None:
         self._joining.stop()
         self._downloads.stop()
+        self.copies.stop()
         self.releases.close()
         self._announcer.stop()
         self._unknown.stop()

@@ -59,7 +59,7 @@ class FleetAPI(Part):
             *KeyRoutes(ledger, cluster.describe_keys, node.seen_tokens, node.time_of_day).routes,
             *Erasing(ledger, node.removals, node.facts, facts.order, flush).routes,
             *Updating(ledger, fleet.releases).routes,
-            *Releases(fleet.releases, fleet.is_cluster).routes,
+            *Releases(fleet.releases, fleet.is_cluster, fleet.copies.look_soon).routes,
             *AgentListing(ledger, flush).routes,
             *SummaryRoutes(ledger, flush, fleet.public_settings).routes,
             *Services(ledger, node.removals, flush, node.clock).routes,

@@ -18,8 +18,10 @@ from pico.wire.releases import BadRelease, signers
 class Releases:
     """Handles the API route for releases."""
 
-    def __init__(self, store: ReleaseStore, is_cluster: Callable[[], bool]) -> None:
+    def __init__(self, store: ReleaseStore, is_cluster: Callable[[], bool], announce: Callable[[], None]) -> None:
+        """:param announce: tells other nodes about the releases that have been published here."""
         self._store = store
+        self._announce = announce
         self._is_cluster = is_cluster
         path = "/fleet/releases/{version}/check"
         self.routes = [APIRoute("POST", path, self.check_release, ReleaseStatus, ReleaseVersion, right="update")]
@@ -28,6 +30,7 @@ class Releases:
         """Say whether this node has a release, and who has signed it. The token must cover all tenants."""
         if not caller.has_all_tenants:
             raise RemoteProtocolError(403, "not permitted", "releases are shared, so this needs rights for all tenants")
+        self._announce()
         store = self._store
         status = ReleaseStatus(store.directory, store.is_remote, self._is_cluster(), __version__)
         try:

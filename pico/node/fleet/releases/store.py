@@ -10,9 +10,9 @@ import hashlib
 import os
 import re
 import zlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Final, NamedTuple, cast
+from typing import Final, NamedTuple, TypeVar, cast
 
 from twisted.internet.defer import Deferred
 from twisted.internet.defer import TimeoutError as TimedOut
@@ -38,6 +38,8 @@ _DELAYS: Final = (0.5, 1.0, 2.0, 4.0)
 _PUBLISH: Final = "add the release with 'pico fleet publish'"
 
 _CONTENT_RANGE: Final = re.compile(r"bytes ([0-9]{1,15})-([0-9]{1,15})/.+")
+
+_Result = TypeVar("_Result")
 
 
 class _Timeouts(NamedTuple):
@@ -188,10 +190,14 @@ class ReleaseStore:
                 file.seek(start)
                 return file.read(size)
 
+        return await self.in_thread(load)
+
+    async def in_thread(self, work: Callable[[], _Result]) -> _Result:
+        """Use the disk without delaying traffic."""
         threads = cast("IReactorThreads | None", IReactorThreads(self._clock, None))
         if threads is None:  # A simulated clock has no threads.
-            return load()
-        return await deferToThreadPool(cast(IReactorFromThreads, threads), threads.getThreadPool(), load)
+            return work()
+        return await deferToThreadPool(cast(IReactorFromThreads, threads), threads.getThreadPool(), work)
 
     async def _fetch(self, url: str, start: int, size: int, timeouts: _Timeouts) -> bytes:
         end = self._clock.seconds() + timeouts.retries
