@@ -6,10 +6,12 @@ import math
 import re
 import socket
 import ssl
+import time
 from collections.abc import Iterator, Sequence
 from typing import ClassVar, Final
 from urllib.parse import quote
 
+import jwt
 import yaml
 
 from dev.generate.grafana.dashboards import DASHBOARDS
@@ -29,6 +31,9 @@ _PUT_IN: Final = {"$node": ".*", "$agent": ".*", "$endpoint": ".*", "$__rate_int
 
 #: The threshold of an alert. Without it, the query always returns a value.
 _COMPARISON: Final = re.compile(r"\s(?:==|<|>) [\d.]+")
+
+_KEY: Final = "the key of the second node's tokens"
+_DAY: Final = 24 * 3600
 
 _CONFIG: Final = """
 global:
@@ -89,18 +94,19 @@ class ObservingTests(SharedTestbedTestCase):
         cert, key = Authority().write_files(testbed.directory, "localhost")
         cls.nodes = [
             first,
-            testbed.node({"cluster.node_id_prefix": "two-", **join}),
+            testbed.node({"cluster.node_id_prefix": "two-", "upstream.auth.hmac_secret_key": _KEY, **join}),
             testbed.node(
                 {"cluster.node_id_prefix": "three-", "upstream.tls.cert": cert, "upstream.tls.key": key, **join}
             ),
         ]
         ports = []
         cls.agents = []
+        now = int(time.time())
+        ending = jwt.encode({"sub": "old", "iat": now - 364 * _DAY, "exp": now + _DAY}, _KEY)
+        settings = {"server.enabled": None, "server.bind_addr": "127.0.0.1:0", "connect.token": ending}
         # The service of the second one is down.
         for node, endpoint, port in ((first, "e", service.port), (cls.nodes[1], "down", free_port())):
-            agent = testbed.agent(
-                node, endpoint, port, {"server.enabled": None, "server.bind_addr": "127.0.0.1:0"}, connected=1
-            )
+            agent = testbed.agent(node, endpoint, port, settings, connected=1)
             ports.append(int(agent.wait_for_log(r"health and metrics: 127\.0\.0\.1:(\d+)").group(1)))
             cls.agents = [*cls.agents, agent]
         url = f"http://localhost:{first.upstream}"

@@ -61,7 +61,7 @@ class ServerYearsTests(ServerTestCase):
             self.assertIn("they still work on", retired)
             self.assertIn("database.url", second.run("keys", "retire", "--yes"))
         for each in (self.port, port):
-            self.assertEqual(self.call(token, "acme", port=each), 401)
+            self.assertEqual(self.call(token, "acme", port=each), 502)  # As for a client without a token.
             self.assertEqual(self.curl(token, "/_pico/fleet/agents", port=each), 401)
             self.wait_for(new_token, "globex", port=each)
 

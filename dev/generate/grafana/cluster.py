@@ -206,7 +206,7 @@ _LOAD = (
     lines(
         "Agents that the nodes cannot serve",
         "They dial a name that is not in former_domains, or a restored backup lacks them. 'pico status' says more.",
-        ('pico_fleet_stranded_agents{instance=~"$node"}', "{{instance}} dial {{host}}"),
+        ('sum(max by (host) (pico_fleet_stranded_agents{instance=~"$node"})) or vector(0)', "dial another name"),
         ('pico_fleet_unknown_agents{instance=~"$node"}', "{{instance}} unknown"),
     ),
     lines(

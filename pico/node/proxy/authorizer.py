@@ -178,7 +178,7 @@ class Authorizer:
         token_chooses_tenant = attempt.token is not None and not route.tenant
         if has_credentials and not token_chooses_tenant and self._names_other_tenant(attempt):
             return HIDDEN
-        if token_chooses_tenant and attempt.header(CAPITALS_HEADER) and attempt.tenant in self._namesakes:
+        if token_chooses_tenant and self._may_mean_namesake(attempt):
             return self._logged(attempt, Refusal(403, "ambiguous tenant", _AMBIGUOUS))
         attempt.is_authenticated = True
         return None
@@ -309,6 +309,11 @@ class Authorizer:
         named = tenant_header(attempt.header)
         has_keys = self.policy.required or self.policy.optional is not None
         return bool(named) and has_keys and named != attempt.tenant.encode()
+
+    def _may_mean_namesake(self, attempt: Attempt) -> bool:
+        """Return whether a client has typed its tenant with capitals, and another tenant differs only in case."""
+        header = attempt.header  # mypyc would take attempt.header(...) for the call of a method.
+        return bool(header(CAPITALS_HEADER)) and attempt.tenant in self._namesakes
 
     def _needs_token(self, attempt: Attempt) -> bool:
         """Return whether one of a client's candidate endpoints would refuse it without a token."""
