@@ -20,9 +20,9 @@ SYSTEM_OUTSIDE := $(addprefix system-test_,former_release manual)
 SYSTEM_JOBS := $(filter-out $(SYSTEM_ALONE),$(patsubst tests/system/%.py,system-%,$(wildcard tests/system/test_*.py)))
 # Tests before a release, which need large programs or much time. Those in LATE_JOBS are not part of CI: other tests
 # check nearly the same faster, and only developers need the benchmark.
-LATE_JOBS := $(addprefix system-test_,agent_ready agent_upgrade benchmark former_launchers former_release scaling sdk security_rolling)
+LATE_JOBS := $(addprefix system-test_,agent_ready agent_upgrade benchmark former_launchers former_release killed_commands scaling sdk security_rolling)
 COMPAT_JOBS := test-lowest test-pythons test-programs interop test-install test-package test-systemd \
-  test-containers test-kubernetes test-standalone test-standalone-system test-updates test-readme test-arm test-windows \
+  test-containers test-kubernetes test-standalone test-standalone-system test-updates test-readme test-years test-arm test-windows \
   $(LATE_JOBS) $(addprefix system-test_,fleet_api replace rolling sharing)
 COMPILED_JOBS := compiled-units $(addprefix compiled-test_,bodies endings failures nginx sharing streaming upgrade)
 # Parallel jobs need separate ports, so each runs in a network namespace. That requires Linux and root; without them,
@@ -100,6 +100,7 @@ help:
 	@printf "make %-17s%s\n" "test-standalone-system " "run the system tests against that program (needs what 'make system' needs, and micromamba)"
 	@printf "make %-17s%s\n" test-updates "update agents of version 0.3.0 and of this version (needs micromamba)"
 	@printf "make %-17s%s\n" test-readme "run the README's commands on fresh machines with systemd (needs root, mmdebstrap, micromamba, Go)"
+	@printf "make %-17s%s\n" test-years "rebuild, grow, move and rekey the README's server (needs the same, and PostgreSQL)"
 	@printf "make %-17s%s\n" test-arm "run the program for ARM64 under QEMU (needs the same, and qemu-user-static)"
 	@printf "make %-17s%s\n" test-windows "run the program for Windows and the agent's unit tests under Wine (needs root, mmdebstrap, micromamba)"
 	@printf "\nBuild a release:\n"
@@ -379,7 +380,7 @@ test-systemd: $(SYSTEM_STAMP) $(SYSTEMD_ROOT) .clean-root/package $(FORMER) $(RE
 	@SYSTEMD_ROOT=$(abspath $(SYSTEMD_ROOT)) $(TEST_PACKAGE) FORMER_PACKAGE=$$(ls $(abspath $(FORMER))/*.deb) \
 	  REPLACEABLE_PACKAGE=$$(ls $(abspath $(REPLACEABLE))/*.deb) $(BIN)/python -m twisted.trial --reporter=verbose tests.systemd
 
-.PHONY: standalone test-standalone test-updates test-readme test-arm test-windows
+.PHONY: standalone test-standalone test-updates test-readme test-years test-arm test-windows
 # Users run this on their servers, so it does not install the packages for tests.
 standalone: $(RUN_STAMP)
 	@test -x $(BIN)/uv || $(BIN)/pip install -q --disable-pip-version-check uv
@@ -391,9 +392,10 @@ $(STANDALONE)/SHA256SUMS: setup.cfg $(wildcard dev/release/*.py etc/standalone/*
 
 # Systems without Python. Debian 13 has Wine 10.
 .clean-root/no-python.tar: ROOT := --variant=minbase --include=systemd-sysv,dbus,libpam-systemd,sudo,libfaketime,curl,ca-certificates bookworm
+.clean-root/server.tar: ROOT := --variant=minbase --include=systemd-sysv,dbus,sudo,curl,ca-certificates,openssh-client,age bookworm
 .clean-root/arm64.tar: ROOT := --variant=extract --arch=arm64 --include=libc6,libgcc-s1 bookworm
 .clean-root/wine.tar: ROOT := --variant=apt --include=wine,wine64,ca-certificates trixie
-.clean-root/no-python.tar .clean-root/arm64.tar .clean-root/wine.tar:
+.clean-root/no-python.tar .clean-root/server.tar .clean-root/arm64.tar .clean-root/wine.tar:
 	@command -v mmdebstrap >/dev/null || { echo "mmdebstrap is missing: apt install mmdebstrap"; exit 1; }
 	@echo "creating $@ ..."
 	@mkdir -p $(dir $@) && mmdebstrap --quiet $(ROOT) $@
@@ -447,6 +449,9 @@ standalone-test_%:
 
 test-readme: $(SYSTEM_STAMP) $(PEBBLE) .clean-root/readme-server.tar $(STANDALONE)/SHA256SUMS
 	@PLATFORM_TESTS=1 $(NAMESPACE) $(BIN)/python -m tests.trial --no-skips --reporter=timing tests.platforms.test_readme
+
+test-years: $(SYSTEM_STAMP) $(PEBBLE) .clean-root/server.tar $(FORMER_PARENT) $(STANDALONE)/SHA256SUMS
+	@PLATFORM_TESTS=1 $(NAMESPACE) $(BIN)/python -m tests.trial --no-skips --reporter=timing tests.platforms.test_years
 
 # Locks the packages in the image, and those that build its wheel, with hashes.
 LOCK := .venv-lock

@@ -18,7 +18,7 @@ $(addprefix ci/,$(COMPILED_JOBS)): ci/compiled
 # The other simulations take minutes.
 ci/simulation: SIMULATIONS := tests.simulation.test_rebalance.TenNodesTests.test_new_node_gets_its_share_with_seed_0 \
   $(addprefix tests.simulation.test_rebalance.TenNodesTests.test_new_node_gets_its_share_with_seed_,1 2) \
-  tests.simulation.test_years
+  tests.simulation.test_years tests.simulation.test_server_years
 
 # Each job runs its own make, without the flags of this one, so that it does not take part in this job server.
 ci/%:

@@ -124,16 +124,17 @@ class Operator:
 
 
 @contextmanager
-def losing_no_request(test: PlatformTestCase, request: Callable[[], object]) -> Iterator[None]:
+def losing_no_request(test: PlatformTestCase, request: Callable[[], object], pause: float = 0.05) -> Iterator[None]:
     """Send requests from four clients, which never retry.
 
     :param request: sends one request, and returns its status, or else the reason for its failure.
+    :param pause: seconds between the requests of a client.
     """
     is_done = threading.Event()
 
     def client() -> list[object]:
         statuses = []
-        while not is_done.wait(0.05):
+        while not is_done.wait(pause):
             statuses.append(request())
         return statuses
 

@@ -7,6 +7,7 @@ everything when it ends, and rejects some valid requests on purpose.
 from __future__ import annotations
 
 import json
+import random
 import socket
 import socketserver
 import ssl
@@ -31,6 +32,7 @@ class Resolver:
     """A DNS server that knows every name. It runs in threads of the test.
 
     :ivar address: the address of all names that are not in ``addresses``.
+    :ivar further: more addresses of those names. Answers have them all, in random order.
     :ivar addresses: addresses by name.
     :ivar texts: TXT records by name.
     :ivar delegated: name servers by zone, as host and port. Their answers are returned.
@@ -40,6 +42,7 @@ class Resolver:
     def __init__(self, address: str = "127.0.0.1", *, bind: tuple[str, int] = ("127.0.0.1", 0)) -> None:
         """:param bind: where to listen; port 0 chooses one."""
         self.address = address
+        self.further: list[str] = []
         self.addresses: dict[str, str] = {}
         self.texts: dict[str, list[str]] = {}
         self.delegated: dict[str, tuple[str, int]] = {}
@@ -82,8 +85,9 @@ class Resolver:
                 return _ask(server, data)
         message.answer, message.recAv, message.additional = 1, 1, []
         if question.type == dns.A:
-            record = dns.Record_A(self.addresses.get(name, self.address), 1)
-            message.answers = [dns.RRHeader(name, dns.A, ttl=1, payload=record)]
+            found = [self.addresses[name]] if name in self.addresses else [self.address, *self.further]
+            records = [dns.Record_A(each, 1) for each in random.sample(found, len(found))]
+            message.answers = [dns.RRHeader(name, dns.A, ttl=1, payload=record) for record in records]
         elif question.type == dns.TXT:
             texts = [dns.Record_TXT(text.encode(), ttl=1) for text in self.texts.get(name, ())]
             message.answers = [dns.RRHeader(name, dns.TXT, ttl=1, payload=text) for text in texts]

@@ -31,10 +31,12 @@ class PostgreSQL:
     :ivar url: the value for ``database.url``.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, host: str = "127.0.0.1") -> None:
+        """:param host: the address to listen on. Its whole network may connect."""
+        self._host = host
         self._initdb, self._postgres, self._is_ready = map(_program, ("initdb", "postgres", "pg_isready"))
         self.port = free_port()
-        self.url = f"postgresql://pico:{PASSWORD}@127.0.0.1:{self.port}/postgres"
+        self.url = f"postgresql://pico:{PASSWORD}@{host}:{self.port}/postgres"
         self.directory = Path(tempfile.mkdtemp(prefix="pico-postgres-"))
         self._process: subprocess.Popen[bytes] | None = None
         # The server refuses to run as root.
@@ -49,10 +51,12 @@ class PostgreSQL:
             (self.directory / "password").chmod(0o644)
             options = ["--username=pico", "--pwfile=password", "--auth=password", "--encoding=UTF8", "--no-locale"]
             subprocess.run([self._initdb, *options, "--no-sync", "data"], check=True, **self._options)
-        options = ["-p", str(self.port), "-h", "127.0.0.1", "-k", "", "-F", "-B", "16MB"]
+            with (self.directory / "data/pg_hba.conf").open("a") as rules:
+                rules.write("host all all samenet password\n")
+        options = ["-p", str(self.port), "-h", self._host, "-k", "", "-F", "-B", "16MB"]
         with (self.directory / "log").open("ab") as log:
             self._process = subprocess.Popen([self._postgres, "-D", "data", *options], stderr=log, **self._options)
-        ready = [self._is_ready, "--quiet", "--host=127.0.0.1", f"--port={self.port}", "--username=pico"]
+        ready = [self._is_ready, "--quiet", f"--host={self._host}", f"--port={self.port}", "--username=pico"]
         eventually(lambda: subprocess.run(ready, check=False).returncode == 0, "PostgreSQL to accept connections")
 
     def stop(self) -> None:

@@ -51,11 +51,11 @@ class Server:
         self.program.kill()
         shutil.rmtree(self.folder)
 
-    def attempt(self, *words):
+    def attempt(self, *words, program=PICO):
         environment = self.environment
         if words[0] in ("fleet", "database", "status"):
             environment = {**self.case.environment, "PICO_SERVER__URL": self.admin}
-        return run(self.case.here([*PICO, *map(str, words)]), timeout=120, environment=environment)
+        return run(self.case.here([*program, *map(str, words)]), timeout=120, environment=environment)
 
     def run(self, *words):
         done = self.attempt(*words)
@@ -101,13 +101,15 @@ class ServerTestCase(SystemTestCase):
         ports = {f"{name}.bind_addr": f"127.0.0.1:{free_port()}" for name in ("admin", "upstream", "cluster.gossip")}
         return {**ports, "proxy.bind_addr": f"127.0.0.1:{proxy or free_port()}", "proxy.redirect_addr": None}
 
-    def first_server(self):
+    def first_server(self, *, has_secret=True):
         """Start a node with the files that ``pico service install server --domain`` writes."""
         server = Server(self, "first")
         server.file.parent.mkdir(parents=True)
         flags = {"domain": OLD, "proxy.tls.cert": self.certificate[0], "proxy.tls.key": self.certificate[1]}
         write_first_file(server.file.parent, flags, ServerConfig(domain=OLD, state_dir=str(server.state)))
         server.set({**self.own_ports(self.port), "grace_period": "5s"})
+        if not has_secret:
+            server.set({"cluster.secret_keys_file": None, "cluster.tls.derived": None})
         server.start()
         return server
 

@@ -102,7 +102,7 @@ class ObservingTests(SharedTestbedTestCase):
         ports = []
         cls.agents = []
         now = int(time.time())
-        ending = jwt.encode({"sub": "old", "iat": now - 364 * _DAY, "exp": now + _DAY}, _KEY)
+        ending = jwt.encode({"iat": now - 364 * _DAY, "exp": now + _DAY, "pico": {"endpoints": ["*"]}}, _KEY)
         settings = {"server.enabled": None, "server.bind_addr": "127.0.0.1:0", "connect.token": ending}
         # The service of the second one is down.
         for node, endpoint, port in ((first, "e", service.port), (cls.nodes[1], "down", free_port())):
