@@ -16,7 +16,7 @@ from pico.cli.options import warn
 from pico.config.addresses import is_local, parse_address
 from pico.errors import PicoError
 from pico.maintenance.local_node import NodeSetup
-from pico.runtime.terminal import is_terminal, printable
+from pico.runtime.terminal import has_keyboard, printable
 
 assert sys.platform != "win32"  # see pico.cli.main
 
@@ -78,7 +78,7 @@ def init(url: str, password_file: str, address: str, replace: bool, node: NodeSe
 
 
 def _read_password(file: str) -> str:
-    if file == "-" and is_terminal(sys.stdin):
+    if file == "-" and has_keyboard():
         return str(click.prompt("The database's password", hide_input=True, err=True))
     if not file:
         return ""

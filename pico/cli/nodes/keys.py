@@ -21,7 +21,7 @@ from pico.config.text import format_time
 from pico.errors import PicoError
 from pico.maintenance.local_node import NodeSetup
 from pico.node.fleet.model import NodeKeys, Retirement
-from pico.runtime.terminal import is_terminal, printable
+from pico.runtime.terminal import has_keyboard, printable
 
 assert sys.platform != "win32"  # see pico.cli.main
 
@@ -141,7 +141,11 @@ def retire(since: datetime | None, yes: bool, node: NodeSetup) -> None:
     first = own.fingerprint(own.current[0])
     nodes = running.keys().nodes
     if not own.has_former and nodes[0].secrets == [first]:
-        raise PicoError("the node has no former keys; to replace its secret, run 'pico keys rotate' first")
+        state = "the node has no former keys"
+        if own.history.retired:
+            running.reload()  # That command may have been interrupted before the node has read the change.
+            state = f"the former keys were retired at {format_time(own.history.retired)}"
+        raise PicoError(f"{state}; to replace the current secret, run 'pico keys rotate' first")
     if lacking := _names([each for each in nodes if each.secrets[:1] != [first]]):
         raise PicoError(printable(f"not all nodes sign with the same secret; finish 'pico keys rotate' on {lacking}"))
     rotated = own.history.rotated
@@ -150,7 +154,7 @@ def retire(since: datetime | None, yes: bool, node: NodeSetup) -> None:
     request = {"rotated": format_time(rotated + 1), "since": since and format_time(since.replace(tzinfo=UTC))}
     path = route("fleet", "keys", "retire")
     _explain(call(running.url, "POST", path, Retirement, {**request, "dry_run": True}), own, since)
-    if not yes and not is_terminal(sys.stdin):
+    if not yes and not has_keyboard():
         raise PicoError("nothing has changed; add --yes to retire the keys")
     if not yes and not click.confirm("Retire the former keys?", err=True):
         raise PicoError("nothing has changed")

@@ -23,7 +23,7 @@ from pico.config.server import ServerConfig
 from pico.errors import PicoError
 from pico.maintenance.local_node import CONFIG_FILE, SYSTEM_DIRECTORY, NodeSetup, absolute_flags, explaining_errors
 from pico.node.fleet.model import KeysInUse
-from pico.runtime.terminal import is_terminal, printable
+from pico.runtime.terminal import printable
 
 if TYPE_CHECKING:
     from pico.installer.units import InstalledService
@@ -144,7 +144,7 @@ class RunningNode:
 def secret_output(name: str) -> Iterator[IO[bytes]]:
     """Open a file that only its owner can read, and that appears only once it is complete; or standard output."""
     if name == "-":
-        if is_terminal(sys.stdout):
+        if sys.stdout.isatty():
             raise click.UsageError("the archive contains secrets and is not text; name a file, or add a pipe")
         yield sys.stdout.buffer
         sys.stdout.buffer.flush()
