@@ -69,7 +69,7 @@ class Computer:
 
     def show_log(self):
         print(f"--- the end of the log of {self.address}")
-        print(self.machine.run("journalctl -o cat 2>&1 | grep -v -e ' 200 ' -e sudo -e pam_ | tail -60"))
+        print(self.machine.run("journalctl -u 'pico*' | grep -v ' 200 ' | tail -60"))
 
 
 class YearsTests(WorldTestCase):
@@ -88,6 +88,7 @@ class YearsTests(WorldTestCase):
         rights = "--right connect --right fleet"
         token = first.type(f"sudo pico token issue --all-tenants --endpoint '*' --subject backend {rights}").strip()
         self.wait_for(token, "acme")
+        self.assertNotIn("warning", first.type("sudo pico doctor"))
         with self.traffic(token, "acme"):
             self.add_login(first)
             self.sign_in(_OLD)
@@ -106,6 +107,7 @@ class YearsTests(WorldTestCase):
             self.wait_for(token, "acme", _NEW)
             self.paste(unused, "initech")
             self.wait_for(token, "initech", _NEW)
+            self.desk.type("pico logout")
             self.sign_in(_NEW)
             self.rotate(servers)
             renewed = spare.type(f"sudo pico token issue --all-tenants --endpoint '*' --subject backend {rights}")

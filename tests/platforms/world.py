@@ -85,8 +85,9 @@ class _DirectoryHandler(BaseHTTPRequestHandler):
 class WorldTestCase(PlatformTestCase):
     def start_world(self):
         """Start the DNS and the CA. Machines also trust ``self.authority``."""
-        for command in ("link add world type bridge", f"address add {WORLD}/24 dev world", "link set world up"):
-            ip(command)
+        # Without an address of its own, the bridge would take that of each new machine, and be unreachable for a while.
+        ip("link add world address 02:00:00:00:00:01 up type bridge")
+        ip(f"address add {WORLD}/24 dev world")
         self.addCleanup(ip, "link delete world")
         self.resolver = self.testbed.run(Resolver(SERVER, bind=("0.0.0.0", 53)))
         self.resolver.addresses[_LETS_ENCRYPT.hostname] = WORLD

@@ -65,7 +65,8 @@ class _Parsed:
 
 
 def _parse(arguments: Sequence[str], root: click.Context) -> _Parsed:
-    contexts = [root]
+    # Contexts with one root remember each other's flags, and this may not be the only command that is parsed.
+    contexts = [click.Context(root.command, info_name=root.info_name, **root.command.context_settings)]
     before = list[str]()
     after = list(arguments)
     rest = after
