@@ -255,6 +255,12 @@ def login_host(config: ServerConfig) -> str:
     return login_address(config).host if config.login.issuer else ""
 
 
+def staff_hosts(config: ServerConfig) -> Sequence[str]:
+    """Return the hosts at which the tokens of staff work: the login host, and the names that it has had before."""
+    host = login_host(config)
+    return config.own_domains if host == config.domain else (host,)
+
+
 def open_ports(config: ServerConfig, addresses: Mapping[str, str] | None = None) -> Sequence[OpenPort]:
     """Return all ports of a node.
 

@@ -4,7 +4,7 @@ and to backends.
 
 from __future__ import annotations
 
-from pico.config.exposure import login_host
+from pico.config.exposure import staff_hosts
 from pico.node.fleet.api.adoption import Adoption
 from pico.node.fleet.api.callers import Callers
 from pico.node.fleet.api.connections import Connections
@@ -79,5 +79,5 @@ class FleetAPI(Part):
         self.callers.fleet = verifiers.fleet
         if verifiers.backends:
             self._site.verifiers = verifiers.backends
-        self._site.staff_host = login_host(verifiers.config) if verifiers.staff is not None else ""
+        self._site.staff_hosts = staff_hosts(verifiers.config) if verifiers.staff is not None else ()
         self._proxy_part.use_backend_site(self._site if verifiers.backends else None)

@@ -11,7 +11,7 @@ from twisted.logger import Logger
 
 from pico.base.names import is_host
 from pico.config.addresses import is_local
-from pico.config.exposure import login_address
+from pico.config.exposure import login_address, staff_hosts
 from pico.config.server import ServerConfig
 from pico.errors import ConfigError
 from pico.net.web_client import MAX_REDIRECTS, WebClient
@@ -162,7 +162,7 @@ class Logins(Part):
 
     # Staff
 
-    def _serve_staff(self, url: str, sealer: Sealer, pages: LoginPages, sessions: LoginSessions) -> None:
+    def _serve_staff(self, config: ServerConfig, sealer: Sealer, pages: LoginPages, sessions: LoginSessions) -> None:
         """Create, reconfigure or remove the site for staff. Its requests in progress outlast a reload."""
         if self._staff is None:
             self._site = None
@@ -170,6 +170,7 @@ class Logins(Part):
         from pico.node.staff.sign_in import SignIn
         from pico.node.staff.site import StaffSite
 
+        url = str(login_address(config))
         time_of_day = self._node.time_of_day
         answer = self._proxy_part.port.decided
         sign_in = SignIn(url, self._staff, sealer, pages, sessions, time_of_day=time_of_day, random_bytes=os.urandom)
@@ -177,6 +178,7 @@ class Logins(Part):
             self._site = StaffSite(sign_in, self._api, client_of=self._proxy_part.client_of, answer=answer)
             _log.info("staff sign in at {url}/_pico/fleet", url=url)
         self._site.sign_in = sign_in
+        self._site.hosts = staff_hosts(config)
 
     # Part
 
@@ -221,7 +223,7 @@ class Logins(Part):
                 random_bytes=os.urandom,
             )
             login = LoginMiddleware(address.host, pages, self._sessions, self._proxy_part.authorizer.with_rules, groups)
-            self._serve_staff(str(address), sealer, pages, self._sessions)
+            self._serve_staff(config, sealer, pages, self._sessions)
             self._proxy_part.use_login([login], Accounts(login.person_of, login.begin), self._site)
             if self._shown != (accounts.name, flow.callback):
                 self._shown = accounts.name, flow.callback

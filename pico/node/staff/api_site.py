@@ -181,10 +181,10 @@ class BackendSite(APISite):
     """Serves the API at the node's own domains, to tokens that have a right for the fleet.
 
     :ivar verifiers: the verifier for each right, which a reload replaces.
-    :ivar staff_host: the host at which requests without such a token are left to the site for staff; may be empty.
+    :ivar staff_hosts: the hosts at which requests without such a token are left to the site for staff.
     """
 
-    __slots__ = ("_hosts", "staff_host", "verifiers")
+    __slots__ = ("_hosts", "staff_hosts", "verifiers")
 
     def __init__(
         self,
@@ -196,7 +196,7 @@ class BackendSite(APISite):
     ) -> None:
         super().__init__(api, client_of=client_of, answer=answer)
         self.verifiers: Mapping[str, IVerifier] = {}
-        self.staff_host = ""
+        self.staff_hosts: Collection[str] = ()
         self._hosts: Collection[str] = hosts
 
     def _handler_for(self, exchange: Exchange, method: str, path: str) -> Handler | None:
@@ -205,7 +205,7 @@ class BackendSite(APISite):
             return None
         authorization = authorization_of(exchange.head.fields.value)
         may_be_staff = not authorization or authorization.startswith(f"Bearer {TOKEN_HEADER}.".encode())
-        return None if may_be_staff and host == self.staff_host else self._call_api
+        return None if may_be_staff and host in self.staff_hosts else self._call_api
 
     def _authenticate(self, exchange: Exchange) -> tuple[Identity, APICaller]:
         header = exchange.head.fields.value

@@ -6,7 +6,7 @@ session counts only for requests of the console's own origin, and a code becomes
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 import attrs
@@ -39,9 +39,10 @@ class StaffSite(APISite):
     """Answers the requests for the paths of staff.
 
     :ivar sign_in: has the settings, and is replaced by a reload.
+    :ivar hosts: see :func:`pico.config.exposure.staff_hosts`. Sessions and pages exist only at the login host.
     """
 
-    __slots__ = ("sign_in",)
+    __slots__ = ("hosts", "sign_in")
 
     def __init__(
         self,
@@ -53,16 +54,22 @@ class StaffSite(APISite):
     ) -> None:
         super().__init__(api, client_of=client_of, answer=answer)
         self.sign_in = sign_in
+        self.hosts: Collection[str] = ()
 
     # Routing
 
     def _handler_for(self, exchange: Exchange, method: str, path: str) -> Handler | None:
         if (method, path) == ("GET", ROOT + STAFF):
             return lambda exchange, request: json_page(LoginHost(self.sign_in.url))
-        if name_of_host(exchange.head.host or b"") != self.sign_in.host:
+        host = name_of_host(exchange.head.host or b"")
+        if host not in self.hosts:
             return None
         if path.startswith(API_PATHS):
             return self._call_api
+        if (method, path) == ("DELETE", ROOT + TOKEN):
+            return self._end_token
+        if host != self.sign_in.host:
+            return None
         if method == "GET" and path.startswith(_FILES) and (file := ConsoleMount.file(path.removeprefix(_FILES))):
             return lambda exchange, request: file
         handlers: dict[tuple[str, str], Handler] = {
@@ -71,7 +78,6 @@ class StaffSite(APISite):
             ("GET", ROOT + SIGN_IN): lambda exchange, request: self.sign_in.begin(exchange, request.arguments),
             ("GET", CONFIRM): lambda exchange, request: self.sign_in.confirm(exchange, request.arguments, request.peer),
             ("POST", ROOT + TOKEN): self._issue_token,
-            ("DELETE", ROOT + TOKEN): self._end_token,
         }
         return handlers.get((method, path))
 
@@ -103,7 +109,8 @@ class StaffSite(APISite):
 
     def _identify(self, exchange: Exchange) -> Identity:
         authorization = authorization_of(exchange.head.fields.value)
-        if authorization or not cookies_in(exchange.head, SESSION_COOKIE):
+        is_at_login_host = name_of_host(exchange.head.host or b"") == self.sign_in.host
+        if authorization or not (is_at_login_host and cookies_in(exchange.head, SESSION_COOKIE)):
             return self.sign_in.tokens.verify(authorization).identity
         self._check_origin(exchange)
         return self.sign_in.viewer(exchange)

@@ -49,10 +49,12 @@ def make_policy(
     )
 
 
-def make_authorizer(pending: PendingRequests, deadlines: Deadlines) -> Authorizer:
+def make_authorizer(
+    pending: PendingRequests, deadlines: Deadlines, private: set[EndpointKey] | None = None
+) -> Authorizer:
     """Make an authorizer that lets everyone reach everything."""
     authorizer = Authorizer(
-        private=set(),
+        private=set() if private is None else private,
         with_rules=set(),
         is_known=pending.is_known,
         port_refusal=lambda key, kind, client: "",
@@ -74,6 +76,7 @@ def make_proxy_port(
     proxy_metrics: ProxyMetrics | None = None,
     pending_requests: PendingRequests | None = None,
     rules: Sequence[Middleware] = (),
+    private: set[EndpointKey] | None = None,
 ) -> ProxyPort:
     """Make a port at which requests do not wait for an upstream, unless ``pending_requests`` is given."""
     proxy_metrics = proxy_metrics or ProxyMetrics(Metrics())
@@ -89,7 +92,7 @@ def make_proxy_port(
         )
     proxy, logger = Proxy(retry_buffer=retry_buffer), AccessLogger(access_log, Log(), "proxy.access")
     streams = RawStreams(
-        authorizer=make_authorizer(pending_requests, intermediary.deadlines),
+        authorizer=make_authorizer(pending_requests, intermediary.deadlines, private),
         limits_of=lambda tenant, now: None,
         selector=selector,
         pending=pending_requests,

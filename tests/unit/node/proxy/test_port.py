@@ -33,6 +33,25 @@ class TokenVerifier:
         return Identity(TenantId(token.decode()), frozenset({"e"}), authorization=token)
 
 
+@implementer(IVerifier)
+class AnonymousVerifier:
+    """Lets every client use the endpoint "e", and knows nothing about tenants."""
+
+    def verify(self, header: Callable[[bytes], bytes]) -> Identity:
+        return Identity(DEFAULT_TENANT, frozenset({"e"}))
+
+
+@implementer(ISelector)
+class ServingTenant:
+    """Selects an upstream for all endpoints of acme."""
+
+    def __init__(self, upstream: Service) -> None:
+        self._upstream = upstream
+
+    def choose(self, key: EndpointKey, tried: Sequence[object]) -> Service | None:
+        return self._upstream if key.tenant == "acme" else None
+
+
 @implementer(ISelector)
 class Serving:
     """Selects an upstream for one endpoint."""
@@ -163,6 +182,27 @@ class ServiceTests(SynchronousTestCase):
             self.assertNotIn(b"HTTP/1.1 504", client.received, timeout)
             self.intermediary.advance(2)
             self.assertIn(b"HTTP/1.1 504", client.received, timeout)
+
+    def test_response_is_withheld_if_its_endpoint_has_become_private_even_before_the_review(self) -> None:
+        private: set[EndpointKey] = set()
+        self.intermediary.port = make_proxy_port(self.intermediary, OneUpstream(self.service), private=private)
+        client = self.intermediary.request(b"GET / HTTP/1.1\r\nHost: e.example\r\n\r\n")
+        private.add(EndpointKey(DEFAULT_TENANT, "e"))
+        self.intermediary.say(self.service.peers[-1], b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+        self.assertEqual(read_error(client), (502, "no available upstreams"))
+
+    def test_host_chooses_the_tenant_for_a_verifier_that_knows_no_tenants(self) -> None:
+        port = make_proxy_port(self.intermediary, ServingTenant(self.service), verifier=AnonymousVerifier())
+        port.domains = Domains([("domains", TenantId("acme"), ["*.acme.example"])])
+        self.intermediary.port = port
+        other = self.intermediary.request(b"GET / HTTP/1.1\r\nHost: f.acme.example\r\nx-pico-endpoint: e\r\n\r\n")
+        self.assertEqual(read_error(other)[0], 421)
+        upgrade = b"Connection: Upgrade\r\nUpgrade: x\r\n\r\n"
+        client = self.intermediary.request(b"GET / HTTP/1.1\r\nHost: e.acme.example\r\n" + upgrade)
+        self.intermediary.say(self.service.peers[-1], b"HTTP/1.1 101 Switching\r\n" + upgrade)
+        port.review()
+        self.intermediary.pump()
+        self.assertEqual((client.received[:12], client.lost), (b"HTTP/1.1 101", None))
 
     def test_upgraded_connections_that_a_new_verifier_refuses_are_closed(self) -> None:
         self.intermediary.port = make_proxy_port(self.intermediary, OneUpstream(self.service), verifier=TokenVerifier())

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.assembly import make_agent
 from pico.agent.options import Observers, Runtime
@@ -14,6 +15,7 @@ from pico.config.connect import Connect
 from pico.config.listener import ListenerConfig
 from pico.config.ssh import SSH
 from pico.config.tenants import Tenant
+from pico.node.grants import EVERY_TENANT
 from tests.unit.node.server.support import UPSTREAM, Service
 from tests.unit.node.server.test_private import PROXY, PrivateTestCase, Uses, bearer, get
 from tests.unit.node.server.test_udp import UPGRADE
@@ -245,3 +247,8 @@ class SSHTests(SeveralTenantsTestCase):
             client.supportedPublicKeys = algorithms
             self.assertTrue(ssh.log_in(self.net, client, "b", PORT).logged_in)
             self.assertEqual(client.host_key_type, kind)
+
+
+class TenantSetTests(SynchronousTestCase):
+    def test_all_tenants_include_no_text_that_cannot_be_a_tenant(self):
+        self.assertEqual([each for each in ("acme", "a/b", "a\nb", "a" * 300) if each in EVERY_TENANT], ["acme"])

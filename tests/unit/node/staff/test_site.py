@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from pico.config.access import AccessRule
 from pico.config.auth import TunnelAuth
+from pico.config.fleet import FleetSettings
 from pico.config.listener import ListenerConfig
 from pico.config.server import Upstream
 from pico.config.tenants import Tenant
@@ -54,6 +55,24 @@ class StaffTestCase(PrivateTestCase):
         for machine in self.net.machines.values():
             machine.reload(**settings)
         self.net.advance(1)
+
+
+class FormerDomainTests(StaffTestCase):
+    def test_former_domain_takes_the_tokens_of_staff_but_has_neither_sessions_nor_pages(self):
+        login = login_with(*RULES, url="")
+        proxy = replace(PROXY, bind_addr=f":{PROXY_PORT}", public_url="https://*.example.com")
+        names = {"domain": HOST, "former_domains": ("old.example.net",)}
+        self.net = self.make_fleet(proxy=proxy, login=login, fleet=FleetSettings(public_api=True), **names)
+        self.provider = Provider(self.net)
+        desk = self.desk().sign_in()
+        former = "https://old.example.net/_pico"
+        desk.cookies["old.example.net"] = desk.cookies[HOST]
+        self.assertEqual(desk.send("GET", f"{URL}/_pico/fleet/agents").status, 200)
+        self.assertEqual(desk.send("GET", f"{former}/fleet/agents").status, 401)
+        self.assertEqual(desk.send("GET", f"{former}/fleet", *PAGE).status, 404)
+        self.assertEqual(desk.send("GET", f"{former}/fleet/agents", desk.line).status, 200)
+        self.assertEqual(desk.send("DELETE", f"{former}/staff/token", desk.line).status, 200)
+        self.assertEqual(desk.api("GET", "agents").status, 401)
 
 
 class SignInTests(StaffTestCase):
