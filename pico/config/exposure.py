@@ -170,7 +170,7 @@ def with_domain(config: ServerConfig) -> ServerConfig:
     if f"*.{domain}" in proxy.domains:
         entries = [*proxy.domains, *(each for tenant in config.tenants for each in tenant.domains)]
         listed = {each.partition("=")[0] for each in entries}
-        former = dict.fromkeys(f"*.{each}" for each in config.former_domains)
+        former = [f"*.{each}" for each in config.own_domains[1:]]
         proxy = replace(proxy, domains=(*proxy.domains, *(each for each in former if each not in listed)))
     if not proxy.public_url:
         port = parse_address(proxy.bind_addr).port

@@ -263,7 +263,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def own_domains(self) -> tuple[str, ...]:
         """The hosts at which agents reach the proxy port, beginning with ``domain``; none without that setting."""
-        return (self.domain, *self.former_domains) if self.domain else ()
+        return tuple(dict.fromkeys((self.domain, *self.former_domains))) if self.domain else ()
 
 
 #: Settings, and sections of them, that a running node cannot change. It applies all others on SIGHUP.

@@ -55,8 +55,6 @@ def check_domain(config: ServerConfig) -> None:
     for setting, value in (("former_domains", config.former_domains), ("fleet.public_api", config.fleet.public_api)):
         if value and not config.domain:
             raise ConfigError(f"{setting}: has no effect without domain; set domain, or remove this setting")
-    if config.domain in config.former_domains:
-        raise ConfigError(f"former_domains: {config.domain} is the current domain; remove it from the list")
 
 
 def check_tokens(config: ServerConfig) -> None:

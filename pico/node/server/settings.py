@@ -45,4 +45,4 @@ def make_domains(config: ServerConfig) -> Domains:
     """Combine the domains of all tenants; raise :class:`ConfigError` if two conflict."""
     tenants = [(f"tenants[{n}].domains", TenantId(each.id), each.domains) for n, each in enumerate(config.tenants)]
     sections = [("proxy.domains", DEFAULT_TENANT, config.proxy.domains), *tenants]
-    return Domains(sections, login_host(config), config.former_domains)
+    return Domains(sections, login_host(config), config.own_domains[1:])

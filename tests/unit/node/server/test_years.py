@@ -181,6 +181,11 @@ class FormerDomainTests(FleetTestCase):
         self.fleet.advance(6)
         self.assertIn(metric, self.fleet.api("GET", "/metrics").body)
 
+    def test_current_domain_may_stay_in_the_list_after_moving_back(self):
+        self.fleet.restart_with(former_domains=("example.org", "example.com"))
+        self.assertEqual(self.fleet.reloader.config.proxy.domains, ("*.example.com", "*.example.org"))
+        self.assertEqual(self.fleet.dial(self.token, "example.com").status, 101)
+
     def test_former_name_below_the_new_domain_is_no_endpoint(self):
         self.fleet.restart_with(former_domains=("e.example.com",))
         self.assertEqual(self.fleet.dial(self.token, "example.com").status, 101)
