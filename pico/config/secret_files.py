@@ -65,7 +65,7 @@ class SecretFiles:
                 if isinstance(secret.value, tuple) and any(bare(each) != each for each in secret.value):
                     self._warnings.append(
                         f"{secret.origin}: {'.'.join(file.secret)} has quotes or a byte order mark, which are part of "
-                        "the secret; nodes that have it without them cannot connect"
+                        "the secret; nodes that have it without them cannot connect, and their tokens are refused"
                     )
             if path:
                 self.paths[above + file.dotted] = path

@@ -157,7 +157,7 @@ class Archiver:
         is_replaced = name == DEFAULT_DIRECTORY and os.path.isabs(config.fleet.releases) and not is_named
         database = self._node.database or DatabaseAddress()
         is_database = str(path) in (database.path, f"{database.path}-wal", f"{database.path}-shm")
-        is_log_or_configuration = path in (Path(config.log.path).absolute(), Path(self._node.path).absolute())
+        is_log_or_configuration = path.resolve() in (Path(config.log.path).resolve(), Path(self._node.path).resolve())
         if _LEFT_OUT.fullmatch(name) or is_replaced or (is_log_or_configuration and name):
             return
         with suppress(FileNotFoundError):  # The node has just deleted it.

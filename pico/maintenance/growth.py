@@ -11,7 +11,7 @@ from pico.config.addresses import is_local, parse_address
 from pico.config.exposure import with_addresses
 from pico.config.fleet import DEFAULT_FILE, DatabaseAddress, parse_database
 from pico.errors import PicoError
-from pico.maintenance.local_node import DATABASE_FILE, NodeSetup, rewrite
+from pico.maintenance.local_node import DATABASE_FILE, NO_SECRET, NodeSetup, rewrite
 from pico.maintenance.settings_file import Value
 from pico.node.fleet.database.backup import move_database, summarize
 
@@ -41,7 +41,7 @@ def prepare_cluster(node: NodeSetup, target: DatabaseAddress | None, address: st
     :raises PicoError: the node keeps working, and the call can be repeated.
     """
     if not node.config.cluster.secret_keys:
-        raise PicoError("the node has no cluster secret; run 'pico service install server' again, which adds one")
+        raise PicoError(NO_SECRET)
     settings = _port_settings(node, address)
     source = node.database
     if source is not None and source.url:

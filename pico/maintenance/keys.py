@@ -16,7 +16,7 @@ from pico.config.cluster import FormerKeys
 from pico.config.keys import keys_of
 from pico.config.server import ServerConfig
 from pico.errors import PicoError
-from pico.maintenance.local_node import NodeSetup, rewrite
+from pico.maintenance.local_node import NO_SECRET, NodeSetup, rewrite
 from pico.node.acme.store import CertificateStore
 from pico.node.fleet.operator_key import OPERATOR_KEY
 from pico.node.server.key_history import (
@@ -46,7 +46,7 @@ class Secrets:
         self._state = node.state_dir
         self.current: Sequence[str] = node.config.cluster.secret_keys
         if not self.current:
-            raise PicoError("the node has no cluster secret; run 'pico service install server' again, which adds one")
+            raise PicoError(NO_SECRET)
         if _SETTING not in node.loaded.files:
             raise PicoError(f"this command can change only a file; move the node's secrets to {_SETTING}")
         self._path = node.loaded.files[_SETTING]

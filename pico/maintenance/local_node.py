@@ -27,6 +27,11 @@ CONFIG_FILE: Final = "pico.yaml"
 SECRET_FILE: Final = "secret"
 DATABASE_FILE: Final = "database"
 
+NO_SECRET: Final = (
+    "the node has no cluster secret; run 'pico service install server' again, which adds one; without systemd, set "
+    "cluster.secret_keys_file to a file with the output of 'openssl rand -hex 32', and restart the node"
+)
+
 
 @attrs.frozen
 class NodeSetup:

@@ -232,6 +232,7 @@ class Trust:
     :ivar tls: the settings from which this object was created.
     :ivar any_name: whether to accept a certificate for any host, as long as its CA is trusted.
     :ivar legacy: whether to allow outdated versions and ciphers of TLS. Only connections to services do.
+    :ivar advice: what to do about an unknown issuer, if trusting it is not the answer.
     """
 
     options: CertificateOptions
@@ -240,6 +241,7 @@ class Trust:
     _setting: str = "tls"
     _seen: FileStates = attrs.field(factory=list)
     legacy: bool = False
+    advice: str = ""
 
     def explain_refusal(self, error: int, certificate: bytes) -> str:
         """Say why a certificate was refused, and what to do.
@@ -250,7 +252,8 @@ class Trust:
         if self.tls.root_cas or error not in UNKNOWN_ISSUER:
             return explain_refusal(error, certificate, self.tls.root_cas)
         # The name of a listener's section begins with its endpoint, which messages about requests name already.
-        return f"its issuer, {issuer_of(certificate)}, is unknown; {trust_advice(self._setting.rpartition(': ')[2])}"
+        advice = self.advice or trust_advice(self._setting.rpartition(": ")[2])
+        return f"its issuer, {issuer_of(certificate)}, is unknown; {advice}"
 
     def reload_if_changed(self) -> None:
         """Reload the certificate files if they have changed. On an error, keep the current certificates and log it."""

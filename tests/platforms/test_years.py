@@ -222,7 +222,7 @@ class YearsTests(WorldTestCase):
             first.copy_to(server, "new.secret")
             server.type("sudo pico keys rotate new.secret")
         first.type("sudo pico keys rotate new.secret")
-        self.assertIn("all nodes sign", second.type("sudo pico keys rotate new.secret"))
+        self.assertIn("all running nodes sign", second.type("sudo pico keys rotate new.secret"))
 
     def call(self, token, tenant, domain=_OLD, server=None):
         """Return the answer to the backend's request, or the reason why there is none."""

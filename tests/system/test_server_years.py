@@ -97,6 +97,6 @@ class ServerYearsTests(ServerTestCase):
         self.assertIn("this node accepts the new secret", first.run("keys", "rotate", secret))
         self.assertIn("this node signs", second.run("keys", "rotate", secret))
         self.assertIn("finish 'pico keys rotate'", second.attempt("keys", "retire", "--yes").stderr)
-        self.assertIn("all nodes sign", first.run("keys", "rotate", secret))
+        self.assertIn("all running nodes sign", first.run("keys", "rotate", secret))
         listed = json.loads(first.run("fleet", "list", "-o", "json"))
         self.assertEqual(len(listed["agents"]), 2)

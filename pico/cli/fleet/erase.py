@@ -13,13 +13,12 @@ from pico.base.names import TENANT_RULE, is_tenant
 from pico.cli.admin_client import AdminURL, route
 from pico.cli.command import argument, option, output_flag
 from pico.cli.fleet.client import FleetCommand, as_csv, call, print_json
-from pico.cli.fleet.replicas import can_ask
 from pico.cli.fleet.reports import fetch_usage
 from pico.cli.options import warn
 from pico.config.text import format_time
 from pico.errors import PicoError
 from pico.node.fleet.model import Erasure, Usage
-from pico.runtime.terminal import printable
+from pico.runtime.terminal import has_keyboard, printable
 
 #: Seconds to wait for the erasure.
 _TIMEOUT: Final = 300.0
@@ -50,7 +49,7 @@ def erase(tenant: str, path: str | None, yes: bool, url: AdminURL, output: str) 
     if path == "":
         raise click.UsageError("--usage: name a file")
     if not yes:
-        if not can_ask(output):
+        if output != "text" or not has_keyboard():
             raise click.UsageError("erasing cannot be undone; add --yes, and --usage FILE if bills depend on the usage")
         if path is None and _all_usage(url, tenant):
             question = "The usage will be deleted too. File to export it to, or nothing to skip that"

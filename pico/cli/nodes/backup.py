@@ -49,8 +49,13 @@ def backup(file: str, node: NodeSetup) -> None:
     if sys.platform != "win32":
         os.nice(10)  # Traffic comes first.
     archiver = Archiver(node)
-    with secret_output(file) as output:
-        archiver.write_backup(output)
+    try:
+        with secret_output(file) as output:
+            archiver.write_backup(output)
+    except OSError as error:
+        # The snapshot of the database goes to the state directory.
+        error.filename = error.filename or f"{file} or {node.state_dir}"
+        raise
     warn(map(printable, archiver.warnings))
     if file != "-":
         click.echo(printable(f"wrote {file}; it contains the node's secrets, so encrypt it and keep it elsewhere"))
@@ -104,7 +109,7 @@ def unpack(
     state = state_dir or environment.get("PICO_STATE_DIR") or state_directory(environment, os.path.exists)[0]
     if not state:
         raise click.UsageError("this user has no directory for state; add --state-dir")
-    state = os.path.abspath(state)
+    state = os.path.realpath(state)
 
     def load() -> NodeSetup:
         if state_dir:
@@ -120,7 +125,8 @@ def unpack(
             restoring.unpack(lambda: load().config, records)
         except OSError as error:
             reason = (error.strerror or "").lower()
-            raise PicoError(f"cannot write {error.filename or state}: {reason}; repeat the command") from None
+            advice = "correct that and repeat the command, or choose other places with --config-dir and --state-dir"
+            raise PicoError(f"cannot write {error.filename or state}: {reason}; {advice}") from None
     _explain(restoring, config_dir, state)
     return restoring
 

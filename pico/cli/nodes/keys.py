@@ -55,8 +55,9 @@ def keys() -> None:
 def rotate(file: str | None, node: NodeSetup) -> None:
     """Sign with a new secret, and keep accepting what the earlier ones have signed.
 
-    In a cluster, copy FILE to every node and run the command there, until it says that all nodes sign with the new
-    secret. A node signs with it only after all nodes accept it.
+    In a cluster, copy FILE to every node and run the command there, until it says that all of them sign with the new
+    secret. A node signs with it only after all running nodes accept it. On a node that was stopped meanwhile, run the
+    command before you start the node.
 
     \b
     Examples:
@@ -88,12 +89,14 @@ def rotate(file: str | None, node: NodeSetup) -> None:
     if lacking:
         click.echo(printable(f"this node signs with the new secret; run this command again on {lacking}"))
         return
-    click.echo(
-        f"{'all nodes sign' if has_others else 'the node signs'} with the new secret, and the old keys still work"
-    )
+    who_signs = "all running nodes sign" if has_others else "the node signs"
+    click.echo(f"{who_signs} with the new secret, and the old keys still work")
     click.echo("issue new tokens for your backends, and then end the old keys with 'pico keys retire'")
     if file:
-        click.echo(printable(f"run that on every node, and delete the copies of {file}"))
+        click.echo(
+            printable(f"run that on every node; a stopped node needs 'pico keys rotate {file}' before it starts")
+        )
+        click.echo(printable(f"finally, delete the copies of {file}"))
 
 
 def _secret_in(path: Path) -> str:
@@ -165,6 +168,8 @@ def retire(since: datetime | None, yes: bool, node: NodeSetup) -> None:
     click.echo("the former keys are retired")
     if others := _names([each for each in nodes[1:] if len(each.secrets) > 1]):
         click.echo(printable(f"they still work on {others}; run this command there"))
+    if node.accepts_nodes:
+        click.echo("a node that is stopped keeps them until you run 'pico keys rotate FILE' and this command there")
     if foreign := ", ".join(secrets_of_operator(node.config)):
         click.echo(f"if a backup has leaked, replace these secrets yourself: {foreign}")
     click.echo("make a new backup, because the earlier ones no longer rebuild this node")

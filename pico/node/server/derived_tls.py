@@ -43,6 +43,9 @@ class DerivedCertificates(ServerCertificates):
         """:param keys: the result of :func:`.cluster_keys`."""
         super().__init__(TLS(), clock, setting=_SETTING, optional=True)
         self.trust = make_trust(ClientTLS(), _SETTING, any_name=True)
+        self.trust.advice = (
+            "it has another cluster secret; if this node has missed a rotation, see 'pico keys rotate -h'"
+        )
         self.use_keys(keys)
 
     def use_keys(self, keys: Sequence[bytes]) -> None:

@@ -124,6 +124,8 @@ class Reloader:
         self._loading: Deferred[None] = succeed(None)
         node.revocations.changed.subscribe(self._check_connections)
         node.removals.changed.subscribe(self._check_connections)
+        # Verifying its token lists a connected agent that the restored database lacks.
+        parts.fleet.ledger.restored.subscribe(self._check_connections)
         node.metrics.gauge(
             "pico_config_last_reload_successful",
             "0 if the node could not apply its changed configuration, else 1.",

@@ -105,6 +105,13 @@ class BackupTests(SynchronousTestCase):
         self.assertEqual(after, before._replace(backup_time=restoring.manifest.created))
         self.assertEqual(list(self.old.glob("state/archive.db*")), [])
 
+    def test_configuration_inside_the_state_is_saved_once_even_if_a_link_leads_to_the_state(self):
+        self.write("state/config/pico.yaml", "domain: example.com\n")
+        (self.old / "link").symlink_to("state")
+        flags = {"config.path": str(self.old / "state/config/pico.yaml"), "state_dir": str(self.old / "link")}
+        self.restore(self.back_up(flags))
+        self.assertEqual([name for name in self.files() if name.endswith(".yaml")], ["etc/pico.yaml"])
+
     def test_backup_fails_if_the_database_that_the_node_remembers_is_gone(self):
         self.write("state/fleet/database.json", '{"id": "x", "changes": 3}')
         self.assertIn("its file does not exist", str(self.assertRaises(PicoError, self.back_up)))

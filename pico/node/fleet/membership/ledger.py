@@ -21,6 +21,7 @@ from typing import Final, NamedTuple, TypeVar
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 
+from pico.base.notifier import Notifier
 from pico.config.fleet import DatabaseAddress
 from pico.config.text import format_duration
 from pico.errors import RemoteProtocolError, RequestError, Unavailable
@@ -97,6 +98,7 @@ class Ledger:
 
     :ivar address: where the database is; ``None`` if the node has none.
     :ivar problem: what is wrong with the database and what to do about it; empty if nothing is.
+    :ivar restored: reports that the database has turned out to be an earlier copy.
     """
 
     def __init__(
@@ -121,6 +123,7 @@ class Ledger:
         self.address = address
         self.health = DatabaseHealth.UNUSED
         self.problem = ""
+        self.restored: Notifier[[]] = Notifier()
         self._triggers = triggers
         self._chores = chores
         self._publish_text = publish
@@ -404,8 +407,11 @@ class Ledger:
             _log.warn("{problem}; until then, agents cannot join or renew their tokens", problem=problem)
         elif self.problem and not problem:
             _log.info("the database can be used again")
+        is_news = health is not self.health
         self.health = health
         self.problem = problem
+        if is_news and health is DatabaseHealth.RESTORED:
+            self.restored.notify()
 
     # What the nodes remember
 

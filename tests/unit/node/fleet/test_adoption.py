@@ -62,6 +62,12 @@ class AdoptionTests(FleetTestCase):
         self.fleet.advance(6)
         self.assertIn(b"\npico_fleet_unknown_agents 0", self.fleet.api("GET", "/metrics").body)
 
+    def test_agent_that_stays_connected_through_a_restore_is_listed_before_the_database_is_accepted(self):
+        self.assertEqual(self.present(self.fleet.member("late")[1]), 101)
+        self.fleet.restore(self.backup)
+        self.fleet.advance(10)
+        self.assertEqual(self.unknown(), {"late": "unknown"})
+
     def test_agent_with_an_expired_token_is_listed_and_waits_until_the_operator_has_decided(self):
         kept, kept_token = self.fleet.member("kept")
         gone, gone_token = self.fleet.member("gone")
