@@ -37,7 +37,7 @@ _RECENT_EVENTS = 10
 @option(
     "--state",
     type=click.Choice(["online", "offline", "failing", "shared"]),
-    help="List only the agents that are online, are offline, have a failing service, or share a name. [default: all]",
+    help="List only online or offline agents, or those with a failing service or a shared name. [default: both]",
 )
 @option("--dials", metavar="ADDRESS", default="", help="List only the agents that dial this address. [default: all]")
 @option("--version", metavar="VERSION", default="", help="List only the agents of this version. [default: all]")
