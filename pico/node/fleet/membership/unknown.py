@@ -176,7 +176,9 @@ class UnknownAgents:
 
     def _record(self, batch: Sequence[AgentClaims], transaction: Transaction) -> int:
         """Add or renew the rows for some tokens, and return the number of undecided agents."""
-        recent = {claims.sub: claims for claims in batch if claims.exp > transaction.now - _MAX_AGE}
+        # An agent may have been removed while its token has waited, and its whole tenant may have been erased.
+        members = [each for each in batch if each.generation >= self._removals.generation_of(each.tenant, each.name)]
+        recent = {claims.sub: claims for claims in members if claims.exp > transaction.now - _MAX_AGE}
         if recent:
             query = f"SELECT id FROM agents WHERE id IN ({', '.join('?' * len(recent))})"
             for row in transaction.execute(query, *recent):
