@@ -15,7 +15,7 @@ from typing import Final
 from pico.errors import RemoteProtocolError
 from pico.node.ssh.messages import PROTOCOL_ERROR, Message, number
 
-#: The initial receive window of a channel in bytes.
+#: The initial receive window of a channel in bytes, while memory is plentiful.
 INITIAL_WINDOW: Final = 262_144
 
 #: The maximum size of a data message from the peer, in bytes. Common clients send messages of this size.
@@ -77,13 +77,14 @@ class Channel:
         "window",
     )
 
-    def __init__(self, channel_id: int, max_window: int, now: float) -> None:
+    def __init__(self, channel_id: int, window: int, max_window: int, now: float) -> None:
         self.id = channel_id
         self.peer_id = 0
         self.ours = Side.OPEN
         self.peer = Side.OPEN
         self.queued = 0
-        self.window = self._receive_window = min(INITIAL_WINDOW, max_window)
+        self.window = min(window, max_window)
+        self._receive_window = self.window
         self.unused = 0
         self._credited_at = now
         self._max_data = 0
@@ -174,17 +175,18 @@ class Channel:
         self._receive_window -= size
         self.unused += size
 
-    def use(self, size: int, now: float, round_trip: float, *, may_grow: bool) -> int:
+    def use(self, size: int, now: float, round_trip: float, *, max_growth: int) -> int:
         """Record that ``size`` bytes were consumed, and return the window credit to send to the peer now, if any.
 
         :param round_trip: the shortest measured round-trip time to the peer, in seconds.
+        :param max_growth: the number of bytes by which the window may grow now.
         """
         self.unused -= size
         credit = self.window - self.unused - self._receive_window
         if 2 * credit < self.window or self.peer is not Side.OPEN or self.ours is Side.CLOSED:
             return 0
-        if may_grow and (now - self._credited_at) * self.window < _GROW_WITHIN * round_trip * credit:
-            larger = min(2 * self.window, self._max_window)
+        if (now - self._credited_at) * self.window < _GROW_WITHIN * round_trip * credit:
+            larger = min(2 * self.window, self.window + max_growth, self._max_window)
             credit += larger - self.window
             self.window = larger
         self._credited_at = now

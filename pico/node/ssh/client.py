@@ -18,6 +18,7 @@ import time
 from abc import abstractmethod
 from collections.abc import Callable
 from functools import partial
+from math import inf
 from typing import Final
 
 import attrs
@@ -56,7 +57,7 @@ from pico.node.ssh.connection import (
     ConnectionUser,
     PacketTransport,
     Reply,
-    Unread,
+    WindowBudget,
 )
 from pico.node.ssh.direct import Connector, DirectClient
 from pico.node.ssh.interfaces import SSHLimits, SSHUser
@@ -131,7 +132,7 @@ class ClientTools:
     agents: AgentMaker
     deadlines: Deadlines
     limits: SSHLimits
-    unread: Unread
+    windows: WindowBudget
     connector: Connector | None = None
     time_of_day: Callable[[], float] = time.time
 
@@ -180,11 +181,10 @@ class Client(ConnectionUser):
         self.connection = Connection(
             transport,
             self,
-            tools.unread,
+            [tools.windows, WindowBudget(limits.max_buffered // 8)],
             tools.deadlines,
             max_channels=limits.max_channels,
             max_window=limits.max_window,
-            max_unused=limits.max_buffered // 8,
         )
         self._transport = transport
         self._name = name
@@ -208,6 +208,11 @@ class Client(ConnectionUser):
         self._unconfirmed = 0
         self._use(parse_arguments(user.command))
 
+    @property
+    def serves_endpoints(self) -> bool:
+        """Whether the client has forwarded a port, so that requests would wait for it in vain if it were gone."""
+        return bool(self._forwards)
+
     # ConnectionUser
 
     def channel_requested(self, request: ChannelRequest) -> None:
@@ -229,7 +234,14 @@ class Client(ConnectionUser):
         transport = self._transport
         if connector is None or not self._user.token:
             raise ChannelRefused(_CANNOT_CONNECT)
-        connector.connect(request, self._user, transport.peer, transport.host, self._direct)
+        if not self.connection.round_trip and self.connection.unanswered == inf:
+            self.connection.ping()  # Windows grow only once the round trip is known.
+        connector.connect(request, self._user, transport.peer, transport.host, self._direct, self._stdio_cut)
+
+    def _stdio_cut(self) -> None:
+        """Make ``ssh -W`` fail. SSH has no way to say that one channel was cut, so ssh would exit with status 0."""
+        if self.connection.channels == 1 and not self.serves_endpoints:
+            self._end("the connection to the endpoint was cut")
 
     def _end_when_idle(self) -> None:
         """Disconnect the client once its connections to endpoints have ended, and it has received all their data."""

@@ -7,17 +7,16 @@ immediately, and logs every channel.
 from __future__ import annotations
 
 from abc import ABCMeta, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from math import inf
 from typing import Final, TypeVar
 
 import attrs
-from twisted.internet.error import ConnectionLost
 from twisted.python.failure import Failure
 
 from pico.errors import PicoError, RemoteProtocolError
 from pico.net.deadlines import Deadlines
-from pico.node.ssh.channel import MAX_DATA, Channel, Side, check_max_data
+from pico.node.ssh.channel import INITIAL_WINDOW, MAX_DATA, Channel, Side, check_max_data
 from pico.node.ssh.messages import PROTOCOL_ERROR, Fields, Message, OpenFailure, number, string
 
 #: The maximum number of bytes that are sent to a client in one reactor iteration.
@@ -25,6 +24,12 @@ _BURST: Final = 262_144
 
 #: The maximum number of a client's unanswered global requests. Clients send one for each port, and for keepalives.
 _MAX_REQUESTS: Final = 64
+
+#: The window of a new channel when the budget is used up. The limits on connections bound the sum of these.
+_MIN_WINDOW: Final = 16_384
+
+#: A window grows by at most this fraction of the free budget at a time, which leaves room for other channels.
+_GROWTH_SHARE: Final = 1 / 8
 
 _CLOSING: Final = (Side.CLOSING, Side.CLOSED)
 
@@ -62,10 +67,6 @@ class ChannelUser(metaclass=ABCMeta):
 
         Buffered data may still be consumed if the client had sent EOF.
         """
-
-    @abstractmethod
-    def drop(self, reason: Failure) -> None:
-        """Discard all buffered data, even if the client had sent EOF, and treat the channel as lost."""
 
     def request_received(self, request: bytes, fields: Fields) -> bool:
         """Called for an SSH channel request, such as ``exec`` or ``shell``. Return whether it is granted; by default it
@@ -111,23 +112,19 @@ class PacketTransport(metaclass=ABCMeta):
 
 
 @attrs.define(eq=False)
-class Unread:
-    """Tracks the bytes that were received but not yet consumed, across all SSH connections.
+class WindowBudget:
+    """Bounds the sum of some receive windows. SSH cannot take a window back, so each counts in full until its channel
+    is gone, and whatever a client may send can be held.
 
-    :ivar limit: the maximum total. Beyond it, the channel with the most unconsumed data is closed.
+    :ivar granted: the sum in bytes.
     """
 
     limit: int
-    size: int = 0
-    connections: dict[Connection, None] = attrs.field(factory=dict)
+    granted: int = 0
 
-    def shrink(self) -> None:
-        """Close the SSH channels with the most unconsumed data until the total across all connections is within the
-        limit.
-        """
-        while self.size > self.limit:
-            largest = max(self.connections, key=lambda connection: connection.unused)
-            largest.drop_largest()
+    @property
+    def free(self) -> int:
+        return max(self.limit - self.granted, 0)
 
 
 class Reply:
@@ -202,7 +199,6 @@ class _NoUser(ConnectionUser):
 class Connection:
     """Multiplexes the channels of one SSH client.
 
-    :ivar unused: the number of bytes that were received but not yet consumed.
     :ivar round_trip: the shortest measured round-trip time to the client, in seconds; 0 if unknown.
     """
 
@@ -210,22 +206,20 @@ class Connection:
         self,
         transport: PacketTransport,
         user: ConnectionUser,
-        unread: Unread,
+        budgets: Sequence[WindowBudget],
         deadlines: Deadlines,
         *,
         max_channels: int,
         max_window: int,
-        max_unused: int,
     ) -> None:
-        """:param max_unused: the limit on unconsumed bytes, beyond which the channel with the most is closed."""
+        """:param budgets: each counts the windows of this client's channels."""
         self._transport = transport
         self._user = user
-        self._unread = unread
+        self._budgets = budgets
         self._clock = deadlines.clock
         self._turn = deadlines.turn
         self._max_channels = max_channels
         self._max_window = max_window
-        self._max_unused = max_unused
         self._channels: dict[int, ChannelUser] = {}
         #: Channels that the client has not confirmed yet.
         self._opening: dict[int, OwnChannelUser] = {}
@@ -239,9 +233,7 @@ class Connection:
         self._replies: list[Reply] = []
         #: When each unanswered ping was sent, and what to call after its answer.
         self._pings: list[tuple[float, Callable[[], None]]] = []
-        self.unused = 0
         self.round_trip = 0.0
-        unread.connections[self] = None
 
     @property
     def channels(self) -> int:
@@ -298,18 +290,18 @@ class Connection:
 
     def used(self, channel: Channel, size: int) -> None:
         """Record that ``size`` bytes of a channel were consumed or dropped, so that the client may send more."""
-        self.unused -= size
-        self._unread.size -= size
         if self._lost:
             channel.unused -= size
-            self._forget()
+            self._forget_if_read(channel)
             return
-        may_grow = 2 * self.unused <= self._max_unused and 2 * self._unread.size <= self._unread.limit
-        credit = channel.use(size, self._clock.seconds(), self.round_trip, may_grow=may_grow)
+        before = channel.window
+        max_growth = int(min(each.free for each in self._budgets) * _GROWTH_SHARE)
+        credit = channel.use(size, self._clock.seconds(), self.round_trip, max_growth=max_growth)
+        self._count_granted(channel.window - before)
         if credit:
             self._transport.send(Message.CHANNEL_WINDOW_ADJUST, number(channel.peer_id) + number(credit))
-        elif channel.over and not channel.unused:
-            self._channels.pop(channel.id, None)
+        elif channel.over:
+            self._forget_if_read(channel)
 
     def request(self, channel: Channel, request: bytes, data: bytes = b"") -> None:
         """Send an ``SSH_MSG_CHANNEL_REQUEST`` of the type ``request`` that asks for no reply."""
@@ -330,13 +322,6 @@ class Connection:
             del self._replies[0]
             self._transport.send(*message)
 
-    def drop_largest(self) -> None:
-        """Close the channel that holds the most unconsumed data."""
-        user = max(self._channels.values(), key=lambda user: user.channel.unused)
-        user.drop(Failure(ConnectionLost("it held too much unread data")))
-        user.channel.reset()
-        self.send_soon(user)
-
     def resume(self) -> None:
         """Resume sending, because the transport is ready again."""
         if self._busy:
@@ -356,7 +341,7 @@ class Connection:
                 opening.refused(ChannelRefused("the connection was lost", OpenFailure.CONNECT_FAILED))
             else:
                 user.closed(reason)
-        self._forget()
+            self._forget_if_read(user.channel)
 
     # Messages
 
@@ -406,7 +391,7 @@ class Connection:
 
     def _open_failed(self, fields: Fields) -> None:
         user = self._take_opening(fields)
-        del self._channels[user.channel.id]
+        self._forget_if_read(user.channel)
         code = fields.number()
         reason = fields.text()
         user.refused(ChannelRefused(reason, code))
@@ -434,15 +419,10 @@ class Connection:
     def _receive_data(self, user: ChannelUser, fields: Fields) -> None:
         data = fields.string()
         user.channel.receive(len(data))
-        self.unused += len(data)
-        self._unread.size += len(data)
         if user.channel.ours in _CLOSING:
             self.used(user.channel, len(data))
             return
         user.data_received(data)
-        if self.unused > self._max_unused:
-            self.drop_largest()
-        self._unread.shrink()
 
     def _ended(self, fields: Fields) -> None:
         user = self._find(fields)
@@ -482,11 +462,14 @@ class Connection:
 
     # Internal
 
-    def _forget(self) -> None:
-        """Release the channels of a lost SSH connection, unless some of their received data is still unconsumed."""
-        if not self.unused:
-            self._channels.clear()
-            self._unread.connections.pop(self, None)
+    def _forget_if_read(self, channel: Channel) -> None:
+        """Release a channel that has ended, unless some of its received data is still unconsumed."""
+        if not channel.unused and self._channels.pop(channel.id, None) is not None:
+            self._count_granted(-channel.window)
+
+    def _count_granted(self, size: int) -> None:
+        for budget in self._budgets:
+            budget.granted += size
 
     def _check_room(self) -> None:
         if len(self._channels) + len(self._requested) >= self._max_channels:
@@ -495,7 +478,10 @@ class Connection:
     def _make_channel(self) -> Channel:
         while self._next_id in self._channels:
             self._next_id += 1
-        channel = Channel(self._next_id, self._max_window, self._clock.seconds())
+        free_part = min(each.free / each.limit for each in self._budgets)
+        window = max(int(INITIAL_WINDOW * free_part), _MIN_WINDOW)
+        channel = Channel(self._next_id, window, self._max_window, self._clock.seconds())
+        self._count_granted(channel.window)
         self._next_id = (self._next_id + 1) % 2**31
         return channel
 
@@ -517,8 +503,8 @@ class Connection:
                 sent += len(message[1])
                 self._busy[user] = None
                 user.data_sent()
-            elif user.channel.over and not user.channel.unused:
-                self._channels.pop(user.channel.id, None)
+            elif user.channel.over:
+                self._forget_if_read(user.channel)
         self._transport.flush()
         if self._busy and self._transport.ready:
             self._flush_soon()

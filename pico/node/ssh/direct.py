@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import cast
+from typing import Final, cast
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IAddress, IProtocol, IProtocolFactory
@@ -40,6 +40,9 @@ from pico.node.ssh.stream import ChannelStream
 from pico.tunnel.stream import TunnelStream
 from pico.wire.link_streams import Kind, Preamble
 
+#: The origin that OpenSSH names for a channel that leads to its standard input and output.
+_STDIO_ORIGIN: Final = ("127.0.0.1", 65535)
+
 
 class Connector(ConnectedClients):
     """Opens and tracks the ``direct-tcpip`` channels of all clients.
@@ -56,11 +59,18 @@ class Connector(ConnectedClients):
         self.max_connections = max_connections
 
     def connect(
-        self, request: ChannelRequest, user: SSHUser, peer: IAddress, host: IAddress, own: dict[TCPClient, DirectClient]
+        self,
+        request: ChannelRequest,
+        user: SSHUser,
+        peer: IAddress,
+        host: IAddress,
+        own: dict[TCPClient, DirectClient],
+        on_stdio_cut: Callable[[], None],
     ) -> None:
         """Answer a request for a channel, now or later.
 
         :param own: holds the connections of this SSH client until they end.
+        :param on_stdio_cut: called before the channel of an ``ssh -W`` is closed without all of its data.
         :raises ChannelRefused: the request names no endpoint, or there are too many channels.
         """
 
@@ -69,13 +79,25 @@ class Connector(ConnectedClients):
             self._remove(client)
 
         name = request.fields.text()
+        request.fields.number()  # the port, which is ignored
+        is_stdio = (request.fields.text(), request.fields.number()) == _STDIO_ORIGIN
         key = _endpoint_of(name)
         has_capitals = "/" not in name and has_capitals_in_tenant(name)
         owner = TenantId(user.tenant or user.name)
         if not self._reserve_slot(owner, self.max_connections):
             limit = f"too many connections: {self.max_connections} (proxy.http.max_connections)"
             raise ChannelRefused(limit, OpenFailure.SHORTAGE)
-        client = DirectClient(self, request, key, user, has_capitals=has_capitals, peer=peer, host=host, on_ended=ended)
+        client = DirectClient(
+            self,
+            request,
+            key,
+            user,
+            has_capitals=has_capitals,
+            peer=peer,
+            host=host,
+            on_cut=on_stdio_cut if is_stdio else lambda: None,
+            on_ended=ended,
+        )
         own[client] = client
         self._add(owner, client)
         client.start()
@@ -105,9 +127,12 @@ class DirectClient(TCPClient):
         has_capitals: bool,
         peer: IAddress,
         host: IAddress,
+        on_cut: Callable[[], None],
         on_ended: Callable[[TCPClient], object],
     ) -> None:
-        """:param has_capitals: whether the client has written the tenant's name with capital letters."""
+        """:param has_capitals: whether the client has written the tenant's name with capital letters.
+        :param on_cut: called before the open channel is aborted.
+        """
         headers = {
             b"authorization": b"Bearer " + user.token.encode("utf-8", "replace"),
             b"x-pico-tenant-id": tenant_header_value(key.tenant or user.connects_to).encode(),
@@ -119,7 +144,7 @@ class DirectClient(TCPClient):
         attempt.verifier = connector.verifier
         preamble = Preamble(key, Kind.TCP, format_address(peer), connector.ids.make(), server=format_address(host))
         super().__init__(connector.streams, attempt, preamble, via="ssh", on_ended=on_ended)
-        self._request = request
+        self._request: ChannelRequest | None = request
         self._make_channel = partial(
             ChannelStream,
             factory=cast(IProtocolFactory, SingleProtocolFactory(self.protocol)),
@@ -127,19 +152,34 @@ class DirectClient(TCPClient):
             peer=peer,
             host=host,
             deadlines=connector.streams.deadlines,
+            close_timeout=0,  # The reader is the client's own program, which may pause for as long as it likes.
+            on_abort=on_cut,
         )
 
     def stream_opened(self, stream: TunnelStream) -> None:
-        self._request.accept(self._make_channel).opened()
+        assert self._request is not None
+        channel = self._request.accept(self._make_channel)
+        self._request = None
+        channel.opened()
         super().stream_opened(stream)
 
     def stream_failed(self, kind: FailureKind) -> None:
         failure = describe_stream_failure(kind, self._stream.refusal, self._stream.attempt.header)
         code = OpenFailure.PROHIBITED if failure.status in (401, 403) else OpenFailure.CONNECT_FAILED
-        self._request.refuse(ChannelRefused(f"{failure.error}: {failure.detail}", code))
+        self._refuse(ChannelRefused(f"{failure.error}: {failure.detail}", code))
         super().stream_failed(kind)
+
+    def abort(self, failure: str = FailureKind.CLIENT_GONE.value) -> None:
+        self._refuse(ChannelRefused(f"the node has given up connecting: {failure}", OpenFailure.CONNECT_FAILED))
+        super().abort(failure)
+
+    def _refuse(self, error: ChannelRefused) -> None:
+        """Answer the request, unless that has been done."""
+        if self._request is not None:
+            self._request.refuse(error)
+            self._request = None
 
     def cancel(self) -> None:
         """Give up a request that has no answer yet. An open channel learns by itself that its client is gone."""
-        if self._stream.connected_user is None:
+        if self._request is not None:
             self.abort()

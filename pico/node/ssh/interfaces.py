@@ -65,9 +65,10 @@ class SSHLimits:
     :ivar max_forwards: the maximum number of one client's forwarded ports.
     :ivar max_channels: the maximum number of one client's channels, and thus of connections to its services.
     :ivar max_window: the size in bytes to which a channel's receive window may grow.
-    :ivar max_buffered: the maximum number of bytes from all clients that visitors have not read yet. One client may use
-        an eighth of this.
-    :ivar keepalive: seconds of silence after which a client is pinged. It is dropped after three unanswered intervals.
+    :ivar max_buffered: the budget in bytes for the receive windows of all channels, which get smaller windows as it
+        runs out. One client may use an eighth of this.
+    :ivar keepalive: seconds of silence after which a client is pinged. If it serves an endpoint, it is dropped after
+        three unanswered intervals.
     """
 
     max_connections: int = 1000

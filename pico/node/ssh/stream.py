@@ -42,7 +42,8 @@ _log: Final = Logger(namespace="ssh")
 HIGH_WATER: Final = 65_536
 LOW_WATER: Final = 16_384
 
-#: Seconds for which a closing stream waits for the client to accept more of the queued data.
+
+#: Seconds for which a closing stream waits for a service to accept more of the queued data.
 CLOSE_TIMEOUT: Final = 60.0
 
 
@@ -91,9 +92,13 @@ class ChannelStream(OwnChannelUser):
         peer: IAddress,
         host: IAddress,
         deadlines: Deadlines,
+        close_timeout: float = CLOSE_TIMEOUT,
+        on_abort: Callable[[], None] = lambda: None,
     ) -> None:
         """:param factory: builds the protocol once the client has confirmed the channel.
         :param connected: fires with that protocol.
+        :param close_timeout: 0 to wait for as long as the client is connected.
+        :param on_abort: called before the channel is closed without its remaining data.
         """
         self.channel = channel
         self.protocol: IProtocol | None = None
@@ -103,6 +108,8 @@ class ChannelStream(OwnChannelUser):
         self._peer = peer
         self._host = host
         self._deadlines = deadlines
+        self._close_timeout = close_timeout
+        self._on_abort = on_abort
         self._deadline: Deadline | None = None
         self._life = _Life.OPENING
         self._held: deque[bytes] = deque()
@@ -131,12 +138,13 @@ class ChannelStream(OwnChannelUser):
             self._life = _Life.CLOSING
             if self.channel.queued:
                 self._deadline = self._deadlines.watch(self._give_up)
-                self._deadline.set(CLOSE_TIMEOUT)
+                self._deadline.set(self._close_timeout)
             if self._flow is not _Flow.PAUSED:
                 self._finish()
 
     def abortConnection(self) -> None:
         if self._life is _Life.CONNECTED or self._life is _Life.CLOSING:
+            self._on_abort()
             self.channel.reset()
             self._connection.send_soon(self)
             self._lose_soon(Failure(ConnectionAborted()))
@@ -244,15 +252,10 @@ class ChannelStream(OwnChannelUser):
         self._reason = reason or self._reason
         self._lost()
 
-    def drop(self, reason: Failure) -> None:
-        self._drop_held()
-        self._peer_end = _PeerEnd.NO
-        self.closed(reason)
-
     def data_sent(self) -> None:
         if self._deadline is not None:
             # A client that still takes the rest has the same time again.
-            self._deadline.set(CLOSE_TIMEOUT if self.channel.queued else 0)
+            self._deadline.set(self._close_timeout if self.channel.queued else 0)
         if self._flow is _Flow.PAUSED and self._producer is not None and self.channel.queued <= LOW_WATER:
             self._flow = _Flow.RUNNING
             self._producer.resumeProducing()

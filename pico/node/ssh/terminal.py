@@ -150,8 +150,5 @@ class Terminal(ChannelUser):
     def closed(self, reason: Failure | None) -> None:
         """Do nothing, because the transport reports when the client has disconnected."""
 
-    def drop(self, reason: Failure) -> None:
-        """Do nothing, because a terminal buffers no received data."""
-
     def data_sent(self) -> None:
         """Do nothing, because a terminal has no producer to resume."""

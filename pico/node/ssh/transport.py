@@ -31,7 +31,7 @@ from pico.net.http.transport import IStreamTransport, write_all
 from pico.node.fair_table import FairTable
 from pico.node.ssh.agents import AgentMaker
 from pico.node.ssh.client import BY_APPLICATION, Client, ClientTools, ClientTransport
-from pico.node.ssh.connection import Unread
+from pico.node.ssh.connection import WindowBudget
 from pico.node.ssh.direct import Connector
 from pico.node.ssh.interfaces import SSHLimits, SSHLogin, SSHUser
 from pico.node.ssh.messages import PROTOCOL_ERROR, Fields, number, string
@@ -59,6 +59,7 @@ TOO_MANY_CONNECTIONS: Final = 12
 
 #: Message numbers of the transport layer (RFC 4253 section 12).
 _DISCONNECT: Final = 1
+_IGNORE: Final = 2
 _SERVICE_ACCEPT: Final = 6
 
 #: The lowest message number of the key exchange methods. Each such message costs the server a signature.
@@ -67,8 +68,11 @@ _KEY_EXCHANGE: Final = 30
 #: Seconds for which a disconnected client may read the remaining output before the connection is aborted.
 _CLOSE_TIMEOUT: Final = 5.0
 
-#: Seconds to wait for a client's algorithms. After that, the client is probably waiting for those of the server.
-_OFFER_DELAY: Final = 1.0
+#: How the versions of the clients begin that send their algorithms only after those of the server.
+_WAITING_CLIENTS: Final = (b"SSH-2.0-libssh_", b"SSH-2.0-libssh-", b"SSH-2.0-Renci.SshNet")
+
+#: Seconds after which any other client is taken to wait too, which is less than the usual timeouts of clients.
+_OFFER_DELAY: Final = 8.0
 
 #: The number of silent keepalive intervals after which a client is considered dead.
 _MAX_SILENCES: Final = 3
@@ -306,14 +310,21 @@ class SSHTransport(SSHServerTransport, ClientTransport, LoginTransport):
             self._check_silence(self._client)
 
     def _check_silence(self, client: Client) -> None:
-        """Ping a silent client, and abort the connection after several intervals without an answer."""
+        """Ping a silent client that serves endpoints, and abort its connection after several unanswered intervals.
+
+        Any other client may stop reading for as long as it likes, as with OpenSSH's server. It only gets a message
+        without content, by which the kernel notices a machine that is gone.
+        """
         self._silences = 0 if self._heard else self._silences + 1
         self._heard = False
-        if self._silences > _MAX_SILENCES:
+        if not client.serves_endpoints:
+            if self._silences and not self._is_waiting:
+                self.send(_IGNORE, string(b""))
+        elif self._silences > _MAX_SILENCES:
             _log.info("{client} does not answer any more", client=self.peer_host)
             self._below.abortConnection()
             return
-        if self._silences:
+        elif self._silences:
             client.connection.ping()
         self._timer.set(self._port.limits.keepalive)
 
@@ -349,6 +360,8 @@ class SSHTransport(SSHServerTransport, ClientTransport, LoginTransport):
                 # conch limits the length of the lines until then, and all that came with them.
                 line, end, data = data.partition(b"\n")
                 super().dataReceived(line + end)
+                if not self._has_offer and getattr(self, "otherVersionString", b"").startswith(_WAITING_CLIENTS):
+                    self._offer()
             for start in range(0, len(data), _PIECE):
                 super().dataReceived(data[start : start + _PIECE])
                 if len(self.buf) > MAX_MESSAGE + _PIECE:
@@ -482,7 +495,7 @@ class SSHServerFactory:
         self.login = login
         self.deadlines = deadlines
         self.limits = limits
-        self.tools = ClientTools(agents, deadlines, limits, Unread(limits.max_buffered), connector)
+        self.tools = ClientTools(agents, deadlines, limits, WindowBudget(limits.max_buffered), connector)
         self._logins: FairTable[SSHTransport, None] = FairTable()
         self._clients: FairTable[SSHTransport, None] = FairTable()
         self._draining = False

@@ -42,6 +42,10 @@ _WEAK: Final = (b"ssh-rsa", b"ssh-dss")
 #: The "user present" flag in a security key's (FIDO) signature, which says that the owner has touched the key.
 _TOUCHED: Final = 1
 
+#: The number of characters of a password that OpenSSH reads.
+_OPENSSH_MAX_PASSWORD: Final = 1023
+_CUT_OFF: Final = "the token is too long for ssh, which sends only 1,023 characters; use a key, or pico forward"
+
 
 class LoginMessage(enum.IntEnum):
     """The message numbers of SSH user authentication (RFC 4252, RFC 4256). The meaning of 60 depends on the
@@ -171,7 +175,12 @@ class UserAuth:
 
     async def _check_token(self, token: str) -> SSHUser:
         self._attempts -= 1
-        return await self._login.check_token(self._name, token.strip(), self._transport.peer_host)
+        try:
+            return await self._login.check_token(self._name, token.strip(), self._transport.peer_host)
+        except LoginRefused as error:
+            if len(token) != _OPENSSH_MAX_PASSWORD:
+                raise
+            raise LoginRefused(_CUT_OFF, error.sender) from None
 
     async def _check_key(self, fields: Fields) -> SSHUser | None:
         """Handle a ``publickey`` authentication request. Return the user if the key is authorized and the signature is
@@ -183,6 +192,8 @@ class UserAuth:
         blob = fields.string()
         self._keys -= 1
         user = await self._login.check_key(self._name, blob, self._transport.peer_host)
+        if user is not None and signed and algorithm in _WEAK:
+            raise LoginRefused(f"{algorithm.decode()} uses SHA-1; update your client, or use another kind of key")
         if user is not None and not signed:
             self._transport.send(LoginMessage.KEY_ACCEPTED, string(algorithm) + string(blob))
             return None
@@ -212,7 +223,7 @@ class UserAuth:
 def _is_signed(blob: bytes, algorithm: bytes, signature: bytes, data: bytes, *, needs_touch: bool) -> bool:
     """Whether data was signed by the owner of a public key."""
     fields = Fields(signature)
-    if algorithm in _WEAK or fields.string() != algorithm:
+    if fields.string() != algorithm:
         return False
     try:
         key = Key.fromString(blob, "blob")

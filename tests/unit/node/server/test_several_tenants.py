@@ -212,6 +212,40 @@ class SSHTests(SeveralTenantsTestCase):
             self.net.send(connection, b"x" * 3_000_000)
         self.assertEqual((len(slow.received) < 1_000_000, len(fast.received)), (True, 3_000_000))
 
+    def test_end_of_a_response_waits_for_its_reader(self):
+        client = self.log_in(token())
+        channel = ssh.open_direct(self.net, client, "db.acme")
+        channel.reads = False
+        service = self.services["acme"].connections[-1]
+        self.net.send(service, b"x" * 150_000)
+        client.connection.sendEOF(channel)
+        service.transport.loseConnection()
+        self.net.advance(300)
+        self.assertLess(len(channel.received), 150_000)
+        channel.reads = True
+        client.connection.adjustWindow(channel, 1_000_000)
+        self.net.advance(1)
+        self.assertEqual((len(channel.received), channel.events[-1]), (150_000, "closed"))
+
+    def test_client_that_only_connects_may_stop_reading_its_connection(self):
+        client = self.log_in(token())
+        client.transport.pauseProducing()
+        self.net.advance(300)
+        client.transport.resumeProducing()
+        self.assertEqual(self.reach(client, "db.acme"), ["acme"])
+
+    def test_client_is_disconnected_if_its_only_channel_leads_to_its_standard_streams_and_is_cut(self):
+        for origins, is_disconnected in (([65535], True), ([1], False), ([1, 65535], False)):
+            client = self.log_in(token())
+            channels = [ssh.open_direct(self.net, client, "db.acme", origin) for origin in origins]
+            self.services["acme"].connections[-1].transport.abortConnection()
+            self.net.advance(1)
+            self.assertEqual(("was cut" in client.reason, channels[-1].is_open), (is_disconnected, False))
+
+    def test_password_that_openssh_has_cut_off_is_explained(self):
+        client = self.log_in(token(padding="x" * 1000)[:1023])
+        self.assertIn("too long for ssh", client.banners[0])
+
     def test_session_of_a_client_that_only_connects_stays_open(self):
         client = self.log_in(token(), session=ssh.Session("", True))
         self.net.advance(30)

@@ -33,7 +33,7 @@ from pico.node.ssh.connection import (
     ConnectionUser,
     PacketTransport,
     Reply,
-    Unread,
+    WindowBudget,
 )
 from pico.node.ssh.interfaces import LoginRefused, SSHLimits, SSHLogin, SSHUser
 from pico.node.ssh.messages import Fields
@@ -326,7 +326,7 @@ class Wire(PacketTransport):
     :ivar blocked: whether the client's side is full.
     """
 
-    def __init__(self, *, max_unused: int = 1_000_000, unread: Unread | None = None) -> None:
+    def __init__(self, budget: WindowBudget | None = None) -> None:
         self.clock = Clock()
         deadlines = Deadlines(self.clock)
         self.blocked = False
@@ -334,11 +334,10 @@ class Wire(PacketTransport):
         self.connection = Connection(
             self,
             self.user,
-            unread or Unread(1 << 30),
+            [budget or WindowBudget(1 << 30)],
             deadlines,
             max_channels=5,
             max_window=1 << 20,
-            max_unused=max_unused,
         )
         self.client = ClientConnection(lambda connection: None)
         self.client.transport = self
@@ -404,10 +403,12 @@ class Direct(Service):
         return self.is_confirmed and "closed" not in self.events
 
 
-def open_direct(net: MemoryNetwork, client: Client, host: str) -> Direct:
+def open_direct(net: MemoryNetwork, client: Client, host: str, origin: int = 1) -> Direct:
     """Let a client that has logged in ask for a connection to a host."""
     channel = Direct()
-    client.connection.openChannel(channel, NS(host) + struct.pack(">L", 22) + NS("127.0.0.1") + struct.pack(">L", 1))
+    client.connection.openChannel(
+        channel, NS(host) + struct.pack(">L", 22) + NS("127.0.0.1") + struct.pack(">L", origin)
+    )
     net.pump()
     return channel
 

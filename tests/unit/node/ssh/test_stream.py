@@ -11,7 +11,7 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.errors import RemoteProtocolError
-from pico.node.ssh.connection import Unread
+from pico.node.ssh.connection import WindowBudget
 from pico.node.ssh.messages import Message, number, string
 from pico.testing import HalfCloseRecordingProtocol, RecordingProducer, RecordingProtocol
 from tests.unit.node.ssh.support import Wire
@@ -140,10 +140,10 @@ class FlowControlTests(SynchronousTestCase):
         protocol.transport.pauseProducing()
         service.write(b"x" * 1_000_000)
         wire.pump()
-        self.assertEqual(wire.connection.unused, 262_144)
+        self.assertEqual(protocol.transport.channel.unused, 262_144)
         protocol.transport.resumeProducing()
         wire.pump()
-        self.assertEqual((len(protocol.received), wire.connection.unused), (1_000_000, 0))
+        self.assertEqual((len(protocol.received), protocol.transport.channel.unused), (1_000_000, 0))
 
     def test_producer_pauses_while_the_service_does_not_read(self) -> None:
         wire = Wire()
@@ -203,60 +203,50 @@ class FlowControlTests(SynchronousTestCase):
         wire.clock.advance(2)
         self.assertIs(protocol.lost, ConnectionLost)
 
-    def test_channel_with_most_unread_data_is_closed_beyond_the_limit_of_a_client(self) -> None:
-        wire = Wire(max_unused=300_000)
-        first, second = RecordingProtocol(), RecordingProtocol()
-        services = [wire.connect(first), wire.connect(second)]
-        for protocol, service, size in zip((first, second), services, (100_000, 250_000), strict=True):
-            protocol.transport.pauseProducing()
-            service.write(b"x" * size)
-        wire.pump()
-        self.assertEqual((first.lost, second.lost), (None, ConnectionLost))
-        self.assertEqual(wire.connection.unused, 100_000)
-
-    def test_unread_data_beyond_the_limit_is_dropped_even_if_the_service_has_ended(self) -> None:
-        wire = Wire(max_unused=300_000)
-        first, second = RecordingProtocol(), RecordingProtocol()
-        for protocol, size in ((first, 250_000), (second, 100_000)):
+    def test_windows_get_smaller_as_the_budget_runs_out_and_all_their_data_is_held(self) -> None:
+        budget = WindowBudget(500_000)
+        wires = [Wire(budget) for _ in range(5)]
+        protocols = [RecordingProtocol() for _ in wires]
+        for wire, protocol in zip(wires, protocols, strict=True):
             service = wire.connect(protocol)
             protocol.transport.pauseProducing()
-            service.write(b"x" * size)
-            service.conn.sendEOF(service)
-        wire.pump()
-        self.assertEqual((first.lost, second.lost), (ConnectionLost, None))
-        self.assertEqual(wire.connection.unused, 100_000)
-
-    def test_client_with_most_unread_data_loses_a_channel_beyond_the_limit_of_all(self) -> None:
-        unread = Unread(300_000)
-        protocols = []
-        for size in (100_000, 250_000):
-            wire = Wire(unread=unread)
-            protocols.append(RecordingProtocol())
-            service = wire.connect(protocols[-1])
-            protocols[-1].transport.pauseProducing()
-            service.write(b"x" * size)
+            service.write(b"x" * 1_000_000)
             wire.pump()
-        self.assertEqual([each.lost for each in protocols], [None, ConnectionLost])
-        self.assertEqual(unread.size, 100_000)
-
-    def test_data_of_lost_clients_counts_until_it_is_read(self) -> None:
-        unread = Unread(300_000)
-        wires, protocols = [], []
-        for size in (100_000, 150_000, 160_000):
-            wires.append(Wire(unread=unread))
-            protocols.append(RecordingProtocol())
-            service = wires[-1].connect(protocols[-1])
-            protocols[-1].transport.pauseProducing()
-            service.write(b"x" * size)
-            service.conn.sendEOF(service)
-            wires[-1].connection.lost(Failure(ConnectionLost()))
-        self.assertEqual([each.lost for each in protocols], [None, ConnectionLost, None])
-        self.assertEqual((unread.size, len(unread.connections)), (260_000, 2))
+        held = [each.transport.channel.unused for each in protocols]
+        self.assertEqual(held, [262_144, 124_705, 59_323, 28_221, 16_384])
         for wire, protocol in zip(wires, protocols, strict=True):
             protocol.transport.resumeProducing()
             wire.pump()
-        self.assertEqual([len(each.received) for each in protocols], [100_000, 0, 160_000])
-        self.assertEqual((unread.size, len(unread.connections)), (0, 0))
+            self.assertEqual((len(protocol.received), protocol.lost), (1_000_000, None))
+            protocol.transport.loseConnection()
+            wire.pump()
+        self.assertEqual(budget.granted, 0)
+
+    def test_window_grows_only_within_the_budget(self) -> None:
+        for limit, expected in ((1 << 30, 1 << 20), (262_144, 262_144)):
+            budget = WindowBudget(limit)
+            wire = Wire(budget)
+            wire.connection.round_trip = 1.0
+            protocol = RecordingProtocol()
+            wire.connect(protocol).write(b"x" * 3_000_000)
+            wire.pump()
+            self.assertEqual((protocol.transport.channel.window, budget.granted), (expected, expected))
+
+    def test_window_of_a_lost_client_counts_until_its_data_is_read(self) -> None:
+        budget = WindowBudget(1 << 30)
+        wire = Wire(budget)
+        protocol = RecordingProtocol()
+        service = wire.connect(protocol)
+        wire.connect(RecordingProtocol())
+        wire.start(RecordingProtocol()).addErrback(lambda reason: reason.trap(ConnectError))
+        protocol.transport.pauseProducing()
+        service.write(b"x" * 100_000)
+        service.conn.sendEOF(service)
+        wire.connection.lost(Failure(ConnectionLost()))
+        self.assertEqual(budget.granted, 262_144)
+        protocol.transport.resumeProducing()
+        wire.clock.advance(0)
+        self.assertEqual((len(protocol.received), budget.granted), (100_000, 0))
 
 
 class OpeningTests(SynchronousTestCase):
