@@ -18,7 +18,7 @@ from pico.base.account import account_name
 from pico.base.names import ACCOUNT_HEADER, TOKEN_HEADERS
 from pico.cli.command import Command, Decorated, option
 from pico.cli.options import SettingsCommand, TreeOption, options_of, settings_in, warn
-from pico.config.addresses import complete_url
+from pico.config.addresses import NodeURL, complete_url
 from pico.config.connect import OperatorConfig
 from pico.config.keys import PROFILE, keys_of
 from pico.config.load import load
@@ -213,8 +213,9 @@ def fetch(url: AdminURL, path: str, timeout: float, method: str = "GET", content
     # Browsers resolve these names themselves, but glibc does not.
     is_below_localhost = url.host.endswith(".localhost") and not url.secure
     connection: http.client.HTTPConnection
+    way = ""
     if url.secure:
-        connection = http.client.HTTPSConnection(url.host, url.port, timeout=timeout, context=url.tls)
+        connection, way = _secure_connection(url, timeout)
     else:
         host = "localhost" if is_below_localhost else url.host
         connection = http.client.HTTPConnection(host, url.port, timeout=timeout)
@@ -240,7 +241,7 @@ def fetch(url: AdminURL, path: str, timeout: float, method: str = "GET", content
         if url.is_for_staff:
             problem = problem.replace("--server.tls.", "pico login --connect.tls.")
         advice = "check the address, and that a node is running" if url.is_for_staff else url.advice
-        raise PicoError(f"cannot reach {url}: {problem or f'{_reason(error, timeout)}; {advice}'}") from None
+        raise PicoError(f"cannot reach {url}{way}: {problem or f'{_reason(error, timeout)}; {advice}'}") from None
     finally:
         connection.close()
     if len(body) > MAX_ANSWER:
@@ -256,6 +257,22 @@ def fetch(url: AdminURL, path: str, timeout: float, method: str = "GET", content
     if response.status not in (200, 201):
         raise RequestRefused(f"{url}{path}", response.status, value)
     return Reply(value, _date(response.getheader("Date", "")))
+
+
+def _secure_connection(url: AdminURL, timeout: float) -> tuple[http.client.HTTPSConnection, str]:
+    """Return a connection that is not open yet, and the words for messages if it leads through ``HTTPS_PROXY``."""
+    from pico.net.find_proxy import find_proxy  # Commands on a node's machine do not need its HTTP parser.
+
+    port = url.port or http.client.HTTPS_PORT
+    proxy = find_proxy(NodeURL(True, url.host, port), "", os.environ)
+    if proxy is None:
+        return http.client.HTTPSConnection(url.host, port, timeout=timeout, context=url.tls), ""
+    if proxy.address.scheme != "http":
+        raise PicoError(f"HTTPS_PROXY: this command needs a proxy with http://; or list {url.host} in NO_PROXY")
+    connection = http.client.HTTPSConnection(proxy.address.host, proxy.address.port, timeout=timeout, context=url.tls)
+    headers = {"Proxy-Authorization": proxy.credentials.decode()} if proxy.credentials else {}
+    connection.set_tunnel(url.host, port, headers)
+    return connection, f" through the proxy {proxy.address}"
 
 
 def _reason(error: Exception, timeout: float) -> str:

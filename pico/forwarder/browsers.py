@@ -76,6 +76,20 @@ def is_from_browser(head: RequestHead) -> bool:
     return bool(head.fields.value(b"sec-fetch-site") or head.fields.value(b"origin"))
 
 
+def is_webkit(head: RequestHead) -> bool:
+    """Return whether a request comes from Safari's engine, which drops a ``Secure`` cookie even at localhost."""
+    agent = head.fields.value(b"user-agent")
+    return b" AppleWebKit/" in agent and b"Chrome/" not in agent
+
+
+def without_secure(line: bytes) -> bytes:
+    """Remove the attribute ``Secure`` from a header line, if that sets a cookie."""
+    if not line.lower().startswith(b"set-cookie:"):
+        return line
+    pair, *attributes = line.split(b";")
+    return b";".join([pair, *(each for each in attributes if each.strip().lower() != b"secure")])
+
+
 class BrowserGuard:
     """Decides which requests of browsers a forwarder passes on."""
 
@@ -160,6 +174,10 @@ def _refusal(head: RequestHead) -> Response:
     is_navigation = destination == b"document" or (not destination and wants_page(head.headers))
     if not is_navigation or head.upgrade is not None:
         return error_response(403, "foreign page", "a page of another site cannot use this forwarder")
+    if head.method not in (b"GET", b"HEAD"):
+        # A link to continue would reach the device without the form.
+        text = "A page of another site has sent a form to this address. Nothing has reached the device."
+        return Response(403, link_page(split_host(head.host), "The form was not sent", text), OWN_PAGE_LINES)
     if head.fields.value(b"sec-fetch-site") != b"none":
         return _question(head, "Another site has sent you here.")
     question = _question(head, "Your browser does not say whether you have chosen this address, or another site has.")

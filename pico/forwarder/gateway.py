@@ -1,7 +1,8 @@
 """The gateway: one local port for the web pages of all endpoints, and for requests that open addresses.
 
 ``ENDPOINT.TENANT.localhost`` is an endpoint's page, and ``localhost`` has the start page and ``/addresses``. For a
-browser, each tenant is a site of its own. Any other ``Host`` is refused, which stops DNS rebinding.
+browser, each tenant is a site of its own. Any other ``Host`` is refused, which stops DNS rebinding. A program that
+cannot choose its ``Host`` names the endpoint in headers at ``localhost``, as it would at a node.
 """
 
 from __future__ import annotations
@@ -18,7 +19,15 @@ from twisted.internet.defer import Deferred, gatherResults
 from twisted.internet.interfaces import IListeningPort, IReactorTCP
 
 from pico.access.page import entry_page
-from pico.base.names import CAPITALS_HEADER, EndpointKey, has_capitals_in_tenant, host_of_key, key_of_host, split_name
+from pico.base.names import (
+    CAPITALS_HEADER,
+    EndpointKey,
+    has_capitals_in_tenant,
+    host_of_key,
+    key_of_host,
+    split_name,
+    tenant_header,
+)
 from pico.config.addresses import Address
 from pico.config.forward import GatewayConfig
 from pico.config.kinds import parse_full_name
@@ -28,7 +37,7 @@ from pico.forwarder.browsers import OWN_PAGE_LINES, is_from_browser, split_host
 from pico.forwarder.ports import Forwarder, LocalPort
 from pico.forwarder.web import Nodes, WebForwarder, no_token_response
 from pico.net.http.exchange import Exchange
-from pico.net.http.responses import Response, error_response
+from pico.net.http.responses import Response, error_response, wants_page
 from pico.net.listening import listen_tcp
 from pico.net.pages.routes import json_page
 from pico.wire.http1.events import RequestHead
@@ -36,6 +45,8 @@ from pico.wire.http1.events import RequestHead
 _OWN_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 _SUFFIX: Final = ".localhost"
 _ADDRESSES: Final = b"/addresses"
+_ENDPOINT_HEADER: Final = b"x-pico-endpoint"
+_NO_ENDPOINT: Final = "send ENDPOINT.TENANT.localhost as Host, or else the header x-pico-endpoint: TENANT/ENDPOINT"
 
 _START_PAGE: Final = """<h1>Gateway</h1>
 <p>This gateway leads to the endpoints at {urls} that its token covers. Every user of this machine can use it.</p>
@@ -63,7 +74,7 @@ class _GatewayPort(WebForwarder):
     def endpoint_for(self, head: RequestHead) -> EndpointKey | Response:
         host = split_host(head.host)
         if host in _OWN_HOSTS:
-            return self._own_page(head)
+            return self._endpoint_in_headers(head) if head.fields.value(_ENDPOINT_HEADER) else self._own_page(head)
         named = _key_of(host)
         if named is None:
             detail = f"use ENDPOINT.TENANT.localhost, or open http://{self.address} to see how this gateway is used"
@@ -84,6 +95,20 @@ class _GatewayPort(WebForwarder):
             return Response(307, lines=(b"Location: " + location, b"Cache-Control: no-store"))
         return key
 
+    def _endpoint_in_headers(self, head: RequestHead) -> EndpointKey | Response:
+        if is_from_browser(head):
+            # All customers would share one origin, with its cookies.
+            return error_response(403, "not for browsers", "use ENDPOINT.TENANT.localhost in place of x-pico-endpoint")
+        try:
+            parts = (tenant_header(head.fields.value), head.fields.value(_ENDPOINT_HEADER))
+            name = parse_full_name(b"/".join(filter(None, parts)).decode())
+        except ValueError as error:
+            return error_response(400, "invalid name", str(error))
+        key = self.nodes.complete(split_name(name))
+        if refusal := self.nodes.browsers.check_request(head, lambda other: False):
+            return refusal
+        return no_token_response(head) if not key.tenant and self.nodes.awaits_token() else key
+
     def rewrite_request(self, exchange: Exchange) -> tuple[bytes, list[bytes]]:
         path, lines = super().rewrite_request(exchange)
         host = exchange.head.host or b""
@@ -94,6 +119,9 @@ class _GatewayPort(WebForwarder):
     def _own_page(self, head: RequestHead) -> Response:
         path = head.path.partition(b"?")[0]
         if path == b"/" and head.method in (b"GET", b"HEAD"):
+            if not wants_page(head.headers):
+                # A program whose Host was dropped would take the page for its service's answer.
+                return error_response(400, "missing endpoint id", _NO_ENDPOINT)
             content = _START_PAGE.format(urls=escape(self.name), port=self.address.port)
             return Response(200, entry_page("localhost", "Pico gateway", [content]), OWN_PAGE_LINES)
         try:

@@ -40,7 +40,7 @@ from pico.dialing.client_endpoint import BoundName, ClientEndpoint, NodeChoice
 from pico.dialing.node_client import NodeClient
 from pico.dialing.token import RenewingToken
 from pico.errors import PicoError
-from pico.forwarder.browsers import BrowserGuard, split_host
+from pico.forwarder.browsers import BrowserGuard, is_webkit, split_host, without_secure
 from pico.forwarder.ports import SETTING
 from pico.net.attempts import DialAttempt
 from pico.net.deadlines import Deadlines
@@ -252,6 +252,8 @@ class WebForwarder(Intermediary):
 
     def rewrite_response(self, exchange: Exchange, head: ResponseHead) -> list[bytes] | Response:
         lines = uncached_response_lines(head, cast(HostRewriter, exchange.attempt), exchange.head)
+        if is_webkit(exchange.head):
+            lines = [without_secure(line) for line in lines]
         locations = [line[9:].strip() for line in lines if line[:9].lower() == b"location:"]
         if locations and exchange.head.fields.value(b"sec-fetch-site") == b"none":
             # After a restart, the forwarder would ask about the target of a redirect that it has not seen.

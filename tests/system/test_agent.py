@@ -137,6 +137,17 @@ class AgentTests(SystemTestCase):
             self.assertNotIn("hunter2", agent.log + checked.stdout + checked.stderr)
         self.assertEqual(set(proxy.requested), {"CONNECT node.test:443 HTTP/1.1"})
 
+    def test_operator_reaches_a_node_through_a_proxy_with_a_password(self) -> None:
+        authority = trustme.CA()
+        ca = self.testbed.directory / "ca.pem"
+        authority.cert_pem.write_to_path(str(ca))
+        proxy = CompanyProxy(self.testbed.node().admin, authority.issue_cert("node.test"))
+        self.testbed.run(proxy)
+        for user, status, words in (("", 1, "through the proxy"), ("me:hunter2@", 0, "")):
+            environment = {"HTTPS_PROXY": f"http://{user}127.0.0.1:{proxy.port}", "SSL_CERT_FILE": str(ca)}
+            done = pico("health", "--server.url=https://node.test", environment=environment)
+            self.assertEqual((done.returncode, words in done.stderr), (status, True), done.stderr)
+
     def test_permanent_refusal_is_logged_once_and_not_retried(self) -> None:
         asked = []
         with socket.create_server(("127.0.0.1", 0)) as listener:

@@ -201,6 +201,24 @@ class StaffTests(SharedTestbedTestCase):
             process.kill()
         self.assertIn(b"Sign in as staff with your browser", seen)
 
+    def test_remote_shell_takes_the_address_at_which_the_browser_ends(self) -> None:
+        desk = self.desk()
+        terminal, side = pty.openpty()
+        self.addCleanup(os.close, terminal)
+        command = ["setsid", "--ctty", *PICO, "login", f"localhost:{self.cluster.nodes[0].proxy}", "--browser"]
+        environment = clean_environment(desk.environment)
+        with subprocess.Popen(command, stdin=side, stdout=side, stderr=side, env=environment) as process:
+            self.addCleanup(process.kill)
+            os.close(side)
+            seen = b""
+            while b"Paste that here" not in seen:
+                seen += os.read(terminal, 1000)
+            page = desk.open(next(word for word in seen.decode().split() if "/sign-in?" in word)).page
+            address = page.get_attribute("a:text-is('Sign in')", "href")
+            os.write(terminal, f"something else\n{address}\n".encode())
+            self.assertEqual(process.wait(DEADLINE), 0)
+        self.assertIn("acme/hq", desk.output("fleet", "list"))
+
     def test_page_of_a_public_endpoint_can_neither_read_nor_act_nor_get_a_token(self) -> None:
         node, desk = self.cluster.nodes[0], self.desk()
         self.testbed.agent(node, "shop", self.testbed.run(Device("shop")).port, {"connect.token": token("", "serve")})

@@ -7,8 +7,10 @@ import secrets
 import sys
 import webbrowser
 from collections.abc import Mapping
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from queue import Empty, SimpleQueue
+from socketserver import TCPServer
 from threading import Thread
 from typing import Final, TypeVar
 from urllib.parse import parse_qsl, urlencode
@@ -21,7 +23,7 @@ from pico.access.page import PAGE_LINES, link_page
 from pico.cli.admin_client import TIMEOUT, AdminURL, RequestRefused, fetch, parse_admin_url
 from pico.config.addresses import is_own_name
 from pico.errors import PicoError
-from pico.runtime.terminal import printable
+from pico.runtime.terminal import has_keyboard, printable
 from pico.wire import staff
 
 _T = TypeVar("_T")
@@ -59,15 +61,40 @@ def sign_in(login: AdminURL) -> staff.IssuedToken:
             f"{login}{staff.SIGN_IN}?{urlencode({'port': server.server_port, 'state': state, 'challenge': challenge})}"
         )
         code = staff.confirmation_code(challenge)
-        click.echo(f"Open this link on this computer, and check that the page shows {code}:\n  {link}", err=True)
+        click.echo(f"Open this link, and check that the page shows {code}:\n  {link}", err=True)
         # Without a display, Python would start a text browser in this terminal.
         if sys.platform in ("win32", "darwin") or any(map(os.getenv, ("BROWSER", "DISPLAY", "WAYLAND_DISPLAY"))):
             Thread(target=webbrowser.open, args=(link,), daemon=True).start()
+        if _can_read_keyboard():
+            advice = (
+                "If your browser is on another computer, it ends at an address that does not open. Paste that here."
+            )
+            click.echo(advice, err=True)
+            Thread(target=_read_pasted, args=(server,), daemon=True).start()
         result = server.wait()
     if "code" not in result:
         raise PicoError(f"not signed in: {printable(result.get('error', 'the browser has sent no code'))}")
     exchange = msgspec.to_builtins(staff.CodeExchange(result["code"], verifier))
     return _ask(login, "POST", staff.TOKEN, staff.IssuedToken, exchange)
+
+
+def _can_read_keyboard() -> bool:
+    """Return whether a person can type. A command in the background would be suspended for reading."""
+    if not has_keyboard():
+        return False
+    with suppress(OSError):
+        return sys.platform == "win32" or os.tcgetpgrp(0) == os.getpgrp()
+    return False
+
+
+def _read_pasted(server: _Loopback) -> None:
+    # Python cannot exit while a thread reads from sys.stdin.
+    while line := os.read(0, 65_536).decode("ascii", "replace").strip(" \t"):
+        arguments = server.arguments_in(line.strip())
+        if arguments is not None:
+            server.results.put(arguments)
+            return
+        click.echo(f"That is not the address. It begins with http://127.0.0.1:{server.server_port}/", err=True)
 
 
 def sign_out(login: AdminURL) -> bool:
@@ -95,11 +122,24 @@ class _Loopback(ThreadingHTTPServer):
     """Receives the browser's redirect. Browsers also open idle connections, so each connection has a thread."""
 
     block_on_close = False
+    allow_reuse_address = False  # On Windows, another program could take the port (RFC 8252 appendix B.3).
 
     def __init__(self, state: str) -> None:
         super().__init__(("127.0.0.1", 0), _Redirect)
         self.state = state
         self.results: SimpleQueue[Mapping[str, str]] = SimpleQueue()
+
+    def server_bind(self) -> None:
+        """Bind the port without looking up this machine's name, which can take half a minute."""
+        TCPServer.server_bind(self)
+        self.server_port = self.server_address[1]
+
+    def arguments_in(self, address: str) -> Mapping[str, str] | None:
+        """Return the query of a URL or a path, if that is the redirect for this sign-in."""
+        path, _, query = address.partition("?")
+        arguments = dict(parse_qsl(query))
+        has_state = secrets.compare_digest(arguments.get("state", "").encode(), self.state.encode())
+        return arguments if path.endswith(staff.SIGNED_IN) and has_state else None
 
     def wait(self) -> Mapping[str, str]:
         """Return the arguments of the first request that has the right state."""
@@ -120,11 +160,8 @@ class _Redirect(BaseHTTPRequestHandler):
     timeout = 10
 
     def do_GET(self) -> None:
-        path, _, query = self.path.partition("?")
-        arguments = dict(parse_qsl(query))
-        state = arguments.get("state", "").encode()
-        is_ours = path == staff.SIGNED_IN and secrets.compare_digest(state, self.server.state.encode())
-        if not is_ours:
+        arguments = self.server.arguments_in(self.path)
+        if arguments is None:
             heading = "This link is not valid"
             text = "Open the link that pico login has printed last."
         elif "code" in arguments:
@@ -134,11 +171,11 @@ class _Redirect(BaseHTTPRequestHandler):
             heading = "You are not signed in"
             text = f"Reason: {arguments.get('error', 'unknown')}."
         page = link_page("pico login", heading, text)
-        lines = [b"HTTP/1.0 %d -" % (200 if is_ours else 404), *PAGE_LINES, b"Content-Length: %d" % len(page)]
+        lines = [b"HTTP/1.0 %d -" % (404 if arguments is None else 200), *PAGE_LINES, b"Content-Length: %d" % len(page)]
         try:
             self.wfile.write(b"\r\n".join([*lines, b"", page]))
         finally:
-            if is_ours:
+            if arguments is not None:
                 self.server.results.put(arguments)
 
     def log_message(self, *args: object) -> None:

@@ -4,7 +4,7 @@ The sections ``forward`` and ``server`` name one file with the token. A gateway 
 of the next sign-in, and other programs can read it. The section ``connect``, which agents use, never changes.
 
 Signing in again must not cut open connections, so the former token stays valid. A second file lists the tokens that
-have not expired, and ``pico logout`` ends all of them.
+had not expired at the last sign-in, and ``pico logout`` ends all of them. This computer's clock never decides that.
 """
 
 from __future__ import annotations
@@ -86,7 +86,10 @@ class StaffProfile:
         url = url if is_same else str(attrs.evolve(login, path=""))
         values = {"token_file": path, **tls}
         text = file.with_sections({"forward": {"url": url, **values}, "server": {"url": str(login), **values}})
-        write_file(path + _ISSUED, "".join(f"{each}\n" for each in [*_issued_tokens(path), issued.token]))
+        # The new token was issued at the node's present time, or earlier.
+        issued_at = issued.expires - (lifetime_of(issued.token, 0) or 0)
+        valid = [token for token in _issued_tokens(path) if lifetime_of(token, issued_at)]
+        write_file(path + _ISSUED, "".join(f"{each}\n" for each in [*valid, issued.token]))
         write_file(path, issued.token + "\n")
         write_file(file.path, text)
         end = time.localtime(issued.expires)
@@ -136,8 +139,8 @@ class StaffProfile:
 
 
 def _issued_tokens(path: str) -> list[str]:
-    """Return the tokens that a file has had, and that have not expired."""
-    return [token for token in _read(path + _ISSUED) if lifetime_of(token, time.time())]
+    """Return the tokens that a file has had, and that may still be valid."""
+    return _read(path + _ISSUED)
 
 
 def _read(path: str) -> list[str]:

@@ -35,7 +35,7 @@ class TypedAddressTests(SynchronousTestCase):
         self.assertEqual(
             [self.typed(path) for path in ("/", "/?restart", "/restart", "//")], ["forwarded"] + ["asked"] * 3
         )
-        self.assertEqual(self.typed("/", method="POST"), "asked")
+        self.assertEqual(self.typed("/", method="POST"), "refused")
         self.assertIn(b"does not say whether", self.guard.check_request(head(*TYPED, path="/a"), bool).body)
 
     def test_redirects_from_the_start_page_are_followed_at_that_host(self):

@@ -26,6 +26,34 @@ class GatewayTestCase(ForwarderTestCase):
         return response.body.decode() if response.status == 200 else response.status
 
 
+class ProgramTests(GatewayTestCase):
+    def test_program_names_the_endpoint_in_headers_only_at_the_gateways_own_host(self):
+        self.add_customer("globex")
+        for host, lines, expected in (
+            ("localhost", ["x-pico-endpoint: globex/web"], "globex"),
+            ("127.0.0.1", ["x-pico-endpoint: web", "x-pico-tenant-id: globex"], "globex"),
+            (ACME, ["x-pico-endpoint: globex/web", "x-pico-tenant-id: globex"], "acme"),
+            ("localhost", ["x-pico-endpoint: globex/web", "x-pico-tenant-id: acme"], 400),
+            ("localhost", ["x-pico-endpoint: globex/web", "Sec-Fetch-Site: same-origin"], 403),
+            ("localhost", ["x-pico-endpoint: globex/web", "Origin: http://localhost"], 403),
+            ("localhost", [], 400),
+        ):
+            self.assertEqual(self.page(host, "/", *lines), expected, lines)
+        self.assertEqual(self.page("localhost", "/_pico/fleet/agents", "x-pico-endpoint: acme/web"), 403)
+
+    def test_only_webkit_gets_a_cookie_without_secure(self):
+        self.services["acme"].response = b"HTTP/1.1 204 -\r\nSet-Cookie: a=secure; Secure; HttpOnly\r\n\r\n"
+        for agent, cookie in (
+            ("Mozilla/5.0 AppleWebKit/605.1.15 Version/26.0 Safari/605.1.15", b"a=secure; HttpOnly\r\n"),
+            ("Mozilla/5.0 AppleWebKit/537.36 Chrome/156.0 Safari/537.36", b"a=secure; Secure; HttpOnly\r\n"),
+        ):
+            self.assertIn(cookie, self.request(ACME, "/", f"User-Agent: {agent}").received)
+
+    def test_form_of_another_site_is_refused_without_a_link_that_would_drop_it(self):
+        page = self.request(ACME, "/acs", "Sec-Fetch-Site: cross-site", "Sec-Fetch-Dest: document", method="POST")
+        self.assertEqual((page.status, b"Continue" in page.body), (403, False))
+
+
 class HostTests(GatewayTestCase):
     def test_host_names_the_endpoint_and_its_tenant(self):
         self.add_customer("globex")
@@ -149,7 +177,7 @@ class SiteTests(GatewayTestCase):
 class OwnPageTests(GatewayTestCase):
     def test_start_page_is_at_the_gateways_own_hosts(self):
         for host in ("localhost", f"127.0.0.1:{PORT}", f"[::1]:{PORT}"):
-            self.assertIn("<h1>Gateway</h1>", self.page(host, "/?a"))
+            self.assertIn("<h1>Gateway</h1>", self.page(host, "/?a", "Accept: text/html"))
         self.assertEqual(self.request("localhost", method="POST").status, 404)
 
     def test_requests_for_addresses_are_checked(self):
