@@ -175,18 +175,18 @@ class Channel:
         self._receive_window -= size
         self.unused += size
 
-    def use(self, size: int, now: float, round_trip: float, *, max_growth: int) -> int:
+    def use(self, size: int, now: float, round_trip: float, *, affordable: int) -> int:
         """Record that ``size`` bytes were consumed, and return the window credit to send to the peer now, if any.
 
         :param round_trip: the shortest measured round-trip time to the peer, in seconds.
-        :param max_growth: the number of bytes by which the window may grow now.
+        :param affordable: the size to which the window may grow now.
         """
         self.unused -= size
         credit = self.window - self.unused - self._receive_window
         if 2 * credit < self.window or self.peer is not Side.OPEN or self.ours is Side.CLOSED:
             return 0
         if (now - self._credited_at) * self.window < _GROW_WITHIN * round_trip * credit:
-            larger = min(2 * self.window, self.window + max_growth, self._max_window)
+            larger = max(min(2 * self.window, affordable, self._max_window), self.window)
             credit += larger - self.window
             self.window = larger
         self._credited_at = now

@@ -28,7 +28,7 @@ _MAX_REQUESTS: Final = 64
 #: The window of a new channel when the budget is used up. The limits on connections bound the sum of these.
 _MIN_WINDOW: Final = 16_384
 
-#: A window grows by at most this fraction of the free budget at a time, which leaves room for other channels.
+#: A window grows to at most this fraction of the free budget, which leaves room for later channels.
 _GROWTH_SHARE: Final = 1 / 8
 
 _CLOSING: Final = (Side.CLOSING, Side.CLOSED)
@@ -295,8 +295,8 @@ class Connection:
             self._forget_if_read(channel)
             return
         before = channel.window
-        max_growth = int(min(each.free for each in self._budgets) * _GROWTH_SHARE)
-        credit = channel.use(size, self._clock.seconds(), self.round_trip, max_growth=max_growth)
+        affordable = int(min(each.free for each in self._budgets) * _GROWTH_SHARE)
+        credit = channel.use(size, self._clock.seconds(), self.round_trip, affordable=affordable)
         self._count_granted(channel.window - before)
         if credit:
             self._transport.send(Message.CHANNEL_WINDOW_ADJUST, number(channel.peer_id) + number(credit))

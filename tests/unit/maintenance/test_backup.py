@@ -135,6 +135,18 @@ class BackupTests(SynchronousTestCase):
         state = [name for name in self.files() if name.endswith((".json", ".key", ".db"))]
         self.assertEqual(state, ["state/keys.json", "state/releases/0.5.0/release.json"])
 
+    def test_file_for_further_nodes_warns_about_an_address_of_this_machine(self):
+        self.configure("proxy: {bind_addr: '10.0.0.1:443'}\nadmin: {bind_addr: '127.0.0.1:8002'}\n")
+        archiver = Archiver(self.load(self.old))
+        archiver.write_invitation(io.BytesIO(), [])
+        self.assertEqual([each.split()[0] for each in archiver.warnings], ["proxy.bind_addr"])
+
+    def test_sqlite_file_is_restored_even_if_a_shared_database_would_be_kept(self):
+        self.configure("  gossip: {bind_addr: '127.0.0.1:8003'}\n")
+        restoring = Restore(io.BytesIO(self.back_up()), self.new / "etc", self.new / "state")
+        restoring.unpack(lambda: self.load(self.new).config, Records.KEEP)
+        self.assertIn("state/fleet/fleet.db", self.files())
+
     def test_archive_that_is_cut_off_or_damaged_is_refused_before_anything_is_written(self):
         data = self.back_up()
         end = data.rindex(b"checksum") + 512 + 64
@@ -144,7 +156,16 @@ class BackupTests(SynchronousTestCase):
             self.assertFalse(self.new.exists())
 
     def test_no_entry_leaves_its_folder(self):
-        for name in ("state/../x", "config/a/../../x", "/etc/x", "state//etc/x", "other/x", "state/", "state/link"):
+        for name in (
+            "state/../x",
+            "config/a/../../x",
+            "/etc/x",
+            "state//etc/x",
+            "other/x",
+            "state/",
+            "state/link",
+            "state/é\0x",
+        ):
             self.assertRaises(PicoError, self.restore, archive_with((name, b"")))
             self.assertFalse(self.new.exists())
 

@@ -28,6 +28,8 @@ class SettingsFileTests(SynchronousTestCase):
             ('{"a": 1, "b": 2}', "a", None, '{"b": 2}'),
             ("a: 1\r\nb: 2\r\n", "a", None, "b: 2\r\n"),
             ("a: 1\n", "b.c", None, "a: 1\n"),
+            ("a: [1, 2]  # why\nb: {}\n", "a", ["3"], "a: [3]  # why\nb: {}\n"),
+            ("a: [1, 2]  # why\nb: {}\n", "b", None, "a: [1, 2]  # why\n"),
         ]:
             self.assertEqual(with_setting(text, dotted, value), expected)
 

@@ -68,6 +68,13 @@ class AdoptionTests(FleetTestCase):
         self.fleet.advance(10)
         self.assertEqual(self.unknown(), {"late": "unknown"})
 
+    def test_node_counts_the_unknown_agents_when_it_starts(self):
+        _, token = self.fleet.member("late")
+        self.rebuild()
+        self.present(token)
+        self.fleet.restart()
+        self.assertIn(b"\npico_fleet_unknown_agents 1", self.fleet.api("GET", "/metrics").body)
+
     def test_agent_with_an_expired_token_is_listed_and_waits_until_the_operator_has_decided(self):
         kept, kept_token = self.fleet.member("kept")
         gone, gone_token = self.fleet.member("gone")

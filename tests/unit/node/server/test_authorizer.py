@@ -13,9 +13,19 @@ from pico.config.listener import ListenerConfig
 from pico.config.proxy import ClientPort, ProtectedEndpoint
 from pico.config.tenants import Tenant
 from tests.unit.node.server.support import DOWNLOAD, OK, Service, request_bytes
-from tests.unit.node.server.test_private import LISTENERS, PROXY, SSH, SWITCHING, PrivateTestCase, bearer, get
+from tests.unit.node.server.test_private import (
+    LISTENERS,
+    PASSTHROUGH,
+    PROXY,
+    SSH,
+    SWITCHING,
+    PrivateTestCase,
+    bearer,
+    get,
+)
 from tests.unit.node.server.test_udp import UPGRADE
 from tests.unit.node.tokens.support import NOW, SECRET, jwk_of, sign
+from tests.unit.wire.test_client_hello import openssl_hello
 
 HOST = "web.acme.example.com"
 PREVIEW = "main.previews.acme.example.com"
@@ -126,6 +136,17 @@ class ExplanationTests(AuthorizerTestCase):
             client = self.send(f"{name}.acme.example.com", token_for(["acme", "globex"], "db"))
             self.assert_refused(client, 401, "endpoint not permitted")
 
+    def test_header_that_names_another_tenant_than_the_host_hides_the_endpoint(self):
+        self.start(REQUIRED)
+        self.assert_refused(self.send(HOST, bearer(), "x-pico-tenant-id: globex"), 502, "no available upstreams")
+
+    def test_log_says_that_a_new_rule_has_closed_a_connection(self):
+        self.start()
+        client = self.send("x.acme.example.com", *UPGRADE, path="/_pico/v1/tcp/ssh")
+        self.reload(access=(EndpointRules(endpoint_id="*", rules=(AccessRule(allow=("192.0.2.0/24",)),)),))
+        self.assertTrue(client.lost)
+        self.assertIn("closed: the access rules refuse it now", " ".join(self.log.messages("proxy")))
+
     def test_audit_log_has_the_true_reason_once(self):
         self.start(private=True)
         for lines, expected in (
@@ -160,6 +181,12 @@ class AllowListTests(AuthorizerTestCase):
         self.net.advance(2)
         self.reload(revoked_tokens=("other",))
         self.assertFalse(client.lost)
+
+    def test_port_that_admits_a_client_is_not_overruled_by_the_list_of_another_port(self):
+        port = ClientPort(port=str(SSH), endpoint_id="vault", tenant_id="acme", allow=("192.0.2.0/24",))
+        self.start(replace(PROXY, tcp_ports=(port,)))
+        self.net.send(self.net.client(PASSTHROUGH, node="a"), openssl_hello(b"vault.acme.example.com", [b"h2"]))
+        self.assertEqual(len(self.service.connections), 1)
 
     def test_allow_list_of_a_port_applies_to_its_tcp_service_but_not_to_an_http_service(self):
         self.service.response = OK

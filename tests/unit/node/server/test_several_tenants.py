@@ -15,7 +15,7 @@ from pico.config.connect import Connect
 from pico.config.listener import ListenerConfig
 from pico.config.ssh import SSH
 from pico.config.tenants import Tenant
-from pico.node.grants import EVERY_TENANT
+from pico.node.grants import EVERY_TENANT, Grant
 from tests.unit.node.server.support import UPSTREAM, Service
 from tests.unit.node.server.test_private import PROXY, PrivateTestCase, Uses, bearer, get
 from tests.unit.node.server.test_udp import UPGRADE
@@ -284,5 +284,9 @@ class SSHTests(SeveralTenantsTestCase):
 
 
 class TenantSetTests(SynchronousTestCase):
+    def test_grant_covers_endpoints_only_if_it_has_all_of_them(self):
+        grant = Grant(EVERY_TENANT, ("db", "web"), frozenset())
+        self.assertEqual([grant.covers("acme", each) for each in (["db", "web"], ["db", "ssh"])], [True, False])
+
     def test_all_tenants_include_no_text_that_cannot_be_a_tenant(self):
         self.assertEqual([each for each in ("acme", "a/b", "a\nb", "a" * 300) if each in EVERY_TENANT], ["acme"])
