@@ -131,6 +131,12 @@ class ErasureTests(CustomersTestCase):
         self.assert_refused(fleet.join(invited), 403, "unknown invitation")
         self.assert_erased("revocations.json")
 
+    def test_removing_the_last_agent_of_a_tenant_erases_none_of_its_history(self):
+        fleet = self.begin()
+        fleet.call(f"/fleet/agents/hq?tenant={TENANT}", "DELETE")
+        fleet.advance(FINISHING)
+        self.assertEqual(len(fleet.call("/fleet/connections", tenant=TENANT)["connections"]), 2)
+
     def test_only_an_unbounded_right_for_the_tenant_erases_it(self):
         fleet = self.begin()
         rights = ["fleet", "ports"]

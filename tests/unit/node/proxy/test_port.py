@@ -193,6 +193,7 @@ class ServiceTests(SynchronousTestCase):
 
     def test_log_says_that_a_connection_is_closed_because_its_endpoint_has_become_private(self) -> None:
         log = keep_log_events(self)
+        self.service.agent_of = lambda number: None
         private: set[EndpointKey] = set()
         self.intermediary.port = make_proxy_port(self.intermediary, OneUpstream(self.service), private=private)
         upgrade = b"Connection: Upgrade\r\nUpgrade: x\r\n\r\n"

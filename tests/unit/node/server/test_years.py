@@ -11,11 +11,12 @@ from pico.config.fleet import FleetSettings
 from pico.config.proxy import Proxy
 from pico.config.server import Upstream
 from pico.config.ssh import SSH
+from pico.config.text import format_time
 from pico.errors import ConfigError
 from pico.node.server.own_keys import explain_deleted_key, read_refused_rights
 from tests.unit.node.fleet.support import Device, Fleet, FleetTestCase, json_of
 from tests.unit.node.server.support import PROXY, UPGRADE, request_bytes
-from tests.unit.node.tokens.support import sign
+from tests.unit.node.tokens.support import NOW, sign
 
 FIRST, SECOND = "1" * 64, "2" * 64
 
@@ -91,6 +92,18 @@ class KeyTests(FleetTestCase):
         self.assertIn("still accepts", explain_deleted_key(self.fleet.reloader.config)[0])
         self.fleet.restart()
         self.assertEqual(self.fleet.public(backend).status, 401)
+
+    def test_retirement_names_only_the_tokens_that_are_still_valid(self):
+        key = (self.fleet.directory / "a" / "token.key").read_text().strip()
+        for subject, lifetime in (("short", 100), ("long", 10_000)):
+            claims = {"sub": subject, "iat": NOW - 1, "exp": NOW + lifetime, "pico": {"endpoints": ["*"]}}
+            self.assertEqual(self.fleet.dial(sign(claims, key=key).decode(), "example.com").status, 101)
+        self.fleet.advance(200)
+        request = {"rotated": format_time(NOW + 200), "dry_run": True}
+        self.assertEqual(json_of(self.fleet.api("POST", "/fleet/keys/retire", request))["tokens"], ["long"])
+
+    def test_node_without_a_fleet_has_no_agent_to_adopt(self):
+        self.assert_refused(self.fleet.api("POST", "/fleet/unknown/hq/adopt"), 404, "no such agent")
 
     def test_keys_of_the_admin_port_refuse_only_the_rights_of_that_port(self):
         key = self.fleet.directory / "a" / "token.key"

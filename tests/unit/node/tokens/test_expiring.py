@@ -38,6 +38,10 @@ class ExpiringTests(SynchronousTestCase):
         self.assertEqual(find_expiring([old, new], NOW, lambda: [old]), [old])
         self.assertEqual(find_expiring([old, token(365, 365, subject="other")], NOW, list), [old])
 
+    def test_tokens_without_a_subject_do_not_replace_each_other(self):
+        old = token(365, 1, idle=1, subject="")
+        self.assertEqual(find_expiring([old, token(365, 365, subject="")], NOW, list), [old])
+
     def test_tokens_of_a_tenant_cannot_hide_those_of_others(self):
         many = [token(365, 1, subject=str(number), tenant="acme") for number in range(50)]
         found = find_expiring([*many, token(365, 2, tenant="globex"), token(365, 3)], NOW, list)
