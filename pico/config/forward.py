@@ -8,7 +8,7 @@ import msgspec
 from pico.config.addresses import parse_local
 from pico.config.connect import ForwardConnect
 from pico.config.fields import Traits
-from pico.config.kinds import Bool, Count, Kind, parse_full_name
+from pico.config.kinds import Bool, Count, Duration, Kind, parse_full_name
 from pico.config.sections import Log
 from pico.config.text import quoted
 
@@ -57,6 +57,7 @@ class GatewayConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     port: Annotated[Count, "The gateway's port on 127.0.0.1 and ::1.", Traits(most=65_535)] = 7000
     max_addresses: Annotated[Count, "Maximum number of open addresses. Each needs a file descriptor."] = 10_000
+    grace_period: Annotated[Duration, "On shutdown, how long to keep serving while connections are open."] = 25.0
 
 
 class ForwardConfig(msgspec.Struct, frozen=True, kw_only=True):

@@ -11,7 +11,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IProtocol, IProtocolFactory, IStreamClientEndpoint
 from zope.interface import implementer
 
-from pico.base.names import HALF_CLOSE, split_name
+from pico.base.names import HALF_CLOSE, has_capitals_in_tenant, key_of_host, split_name
 from pico.config.text import quoted
 from pico.dialing.node_client import NodeClient
 from pico.net.addresses import connection_id
@@ -26,6 +26,10 @@ _TRY_ANOTHER: Final = (None, 503)
 #: A node's response for an endpoint that does not exist, and for a private endpoint without a valid token.
 _NO_ENDPOINT: Final = "502: no available upstreams"
 
+#: Its responses to a token for several tenants if none is named, and to a token that lacks the endpoint.
+_NO_TENANT: Final = "401: unknown tenant"
+_NOT_PERMITTED: Final = "401: endpoint not permitted"
+
 
 _T = TypeVar("_T")
 
@@ -35,6 +39,8 @@ class BoundName:
 
     A name without a tenant gets the tenant of the first token that it is used with. Every request names that tenant, so
     a node that refuses the token does not offer a public endpoint of the same name instead.
+
+    :ivar may_be_host: whether :meth:`read_as_host` may still change the name's meaning.
     """
 
     def __init__(self, name: str, default_tenant: str = "", *, is_complete: bool = False) -> None:
@@ -42,6 +48,7 @@ class BoundName:
         key = split_name(name)
         self.name = name
         self.endpoint = key.endpoint
+        self.may_be_host = not (key.tenant or is_complete)
         self._is_named = bool(key.tenant or default_tenant)
         self._tenant = (key.tenant or default_tenant) if self._is_named or is_complete else None
 
@@ -61,6 +68,23 @@ class BoundName:
                 409,
             )
         return self._tenant
+
+    def read_as_host(self, refusal: DialError) -> bool:
+        """Take a name such as ``db.acme`` for ``acme/db`` from now on, if a node has refused it as it stands, and the
+        token either needs a tenant to be named or belongs to that one. Return whether the name has changed.
+        """
+        key = key_of_host(self.endpoint)
+        if not self.may_be_host or key is None or not key.tenant or has_capitals_in_tenant(self.endpoint):
+            return False
+        needs_tenant = not self._tenant and str(refusal).startswith(_NO_TENANT)
+        names_own_tenant = self._tenant == key.tenant and str(refusal).startswith((_NO_ENDPOINT, _NOT_PERMITTED))
+        if not (needs_tenant or names_own_tenant):
+            return False
+        self.endpoint = key.endpoint
+        self.may_be_host = False
+        self._tenant = key.tenant
+        self._is_named = True
+        return True
 
 
 class NodeChoice:
@@ -115,6 +139,20 @@ class ClientEndpoint:
 
         :param path: the URL path to which the name of the endpoint is appended.
         """
+        asked = self._bound.endpoint
+        try:
+            result = await self._ask_nodes(path, start, lines)
+        except DialError as error:
+            # Another request may have changed the name while this one was waiting.
+            if not self._bound.read_as_host(error) and self._bound.endpoint == asked:
+                raise
+            result = await self._ask_nodes(path, start, lines)
+        self._bound.may_be_host = False
+        return result
+
+    async def _ask_nodes(
+        self, path: str, start: Callable[[Accepted, ByteStream], tuple[_T, WebSocketTransport]], lines: Sequence[bytes]
+    ) -> _T:
         first = self._choice.index
         count = len(self._nodes)
         for attempt in range(count):

@@ -111,6 +111,10 @@ class AddressBook:
                 self._unopened[name] = ports
                 _log.warn("{name}: {reason}", name=name, reason=error.detail)
 
+    def close_idle(self) -> int:
+        """Close the idle HTTP connections of all addresses, and return the number of open connections."""
+        return sum(port.close_idle() for port, _ in self._ports.values())
+
     def stop(self) -> Deferred[None]:
         if self._saving is not None:
             self._saving.cancel()
@@ -205,6 +209,9 @@ class _AddressPort(ForwardedPort):
 
     def learn_http(self) -> None:
         self.http_until = self._nodes.deadlines.clock.seconds() + _HTTP_MEMORY
+
+    def close_idle(self) -> int:
+        return len(self.open) + (self._web.close_idle() if self._web is not None else 0)
 
     def close(self) -> None:
         self._is_closed = True

@@ -17,6 +17,7 @@ from urllib.parse import unquote_to_bytes
 import attrs
 from twisted.internet.defer import Deferred, gatherResults
 from twisted.internet.interfaces import IListeningPort, IReactorTCP
+from twisted.internet.task import deferLater
 
 from pico.access.page import entry_page
 from pico.base.names import (
@@ -45,6 +46,12 @@ from pico.wire.http1.events import RequestHead
 _OWN_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 _SUFFIX: Final = ".localhost"
 _ADDRESSES: Final = b"/addresses"
+#: No service has this path, so a program whose Host was dropped cannot take the answer for its service's.
+_READY: Final = b"/_pico/ready"
+
+#: Seconds between the checks whether a stopping gateway still has connections.
+_DRAIN_INTERVAL: Final = 0.1
+
 _ENDPOINT_HEADER: Final = b"x-pico-endpoint"
 _NO_ENDPOINT: Final = "send ENDPOINT.TENANT.localhost as Host, or else the header x-pico-endpoint: TENANT/ENDPOINT"
 
@@ -66,6 +73,7 @@ class _GatewayPort(WebForwarder):
         super().__init__(nodes)
         self.address = Address("localhost", port)
         self.name = " or ".join(nodes.urls)
+        self.is_stopping = False
         self._book = book
 
     def listen(self, reactor: IReactorTCP, host: str = "") -> IListeningPort:
@@ -124,6 +132,11 @@ class _GatewayPort(WebForwarder):
                 return error_response(400, "missing endpoint id", _NO_ENDPOINT)
             content = _START_PAGE.format(urls=escape(self.name), port=self.address.port)
             return Response(200, entry_page("localhost", "Pico gateway", [content]), OWN_PAGE_LINES)
+        if path == _READY:
+            # Nodes do not count, because a pod should not lose its own traffic while they are down.
+            if self.is_stopping or self.nodes.awaits_token():
+                return error_response(503, "not ready", "the gateway is stopping, or has no token yet")
+            return json_page({"status": "ready"})
         try:
             return self._answer(head, path)
         except RequestError as error:
@@ -184,7 +197,10 @@ class GatewayService(Forwarder):
         name = sha256(repr((sorted(nodes.urls), config.port)).encode()).hexdigest()[:8]
         stem = Path(state_directory, f"gateway-{name}") if state_directory else None
         self._book = AddressBook(nodes, config.max_addresses, stem, reactor)
-        super().__init__([_GatewayPort(nodes, config.port, self._book)], reactor, on_open)
+        self._port = _GatewayPort(nodes, config.port, self._book)
+        self._clock = nodes.deadlines.clock
+        self._grace_period = config.grace_period
+        super().__init__([self._port], reactor, on_open)
 
     def taken_on_ipv6(self, error: ListenError) -> None:
         raise error  # That program would get the cookies and passwords of all devices.
@@ -194,4 +210,12 @@ class GatewayService(Forwarder):
         self._book.start()
 
     def stopService(self) -> Deferred[None]:
-        return gatherResults([super().stopService(), self._book.stop()]).addCallback(lambda _: None)
+        """Keep serving until no connection is open, because a pod's programs finish their work meanwhile."""
+        self._port.is_stopping = True
+        return Deferred.fromCoroutine(self._stop())
+
+    async def _stop(self) -> None:
+        end = self._clock.seconds() + self._grace_period
+        while self._clock.seconds() < end and self._port.close_idle() + self._book.close_idle():
+            await deferLater(self._clock, _DRAIN_INTERVAL, lambda: None)
+        await gatherResults([Forwarder.stopService(self), self._book.stop()])

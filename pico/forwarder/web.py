@@ -190,6 +190,12 @@ class WebForwarder(Intermediary):
         """Return the endpoint of a request, or the response if the request is not forwarded."""
         raise NotImplementedError
 
+    def close_idle(self) -> int:
+        """Close each connection once it has no request in progress, and return the number that are still open."""
+        for server in list(self._connections):
+            server.close_when_idle()
+        return len(self._connections)
+
     def drop(self) -> None:
         """Reset all connections."""
         for server in list(self._connections):

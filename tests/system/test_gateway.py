@@ -80,6 +80,8 @@ class GatewayTests(SystemTestCase):
         environment = {**settings, "STATE_DIRECTORY": "/proc/none", "HOME": "/proc/none"}
         gateway = self.testbed.start("gateway", [*PICO, "forward", "gateway"], environment=environment)
         gateway.wait_for_log(f"http://localhost:{port}")
+        probe = run([*PICO, "health", "--ready", "--server.url", f"localhost:{port}/_pico"])
+        self.assertEqual(probe.stdout, "ready\n", probe.stderr)
         address = fetch(port, "/addresses/acme/echo", "PUT", endpoint=None).json()
         gateway.wait_for_log("cannot write .* ask for their addresses again")
         self.connect((address["host"], address["port"]))
@@ -139,7 +141,7 @@ class GatewayTests(SystemTestCase):
     def test_ports_are_also_on_ipv6(self) -> None:
         self.connect(("::1", self.company.forward("tcp", "acme/echo")[1]))
         for port in (self.company.gateway().port, self.company.forward("http", "acme/admin")[1]):
-            self.assertEqual(fetch(port, at="::1", endpoint=None).status, 200)
+            self.assertEqual(fetch(port, at="::1", endpoint=None, headers=[("Accept", "text/html")]).status, 200)
 
     def test_log_says_why_a_connection_is_cut_or_refused(self) -> None:
         forward, port = self.company.forward("tcp", "acme/echo")

@@ -106,7 +106,8 @@ class RestartTests(SystemTestCase):
     def test_pools_recover_and_reach_no_other_customer_after_the_gateway_has_lost_its_files(self) -> None:
         customers = [f"customer-{number}" for number in range(200)]
         company = Company(self.testbed)
-        gateway, pools = company.gateway(), self.testbed.run(Pools(company.node.upstream, customers))
+        gateway = company.gateway({"gateway.grace_period": "1s"})
+        pools = self.testbed.run(Pools(company.node.upstream, customers))
         self.addCleanup(pools.close)  # before the node stops
         pools.call(pools.serve())
         addresses = {customer: gateway.address(f"{customer}/db") for customer in customers}

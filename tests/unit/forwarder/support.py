@@ -74,7 +74,7 @@ class ForwarderTestCase(PrivateTestCase):
         return service
 
     def start_gateway(self, nodes=None, **settings):
-        config = GatewayConfig(**settings)
+        config = GatewayConfig(**{"grace_period": 0, **settings})
         service = GatewayService(
             nodes or self.make_nodes(), config, str(self.state), TwoLoopbacks(self.desk), lambda _: None
         )

@@ -54,6 +54,34 @@ class ProgramTests(GatewayTestCase):
         self.assertEqual((page.status, b"Continue" in page.body), (403, False))
 
 
+class SidecarTests(ForwarderTestCase):
+    def setUp(self):
+        super().setUp()
+        self.add_customer("acme")
+        self.start_gateway(grace_period=25)
+        self.services["acme"].response = b""
+
+    def test_stopping_gateway_is_not_ready_and_ends_after_its_last_request(self):
+        self.assertEqual(self.request("localhost", "/_pico/ready").status, 200)
+        waiting = self.request(ACME)
+        stopped = self.gateway.stopService()
+        self.assertEqual(self.request("localhost", "/_pico/ready").status, 503)
+        self.assertNoResult(stopped)
+        self.net.send(self.services["acme"].connections[-1], b"HTTP/1.1 204 No Content\r\n\r\n")
+        self.net.advance(3)
+        self.assertEqual(waiting.status, 204)
+        self.successResultOf(stopped)
+
+    def test_connection_to_an_address_lasts_for_the_grace_period(self):
+        client = self.send(self.address("acme/db").port, b"x")
+        stopped = self.gateway.stopService()
+        self.net.advance(24)
+        self.assertFalse(client.lost)
+        self.net.advance(2)
+        self.assertTrue(client.lost)
+        self.successResultOf(stopped)
+
+
 class HostTests(GatewayTestCase):
     def test_host_names_the_endpoint_and_its_tenant(self):
         self.add_customer("globex")

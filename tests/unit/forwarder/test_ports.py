@@ -53,6 +53,20 @@ class TenantTests(ForwarderTestCase):
             self.token = token
             self.assertEqual([self.reached(self.forward(*way)) for way in WAYS], [expected] * 2)
 
+    def test_name_in_the_form_of_a_host_leads_to_its_tenant_only_with_a_token_for_that_one(self):
+        for token, name, expected in (
+            (token_of(ALL), "db.globex", "globex"),
+            (token_of("acme"), "db.acme", "acme"),
+            (token_of("acme", "db"), "db.acme", "acme"),
+            (token_of("acme"), "db.globex", ""),
+            (token_of(""), "db.acme", ""),
+            (token_of(ALL), "db.Acme", ""),
+            (token_of(ALL), "globex/db.acme", ""),
+        ):
+            self.token = token
+            port = self.forward(name)
+            self.assertEqual([self.reached(port), self.reached(port)], [expected] * 2, name)
+
     def test_named_tenant_wins_over_the_token(self):
         self.token = token_of("globex")
         ports = [self.forward("acme/db"), self.forward("db", tenant="acme"), self.forward("web", "http", tenant="acme")]
