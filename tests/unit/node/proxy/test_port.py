@@ -203,6 +203,17 @@ class ServiceTests(SynchronousTestCase):
         self.intermediary.port.review()
         self.assertIn("closed: the access rules refuse it now", " ".join(log.messages("proxy")))
 
+    def test_authorizer_forgets_a_connection_that_has_ended(self) -> None:
+        port = make_proxy_port(self.intermediary, OneUpstream(self.service), verifier=TokenVerifier())
+        self.intermediary.port = port
+        upgrade = b"Connection: Upgrade\r\nUpgrade: x\r\n\r\n"
+        client = self.intermediary.request(b"GET / HTTP/1.1\r\nHost: e.example\r\nAuthorization: acme\r\n" + upgrade)
+        self.intermediary.say(self.service.peers[-1], b"HTTP/1.1 101 Switching\r\n" + upgrade)
+        self.assertEqual(len(port.streams.authorizer.identities()), 1)
+        client.transport.abortConnection()
+        self.intermediary.pump()
+        self.assertEqual(port.streams.authorizer.identities(), [])
+
     def test_host_chooses_the_tenant_for_a_verifier_that_knows_no_tenants(self) -> None:
         port = make_proxy_port(self.intermediary, ServingTenant(self.service), verifier=AnonymousVerifier())
         port.domains = Domains([("domains", TenantId("acme"), ["*.acme.example"])])

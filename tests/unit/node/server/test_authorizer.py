@@ -140,6 +140,11 @@ class ExplanationTests(AuthorizerTestCase):
         self.start(REQUIRED)
         self.assert_refused(self.send(HOST, bearer(), "x-pico-tenant-id: globex"), 502, "no available upstreams")
 
+    def test_token_of_a_tenant_is_refused_beside_the_name_of_another(self):
+        self.start(REQUIRED)
+        client = self.send("node", bearer(), "x-pico-endpoint: web", "x-pico-tenant-id: globex")
+        self.assert_refused(client, 401, "unknown tenant")
+
     def test_log_says_that_a_new_rule_has_closed_a_connection(self):
         self.start()
         client = self.send("x.acme.example.com", *UPGRADE, path="/_pico/v1/tcp/ssh")
