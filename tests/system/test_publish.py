@@ -88,7 +88,7 @@ class PublishTests(SystemTestCase):
         other = {"state_dir": self.home / "other", "fleet.releases": shared}
         self.start(**cluster, **other, **{"cluster.join": f"127.0.0.1:{first.gossip}"})
         self.assertIn("The other nodes copy it", self.fleet("publish", self.dist, "--sign", self.key))
-        first.wait_for_log("copied the release")
+        first.program.wait_for_log("copied the release")
         self.node = first
         self.assertIn("is already published", self.fleet("publish", self.dist))
         self.assertEqual(*((each / SIGNATURE).read_bytes() for each in (self.published, shared / __version__)))

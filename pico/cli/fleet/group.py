@@ -112,6 +112,7 @@ _agent_argument = argument("agent", explanation="The agent, as NAME or TENANT/NA
     metavar="ENDPOINT=ADDRESS",
     multiple=True,
     callback=_read_labels,
+    common=False,
     help="Private service with which a managed agent starts, as for 'pico fleet expose'; the flag can be repeated.",
 )
 @option(
