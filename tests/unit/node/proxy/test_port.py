@@ -191,14 +191,11 @@ class ServiceTests(SynchronousTestCase):
         self.intermediary.say(self.service.peers[-1], b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
         self.assertEqual(read_error(client), (502, "no available upstreams"))
 
-    def test_log_says_that_a_connection_is_closed_because_its_endpoint_has_become_private(self) -> None:
+    def test_log_says_that_an_upload_is_closed_because_its_endpoint_has_become_private(self) -> None:
         log = keep_log_events(self)
-        self.service.agent_of = lambda number: None
         private: set[EndpointKey] = set()
         self.intermediary.port = make_proxy_port(self.intermediary, OneUpstream(self.service), private=private)
-        upgrade = b"Connection: Upgrade\r\nUpgrade: x\r\n\r\n"
-        self.intermediary.request(b"GET / HTTP/1.1\r\nHost: e.example\r\n" + upgrade)
-        self.intermediary.say(self.service.peers[-1], b"HTTP/1.1 101 Switching\r\n" + upgrade)
+        self.intermediary.request(b"PUT / HTTP/1.1\r\nHost: e.example\r\nContent-Length: 9\r\n\r\nearly")
         private.add(EndpointKey(DEFAULT_TENANT, "e"))
         self.intermediary.port.review()
         self.assertIn("closed: the access rules refuse it now", " ".join(log.messages("proxy")))
