@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import shutil
+import signal
+
+from tests.system import killing
 from tests.systemd.test_service_command import _PICO, UserCase
 from tests.unit.net.tls import Authority
 
@@ -64,6 +68,31 @@ class ServerFileTests(UserCase):
         self.assertEqual(self.status_of(token), "200")
         self.by_sudo("keys retire --yes")
         self.assertEqual((self.status_of(token), self.status_of(self.issue_token())), ("401", "200"))
+
+    def install_killed(self, arguments):
+        """Repeat a command until it has been killed once at each of its steps."""
+        python = "/home/ada/.local/share/uv/tools/pico-proxy/bin/python"
+        self.shell("rm -f /root/steps")
+        command = f"cd /home/ada; SUDO_UID=1000 {python} /opt/killing.py /root/steps {arguments}; exit $?"
+        while (done := self.machine.try_run(command)).returncode == 128 + signal.SIGKILL:
+            pass
+        self.assertEqual(done.returncode, 0, done.stderr)
+        steps = self.shell("cat /root/steps").splitlines()
+        print(f"pico {arguments}: killed {len(steps)} times")
+        self.assertGreater(len(steps), 5)
+
+    def test_installation_can_be_repeated_wherever_it_is_killed(self):
+        shutil.copy(killing.__file__, self.machine.root.inside("/opt"))
+        self.install_killed(_INSTALL)
+        token = self.issue_token()
+        self.assertEqual(self.status_of(token), "200")
+        self.by_sudo("backup pico.backup")
+        self.by_sudo("service uninstall server")
+        self.shell("rm -r /etc/pico /var/lib/pico")
+        self.install_killed("service install server --from pico.backup")
+        self.assertEqual(self.status_of(token), "200")
+        self.assertEqual(self.shell("find /etc/pico /var/lib/pico ! -user ada ! -name '.*'"), "")
+        self.assertEqual(self.shell("systemctl is-enabled pico-server"), "enabled\n")
 
     def test_server_with_only_flags_gets_a_file_and_keeps_its_tokens_and_its_host_key(self):
         self.shell("mkdir /etc/pico; echo '# mine' > /etc/pico/pico.yaml")
