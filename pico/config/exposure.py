@@ -256,7 +256,7 @@ def login_host(config: ServerConfig) -> str:
 
 
 def staff_hosts(config: ServerConfig) -> Sequence[str]:
-    """Return the hosts at which the tokens of staff work: the login host, and the names that it has had before."""
+    """Return the hosts that accept staff tokens: the login host and, if that is ``domain``, the former domains."""
     host = login_host(config)
     return config.own_domains if host == config.domain else (host,)
 

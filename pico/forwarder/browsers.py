@@ -176,7 +176,7 @@ def _refusal(head: RequestHead) -> Response:
         return error_response(403, "foreign page", "a page of another site cannot use this forwarder")
     if head.method not in (b"GET", b"HEAD"):
         # A link to continue would reach the device without the form.
-        text = "A page of another site has sent a form to this address. Nothing has reached the device."
+        text = "Another site has sent a form here, which has not reached the device. Use the device's own page instead."
         return Response(403, link_page(split_host(head.host), "The form was not sent", text), OWN_PAGE_LINES)
     if head.fields.value(b"sec-fetch-site") != b"none":
         return _question(head, "Another site has sent you here.")

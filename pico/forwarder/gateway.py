@@ -46,7 +46,8 @@ from pico.wire.http1.events import RequestHead
 _OWN_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 _SUFFIX: Final = ".localhost"
 _ADDRESSES: Final = b"/addresses"
-#: No service has this path, so a program whose Host was dropped cannot take the answer for its service's.
+
+#: The readiness check. Its path is reserved, so the response cannot be mistaken for that of a customer's service.
 _READY: Final = b"/_pico/ready"
 
 #: Seconds between the checks whether a stopping gateway still has connections.
@@ -210,7 +211,11 @@ class GatewayService(Forwarder):
         self._book.start()
 
     def stopService(self) -> Deferred[None]:
-        """Keep serving until no connection is open, because a pod's programs finish their work meanwhile."""
+        """Stop when the last connection has closed, or after the grace period.
+
+        New connections are still accepted until then, because the application beside a sidecar stops at the same time,
+        and may need them to finish its work.
+        """
         self._port.is_stopping = True
         return Deferred.fromCoroutine(self._stop())
 

@@ -21,8 +21,9 @@ def database_address(url: str, password: str) -> DatabaseAddress:
 
     :raises ValueError: the address has another form, or contains a password.
     """
-    address = parse_database(url)
     parts = urlsplit(url)
+    # The setting's own error would suggest forms that this command refuses.
+    address = parse_database(url) if parts.scheme.startswith("postgres") else None
     if address is None or not address.url or not parts.hostname or not parts.username:
         raise ValueError("write postgresql://USER@HOST/DATABASE, with a host that all nodes can reach")
     if parts.password is not None or "password" in parse_qs(parts.query):

@@ -139,7 +139,7 @@ class StaffProfile:
 
 
 def _issued_tokens(path: str) -> list[str]:
-    """Return the tokens that a file has had, and that may still be valid."""
+    """Return the current and earlier tokens of the token file at ``path``, which ``pico logout`` has to end."""
     return _read(path + _ISSUED)
 
 

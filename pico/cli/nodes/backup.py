@@ -133,7 +133,10 @@ def unpack(
 
 @contextmanager
 def _seekable(file: str, state: str) -> Iterator[IO[bytes]]:
-    """Open an archive so that it can be read twice. In a container, only its volume may be writable."""
+    """Open an archive so that it can be read twice, by copying a pipe to a temporary file.
+
+    :param state: the directory for that file if no temporary directory is writable, as in a read-only container.
+    """
     with open(sys.stdin.fileno() if file == "-" else file, "rb", closefd=file != "-") as source:
         if source.seekable():
             yield source

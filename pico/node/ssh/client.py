@@ -210,7 +210,7 @@ class Client(ConnectionUser):
 
     @property
     def serves_endpoints(self) -> bool:
-        """Whether the client has forwarded a port, so that requests would wait for it in vain if it were gone."""
+        """Whether the client serves an endpoint with ``ssh -R``."""
         return bool(self._forwards)
 
     # ConnectionUser

@@ -68,10 +68,10 @@ _KEY_EXCHANGE: Final = 30
 #: Seconds for which a disconnected client may read the remaining output before the connection is aborted.
 _CLOSE_TIMEOUT: Final = 5.0
 
-#: How the versions of the clients begin that send their algorithms only after those of the server.
+#: The prefixes of the version strings of clients that wait for the server's algorithms before they send their own.
 _WAITING_CLIENTS: Final = (b"SSH-2.0-libssh_", b"SSH-2.0-libssh-", b"SSH-2.0-Renci.SshNet")
 
-#: Seconds after which any other client is taken to wait too, which is less than the usual timeouts of clients.
+#: Seconds to wait for the algorithms of any other client. After that, the server offers only its first host key.
 _OFFER_DELAY: Final = 8.0
 
 #: The number of silent keepalive intervals after which a client is considered dead.

@@ -153,7 +153,10 @@ class ReleaseCopies:
                 _log.warn(text, version=version, node=node, reason=str(error) or "it does not respond")
 
     async def _copy(self, node: NodeId, version: str, directory: Path) -> bool:
-        """Copy what this node lacks of a release. Return false if another process of this node is copying."""
+        """Copy a release from another node, or only its signature if this node has the files already.
+
+        :return: false if nothing was done, because another process of this node is copying.
+        """
         version_key(version)
         lock = try_lock(directory / _LOCK)
         if lock is None:
