@@ -307,6 +307,14 @@ LOGIN_PARAMETER = b"pico-login"
 #: The capability to half-close a TCP connection that is carried over a WebSocket.
 HALF_CLOSE = "half-close"
 
+#: The capability to carry a TCP connection in a stream of a shared connection, without WebSocket frames.
+RAW = "raw"
+
+#: The header of a response which says that no service has got a client's TCP connection, or any of its bytes. Its value
+#: is :data:`OTHER_PROTOCOL` if the endpoint exists but speaks another protocol, and otherwise ``yes``.
+REFUSED_HEADER = b"x-pico-refused"
+OTHER_PROTOCOL = "protocol"
+
 #: The header of an interim response in which an agent says how many seconds its service may take to respond.
 TIMEOUT_HEADER = b"x-pico-timeout"
 

@@ -82,6 +82,11 @@ class ForwardConnect(NodeConnection, frozen=True, kw_only=True):
     ] = ("http://localhost:8000",)
     token: Annotated[Token, "Token, if the node requires one from clients."] = ""
     timeout: Annotated[Duration, "Timeout for connecting to a service through the node.", Traits(least=0.001)] = 60.0
+    shared_connections: Annotated[
+        Count,
+        "Maximum number of connections to a node that carry many clients each (0 = one connection for each client). "
+        "Sharing needs a token.",
+    ] = 4
 
 
 class AdminConnection(msgspec.Struct, frozen=True, kw_only=True):

@@ -585,6 +585,7 @@ class Kind(enum.Enum):
     PROTOCOL = _one_of("http", *PROTOCOLS)
     LEVEL = _one_of("debug", "info", "warn", "error", warning="warn")
     FORMAT = _one_of("text", "json")
+    SHARING = _one_of("auto", "always", "never")
     CHALLENGE = _one_of("auto", "http-01", "tls-alpn-01", "dns-01", "dns-persist-01")
     WORDS = "list", parse_word_list
     PUBLIC_KEY_HASHES = "list of sha256//…", _each(_parse_public_key_hash)

@@ -191,6 +191,13 @@ class Proxy(msgspec.Struct, frozen=True, kw_only=True):
         Count, "Maximum number of requests that wait for an agent to reconnect. Further requests get status 502."
     ] = 1024
     trusted_proxies: Annotated[Networks, "Proxies whose X-Forwarded-* headers are trusted."] = ()
+    shared_connections: Annotated[
+        str,
+        Kind.SHARING,
+        "Whether pico forward may carry its clients over a few shared connections. The rules of a proxy in front of "
+        "the node do not see the requests inside, so auto refuses if trusted_proxies is set or the connection has "
+        "forwarding headers.",
+    ] = "auto"
     redirect_addr: Annotated[
         ListenAddress,
         "Address on which the node redirects HTTP clients to https:// and answers ACME challenges. The default "

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final, TypeVar, cast
 from urllib.parse import quote
 
@@ -11,10 +11,11 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IProtocol, IProtocolFactory, IStreamClientEndpoint
 from zope.interface import implementer
 
-from pico.base.names import HALF_CLOSE, has_capitals_in_tenant, key_of_host, split_name
+from pico.base.names import HALF_CLOSE, RAW, has_capitals_in_tenant, key_of_host, split_name
 from pico.config.text import quoted
-from pico.dialing.node_client import NodeClient
+from pico.dialing.node_client import NodeClient, Starter
 from pico.net.addresses import connection_id
+from pico.net.early_data import EarlyData
 from pico.net.websocket import HalfCloseableWebSocket, WebSocketTransport
 from pico.tunnel.handshake import TCP_PATH, Accepted, DialError
 from pico.wire.jwt import only_tenant
@@ -92,6 +93,11 @@ class NodeChoice:
 
     index = 0
 
+    def avoid(self, index: int, count: int) -> None:
+        """Begin with the next of ``count`` nodes, if the node at this position would be tried first."""
+        if self.index == index:
+            self.index = (index + 1) % count
+
 
 @implementer(IStreamClientEndpoint)
 class ClientEndpoint:
@@ -110,29 +116,34 @@ class ClientEndpoint:
         self._nodes = nodes
         self._choice = choice or NodeChoice()
 
-    def connect(self, protocolFactory: IProtocolFactory, client: str = "") -> Deferred[IProtocol]:  # noqa: N803 - Twisted's name
+    def connect(
+        self,
+        protocolFactory: IProtocolFactory,  # noqa: N803 - Twisted's name
+        client: str = "",
+        early: EarlyData | None = None,
+    ) -> Deferred[IProtocol]:
         """Connect to the service.
 
         :param client: the address of the original client, if the connection is made on behalf of another program.
+        :param early: the first bytes of that client.
         :return: a Deferred that fires with the protocol or fails with :class:`~pico.tunnel.handshake.DialError`.
             Cancelling the Deferred drops the connection.
         """
-        return Deferred.fromCoroutine(self._connect(protocolFactory, client))
+        return Deferred.fromCoroutine(self._connect(protocolFactory, client, early))
 
-    async def _connect(self, factory: IProtocolFactory, client: str) -> IProtocol:
-        def start(accepted: Accepted, stream: ByteStream) -> tuple[IProtocol, WebSocketTransport]:
+    async def _connect(self, factory: IProtocolFactory, client: str, early: EarlyData | None) -> IProtocol:
+        def start(accepted: Accepted, stream: ByteStream) -> tuple[IProtocol, IProtocol]:
             protocol = cast(IProtocol, factory.buildProtocol(HostnameAddress(self.name.encode(), 0)))
+            if RAW in accepted.capabilities:
+                return protocol, protocol
             kind = HalfCloseableWebSocket if HALF_CLOSE in accepted.capabilities else WebSocketTransport
             return protocol, kind(protocol, stream)
 
         lines = [b"x-request-id: " + connection_id(client)] if client else []
-        return await self.request(TCP_PATH, start, lines)
+        return await self.request(TCP_PATH, start, lines, early)
 
     async def request(
-        self,
-        path: str,
-        start: Callable[[Accepted, ByteStream], tuple[_T, WebSocketTransport]],
-        lines: Sequence[bytes] = (),
+        self, path: str, start: Starter[_T], lines: Sequence[bytes] = (), early: EarlyData | None = None
     ) -> _T:
         """Open a WebSocket to the endpoint through the first node that accepts it; see
         :meth:`~pico.dialing.node_client.NodeClient.request`.
@@ -141,18 +152,17 @@ class ClientEndpoint:
         """
         asked = self._bound.endpoint
         try:
-            result = await self._ask_nodes(path, start, lines)
+            result = await self._ask_nodes(path, start, lines, early)
         except DialError as error:
             # Another request may have changed the name while this one was waiting.
-            if not self._bound.read_as_host(error) and self._bound.endpoint == asked:
+            is_renamed = self._bound.read_as_host(error) or self._bound.endpoint != asked
+            if not is_renamed or (early is not None and early.sent):
                 raise
-            result = await self._ask_nodes(path, start, lines)
+            result = await self._ask_nodes(path, start, lines, early)
         self._bound.may_be_host = False
         return result
 
-    async def _ask_nodes(
-        self, path: str, start: Callable[[Accepted, ByteStream], tuple[_T, WebSocketTransport]], lines: Sequence[bytes]
-    ) -> _T:
+    async def _ask_nodes(self, path: str, start: Starter[_T], lines: Sequence[bytes], early: EarlyData | None) -> _T:
         first = self._choice.index
         count = len(self._nodes)
         for attempt in range(count):
@@ -160,11 +170,12 @@ class ClientEndpoint:
             try:
                 return await self._nodes[self._choice.index].request(
                     path + quote(self._bound.endpoint, safe=""),
-                    frozenset({HALF_CLOSE}),
+                    frozenset({HALF_CLOSE, RAW}),
                     start,
                     with_detail=True,
                     lines=lines,
                     tenant=self._bound.tenant_for,
+                    early=early,
                 )
             except DialError as error:
                 if str(error).startswith(_NO_ENDPOINT):

@@ -23,6 +23,7 @@ from twisted.internet.interfaces import (
     IStreamClientEndpoint,
 )
 from twisted.logger import Logger
+from twisted.python.failure import Failure
 
 from pico import __version__
 from pico.base.names import ACCESS, CALLERS, UNPROTECTED
@@ -37,15 +38,16 @@ from pico.errors import ConfigError, PicoError, describe_error
 from pico.net.attempts import AddressOrder, DialAttempt, check_segment_size
 from pico.net.congestion import prefer_bbr, rely_on_pings
 from pico.net.connecting import make_client_endpoint
+from pico.net.early_data import EarlyData
 from pico.net.find_proxy import Proxy, find_proxy
 from pico.net.first_message import FirstReply
+from pico.net.http.client import never_processed
 from pico.net.http.transport import IStreamTransport, hand_over
 from pico.net.proxy import ProxyEndpoint
 from pico.net.tls_advice import with_advice
 from pico.net.tls_endpoint import TLSEndpoint, TLSFailed, Trust, make_trust, system_trust
 from pico.net.transport import socket_of
 from pico.net.waiters import SingleProtocolFactory
-from pico.net.websocket import WebSocketTransport
 from pico.tunnel.handshake import (
     NOT_IN_HEADER,
     OFFERED,
@@ -54,11 +56,13 @@ from pico.tunnel.handshake import (
     DialError,
     Refused,
     Stalled,
+    Unreachable,
     Upgrade,
     head_lines,
     is_valid_header_value,
 )
-from pico.tunnel.session import TunnelSettings
+from pico.tunnel.session import TunnelSession, TunnelSettings
+from pico.tunnel.stream import TunnelStream
 from pico.wire.check_in import SERVICE_STATE
 from pico.wire.fleet import RENEW
 from pico.wire.http1.headers import HeaderCache
@@ -68,6 +72,9 @@ from pico.wire.websocket.handshake import KEY_SIZE, make_key
 _log = Logger(namespace="client")
 
 _T = TypeVar("_T")
+
+#: Is called after an upgrade, and returns the request's result and the protocol that takes over the connection.
+Starter = Callable[[Accepted, ByteStream], tuple[_T, IProtocol]]
 
 #: The default keep-alive settings. An agent must notice a dead tunnel quickly, because only the agent can reconnect.
 _TUNNEL = TunnelSettings(keepalive_interval=5.0, keepalive_timeout=5.0, pacing=True, bbr=True)
@@ -166,6 +173,13 @@ def make_dial_settings(
     ]
 
 
+def _is_live_stream(transport: object) -> bool:
+    """Return whether a transport is a stream of a shared connection whose node is not overdue with a pong."""
+    if not isinstance(transport, TunnelStream):
+        return False
+    return not cast(TunnelSession, transport.session).is_stalled(lambda: True)
+
+
 class NodeClient:
     """Opens WebSocket connections to one node."""
 
@@ -226,20 +240,20 @@ class NodeClient:
         self,
         path: str,
         offered: frozenset[str],
-        start: Callable[[Accepted, ByteStream], tuple[_T, WebSocketTransport]],
+        start: Starter[_T],
         *,
         with_detail: bool = False,
         lines: Sequence[bytes] = (),
         tenant: str | Callable[[str], str] = "",
+        early: EarlyData | None = None,
     ) -> _T:
         """Open a WebSocket. If the node rejects the token and a newer token is available, try once more.
 
         :param offered: the capabilities to offer to the node.
-        :param start: called after the upgrade; returns this method's result and the protocol that takes over the
-            connection.
         :param with_detail: see :class:`~pico.tunnel.handshake.Upgrade`.
         :param lines: further header lines.
         :param tenant: replaces the tenant of the settings. A function gets the token that is about to be sent.
+        :param early: the client's first bytes, which follow the request if it is sent over a shared connection.
         :raises DialError: the node refuses, or does not respond.
         """
 
@@ -258,7 +272,8 @@ class NodeClient:
             all_lines += lines
             key = make_key(self._random_bytes(KEY_SIZE))
             target = settings.url.target(path)
-            return self._try(Upgrade(target, all_lines, key, self._cache, offered, with_detail=with_detail), start)
+            upgrade = Upgrade(target, all_lines, key, self._cache, offered, with_detail=with_detail)
+            return self._try(upgrade, start, early)
 
         return await try_with_token(self._token, attempt)
 
@@ -274,7 +289,7 @@ class NodeClient:
             raise error if isinstance(error, DialError) else DialError(str(error)) from None
         return text
 
-    async def exchange(self, request: NodeRequest[_T]) -> tuple[_T, IStreamTransport]:
+    async def exchange(self, request: NodeRequest[_T], early: EarlyData | None = None) -> tuple[_T, IStreamTransport]:
         """Connect, send a request, and return its result and the transport, which must be handed over or closed.
 
         :raises DialError: the node refuses, or does not respond.
@@ -282,13 +297,25 @@ class NodeClient:
         attempt = DialAttempt(self.settings.order, self.settings.segment_size)
         outcome: _T | Refused = STALLED
         try:
-            outcome, transport = await self._exchange(request, attempt)
+            outcome, transport = await self._exchange(request, attempt, early)
         finally:
             attempt.end(reached_node=not isinstance(outcome, Refused) or outcome.is_from_node)
         if isinstance(outcome, Refused):
             transport.loseConnection()
-            raise outcome.error(self.settings.url)
+            raise self._error_for(outcome, early)
         return outcome, transport
+
+    def _error_for(self, refusal: Refused, early: EarlyData | None) -> DialError:
+        """Return the error for a failed request. If early bytes may have reached the service, its status and its text
+        are such that no caller tries again.
+        """
+        error = refusal.error(self.settings.url)
+        if early is None:
+            return error
+        if early.sent and not refusal.verdict:
+            return DialError(f"a connection failed after its first bytes were sent: {error}", 502)
+        early.take_back()
+        return error
 
     async def connect(self, factory: IProtocolFactory, attempt: DialAttempt) -> IProtocol:
         """Connect a protocol to the node.
@@ -305,20 +332,26 @@ class NodeClient:
             reason = f"cannot connect to {settings.url.text}: {self._explain(error)}"
             if attempt.address and isinstance(error, ConnectTimeout | DeferredTimeout):
                 raise Stalled(reason, attempt.address) from error
-            raise DialError(reason) from error
+            raise Unreachable(reason) from error
 
-    async def _exchange(self, request: NodeRequest[_T], attempt: DialAttempt) -> tuple[_T | Refused, IStreamTransport]:
+    async def _exchange(
+        self, request: NodeRequest[_T], attempt: DialAttempt, early: EarlyData | None
+    ) -> tuple[_T | Refused, IStreamTransport]:
         settings = self.settings
         clock = self._clock
         deadline = clock.seconds() + settings.timeout
         reply: FirstReply[_T | Refused] = FirstReply(request, request.request)
         await self.connect(SingleProtocolFactory(cast(IProtocol, reply)), attempt)
+        if early is not None and _is_live_stream(reply.transport):
+            early.send_with(reply.transport.write)
         reply.received.addTimeout(max(0.0, deadline - clock.seconds()), clock)
         try:
             outcome = await reply.received
         except DeferredTimeout:
             outcome = request.give_up()
-        except (ConnectionDone, ConnectionLost):
+        except (ConnectionDone, ConnectionLost) as error:
+            if early is not None and never_processed(Failure(error)):
+                early.take_back()
             outcome = request.receive_eof()
         except CancelledError:
             raise
@@ -326,11 +359,9 @@ class NodeClient:
             outcome = Refused(self._with_tls_advice(error))
         return outcome, reply.transport
 
-    async def _try(
-        self, upgrade: Upgrade, start: Callable[[Accepted, ByteStream], tuple[_T, WebSocketTransport]]
-    ) -> _T:
+    async def _try(self, upgrade: Upgrade, start: Starter[_T], early: EarlyData | None) -> _T:
         settings = self.settings
-        outcome, transport = await self.exchange(upgrade)
+        outcome, transport = await self.exchange(upgrade, early)
         masks = no_masks if settings.url.is_private else self._random_bytes
         try:
             result, carrier = start(outcome, ByteStream(Side.CLIENT, masks=masks))

@@ -34,7 +34,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from pico.base.names import EndpointKey, split_name
+from pico.base.names import OTHER_PROTOCOL, EndpointKey, split_name
 from pico.base.state_files import json_file
 from pico.config.addresses import Address
 from pico.dialing.client_endpoint import BoundName
@@ -42,8 +42,10 @@ from pico.errors import ListenError, RemoteProtocolError, RequestError, Unavaila
 from pico.forwarder.browsers import is_browser_stream
 from pico.forwarder.ports import ForwardedPort, LocalConnection, errno_of
 from pico.forwarder.web import ForwardedWebPort, Nodes
-from pico.net.http.transport import IStreamTransport, hand_over
+from pico.net.early_data import EarlyData
+from pico.net.http.transport import IStreamTransport
 from pico.net.splice import SpliceEnd
+from pico.tunnel.handshake import DialError
 
 _log: Final = Logger(namespace="forwarder")
 
@@ -64,8 +66,8 @@ _CANDIDATES: Final = 4
 _SAVE_DELAY: Final = 0.5
 _HTTP_MEMORY: Final = 60.0
 
-#: A part of a node's refusal to open a TCP connection to an HTTP endpoint.
-_OTHER_PROTOCOL: Final = "speaks another protocol"
+#: A part of the text with which a node of version 0.4.0 refuses to open a TCP connection to an HTTP endpoint.
+_OTHER_PROTOCOL_TEXT: Final = "speaks another protocol"
 
 
 def derive_addresses(urls: Sequence[str], key: EndpointKey, ports: range = PORTS) -> Iterator[Address]:
@@ -231,17 +233,28 @@ class _AddressPort(ForwardedPort):
 class _AddressConnection(LocalConnection):
     _port: _AddressPort
 
-    def _client_side(self) -> IProtocol:
+    def _may_send(self, received: bytes) -> bool:
+        return is_browser_stream(received) is False
+
+    def _client_side(self, early: EarlyData) -> IProtocol:
+        if early.sent:
+            return super()._client_side(early)
         return cast(IProtocol, _NoBrowser(self._splice.left, self._port.name))
 
     def _failed(self, reason: Failure) -> None:
-        if _OTHER_PROTOCOL not in reason.getErrorMessage() or not getattr(self.transport, "connected", True):
+        if not _is_for_other_protocol(reason.value) or cast(EarlyData, self._early).sent:
             super()._failed(reason)
             return
         del self._port.open[self]
         self._port.learn_http()
-        hand_over(self.transport, self._port.serve_http())
-        self.transport.resumeProducing()
+        self._take_early().hand_over(self._port.serve_http())
+
+
+def _is_for_other_protocol(error: BaseException | None) -> bool:
+    """Return whether a node has refused a TCP connection because the endpoint does not speak TCP."""
+    if not isinstance(error, DialError):
+        return False
+    return error.verdict == OTHER_PROTOCOL if error.verdict else _OTHER_PROTOCOL_TEXT in str(error)
 
 
 @implementer(IHalfCloseableProtocol)

@@ -199,6 +199,7 @@ class GatewayService(Forwarder):
         stem = Path(state_directory, f"gateway-{name}") if state_directory else None
         self._book = AddressBook(nodes, config.max_addresses, stem, reactor)
         self._port = _GatewayPort(nodes, config.port, self._book)
+        self._nodes = nodes
         self._clock = nodes.deadlines.clock
         self._grace_period = config.grace_period
         super().__init__([self._port], reactor, on_open)
@@ -223,4 +224,6 @@ class GatewayService(Forwarder):
         end = self._clock.seconds() + self._grace_period
         while self._clock.seconds() < end and self._port.close_idle() + self._book.close_idle():
             await deferLater(self._clock, _DRAIN_INTERVAL, lambda: None)
+        if self._clock.seconds() < end:
+            await self._nodes.flush()
         await gatherResults([Forwarder.stopService(self), self._book.stop()])

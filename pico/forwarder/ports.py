@@ -31,6 +31,7 @@ from pico.errors import ListenError, PicoError, describe_error
 from pico.net.addresses import format_address
 from pico.net.datagrams import DatagramStream
 from pico.net.deadlines import Deadlines
+from pico.net.early_data import EarlyData
 from pico.net.http.transport import IStreamTransport, hand_over
 from pico.net.listening import listen_tcp, listen_udp
 from pico.net.socket_limit import check_room
@@ -83,6 +84,7 @@ class LocalConnection(Protocol):
 
     def __init__(self, port: ForwardedPort) -> None:
         self._connecting: Deferred[IProtocol] | None = None
+        self._early: EarlyData | None = None
         self._port = port
         self._splice = Splice(self._ended, self._broken)
 
@@ -94,14 +96,18 @@ class LocalConnection(Protocol):
             self.transport.abortConnection()
             return
         self._port.open[self] = None
-        # It reads nothing until the service is connected.
-        hand_over(self.transport, self._client_side())
+        self._early = EarlyData(self._client_lost, self._may_send)
+        hand_over(self.transport, self._early)
         factory = cast(IProtocolFactory, SingleProtocolFactory(cast(IProtocol, self._splice.right)))
-        self._connecting = self._port.connect(factory, format_address(self.transport.getPeer()))
+        self._connecting = self._port.connect(factory, format_address(self.transport.getPeer()), self._early)
         self._connecting.addCallbacks(self._connected, self._failed)
 
-    def _client_side(self) -> IProtocol:
-        """Return the protocol that gets the client's data."""
+    def _may_send(self, received: bytes) -> bool:
+        """Return whether the beginning of the client's data may be sent before the service is connected."""
+        return True
+
+    def _client_side(self, early: EarlyData) -> IProtocol:
+        """Return the protocol that gets the rest of the client's data."""
         return cast(IProtocol, self._splice.left)
 
     def drop(self) -> None:
@@ -111,15 +117,27 @@ class LocalConnection(Protocol):
         else:
             self._splice.abort()
 
-    def _connected(self, _: IProtocol) -> None:
+    def _take_early(self) -> EarlyData:
+        early = cast(EarlyData, self._early)
         self._connecting = None
+        self._early = None
+        return early
+
+    def _client_lost(self, reason: Failure) -> None:
+        if self._connecting is not None:
+            self._connecting.cancel()
+
+    def _connected(self, _: IProtocol) -> None:
+        early = self._take_early()
+        early.hand_over(self._client_side(early))
 
     def _failed(self, reason: Failure) -> None:
-        self._connecting = None
+        self._take_early()
         if reason.check(DialError, ConnectError):
             _log.error("{name}: {reason}", name=self._port.name, reason=describe_error(reason.value))
         elif not reason.check(CancelledError):
             _log.failure("connecting failed", failure=reason)
+        self.transport.abortConnection()
         self._splice.abort()
 
     def _broken(self, end: SpliceEnd, reason: Failure) -> bool:

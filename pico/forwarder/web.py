@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from functools import partial
 from typing import Final, cast
 
 from twisted.internet.defer import Deferred, ensureDeferred
@@ -37,7 +38,8 @@ from pico.base.names import (
 )
 from pico.config.addresses import Address, is_ip
 from pico.dialing.client_endpoint import BoundName, ClientEndpoint, NodeChoice
-from pico.dialing.node_client import NodeClient
+from pico.dialing.node_client import DialSettings, NodeClient
+from pico.dialing.sharing_client import SharingClient
 from pico.dialing.token import RenewingToken
 from pico.errors import PicoError
 from pico.forwarder.browsers import BrowserGuard, is_webkit, split_host, without_secure
@@ -112,17 +114,36 @@ class _Node:
 class Nodes:
     """The nodes of one cluster, and the token with which a forwarder uses them. When a node fails, the next is used."""
 
-    def __init__(self, clients: Sequence[NodeClient], clock: IReactorTime, *, trust_address_bar: bool = False) -> None:
-        """:param trust_address_bar: see :class:`.BrowserGuard`."""
+    def __init__(
+        self,
+        settings: Sequence[DialSettings],
+        reactor: IReactorTCP,
+        clock: IReactorTime,
+        *,
+        shared_connections: int,
+        trust_address_bar: bool = False,
+    ) -> None:
+        """:param shared_connections: the maximum number of shared connections to each node.
+        :param trust_address_bar: see :class:`.BrowserGuard`.
+        """
         self.browsers = BrowserGuard(trust_address_bar=trust_address_bar)
         self.cache = HeaderCache(header_rule)
         self.deadlines = Deadlines(clock)
-        nodes = [_Node(each, self.cache, self.deadlines) for each in clients]
+        self.choice = NodeChoice()
+        self._clients = [
+            SharingClient(
+                each,
+                limit=shared_connections,
+                use_next_node=partial(self.choice.avoid, index, len(settings)) if len(settings) > 1 else None,
+                reactor=reactor,
+                deadlines=self.deadlines,
+            )
+            for index, each in enumerate(settings)
+        ]
+        nodes = [_Node(each, self.cache, self.deadlines) for each in self._clients]
         self.by_backend: dict[Backend | None, _Node] = {each.backend: each for each in nodes}
         self.backends: list[Backend] = [each.backend for each in nodes]
-        self.choice = NodeChoice()
-        self._clients = clients
-        self._settings = clients[0].settings
+        self._settings = settings[0]
 
     @property
     def urls(self) -> Sequence[str]:
@@ -160,6 +181,11 @@ class Nodes:
 
     def endpoint(self, name: str | BoundName) -> ClientEndpoint:
         return ClientEndpoint(name, self._clients, self.choice)
+
+    async def flush(self) -> None:
+        """Wait until the nodes have received all that was sent to them."""
+        for client in self._clients:
+            await client.flush()
 
 
 def _get_soon(token: RenewingToken) -> None:

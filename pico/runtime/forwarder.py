@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from twisted.internet.interfaces import IReactorFDSet
 
     from pico.base.log.start import Log
-    from pico.dialing.client_endpoint import ClientEndpoint
+    from pico.forwarder.web import Nodes
     from pico.runtime.foreground import Reactor
 
 
@@ -41,7 +41,7 @@ def run_forwarder(
     from twisted.internet.defer import succeed
 
     from pico.config.addresses import PROXY_PORT
-    from pico.dialing.node_client import NodeClient, make_dial_settings
+    from pico.dialing.node_client import make_dial_settings
     from pico.dialing.settings import state_directory
     from pico.dialing.token import make_token
     from pico.forwarder.gateway import GatewayService
@@ -58,10 +58,15 @@ def run_forwarder(
             config.connect, changing_token_file(loaded.files, os.environ), clock=clock, time_of_day=time.time
         )
         all_settings = make_dial_settings(config.connect, token, os.environ, port=PROXY_PORT)
-        clients = [NodeClient(settings, reactor=tcp, clock=clock) for settings in all_settings]
-        nodes = Nodes(clients, clock, trust_address_bar=config.trust_address_bar)
+        nodes = Nodes(
+            all_settings,
+            tcp,
+            clock,
+            shared_connections=config.connect.shared_connections,
+            trust_address_bar=config.trust_address_bar,
+        )
         if streams:
-            sys.exit(_run_streams(nodes.endpoint(streams), reactor, log))
+            sys.exit(_run_streams(nodes, streams, reactor, log))
 
         def make_port(protocol: str, address: Address, name: str) -> LocalPort:
             if protocol == "http":
@@ -87,7 +92,7 @@ def run_forwarder(
     sys.exit(status)
 
 
-def _run_streams(service: ClientEndpoint, reactor: Reactor, log: Log) -> int:
+def _run_streams(nodes: Nodes, name: str, reactor: Reactor, log: Log) -> int:
     """Connect standard input and output to a service until the connection ends, and return the exit status."""
     from twisted.internet.defer import Deferred
 
@@ -100,7 +105,7 @@ def _run_streams(service: ClientEndpoint, reactor: Reactor, log: Log) -> int:
         if error is not None:
             failed.callback(error)
         else:
-            signal.raise_signal(signal.SIGTERM)
+            Deferred.fromCoroutine(nodes.flush()).addBoth(lambda _: signal.raise_signal(signal.SIGTERM))
 
-    streams = StandardStreams(service, cast("IReactorFDSet", reactor), ended)
+    streams = StandardStreams(nodes.endpoint(name), cast("IReactorFDSet", reactor), ended)
     return run_service(streams, reactor, log, failed, on_stop=lambda: None)

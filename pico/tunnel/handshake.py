@@ -9,7 +9,7 @@ from math import ceil
 
 import attrs
 
-from pico.base.names import CAPABILITIES_HEADER, GO_AWAY, PROTOCOLS, TOKEN_HEADERS, tenant_header_value
+from pico.base.names import CAPABILITIES_HEADER, GO_AWAY, PROTOCOLS, REFUSED_HEADER, TOKEN_HEADERS, tenant_header_value
 from pico.config.addresses import NodeURL
 from pico.errors import PicoError, RemoteProtocolError
 from pico.net.http.headers import header_value
@@ -29,6 +29,9 @@ OFFERED = frozenset({GO_AWAY})
 #: these, Pico's nodes also those with their own name.
 TUNNEL_PATH = "/piko/v1/upstream/"
 TCP_PATH = "/_piko/v1/tcp/"
+
+#: The path for a forwarder's shared connection.
+SHARED_PATH = "/_pico/v1/shared"
 
 #: The header of a node's 101 with its ID.
 NODE = b"x-pico-node"
@@ -62,10 +65,12 @@ class DialError(PicoError):
 
     :ivar status: the status of the node's HTTP response; ``None`` if there was no response.
     :ivar retry_after: the seconds to wait before trying again, if the node asked for a delay.
+    :ivar verdict: the value of :data:`pico.base.names.REFUSED_HEADER`; empty if the response has no such header.
     """
 
-    def __init__(self, reason: str, status: int | None = None, retry_after: float = 0.0) -> None:
+    def __init__(self, reason: str, status: int | None = None, retry_after: float = 0.0, verdict: str = "") -> None:
         super().__init__(reason)
+        self.verdict = verdict
         self.status = status
         self.retry_after = retry_after
 
@@ -75,7 +80,11 @@ class DialError(PicoError):
         return Refused(str(self), self.status).is_from_node
 
 
-class Stalled(DialError):
+class Unreachable(DialError):
+    """No connection to a node can be established, or the node does not respond in time."""
+
+
+class Stalled(Unreachable):
     """An address has accepted the TCP connection, but the TLS handshake or the proxy's response has timed out."""
 
     def __init__(self, reason: str, address: str) -> None:
@@ -229,11 +238,13 @@ class Refused:
 
     :ivar status: the status of the HTTP response; ``None`` if there was no valid response.
     :ivar retry_after: the seconds to wait before trying again, if the node asked for a delay.
+    :ivar verdict: see :class:`DialError`.
     """
 
     reason: str
     status: int | None = None
     retry_after: float = 0.0
+    verdict: str = ""
 
     @property
     def is_from_node(self) -> bool:
@@ -243,7 +254,8 @@ class Refused:
     def error(self, url: NodeURL) -> DialError:
         """Return the exception that reports this refusal by the node at ``url``."""
         reason = self.reason if self.status is not None else f"{url.text}: {self.reason}"
-        return DialError(reason, self.status, self.retry_after)
+        kind = Unreachable if self is STALLED else DialError
+        return kind(reason, self.status, self.retry_after, self.verdict)
 
 
 #: The result of a request to which no response has arrived in time.
@@ -349,7 +361,8 @@ class Upgrade:
         elif not may_be_node and (self._body or location or is_typical_of_filters):
             message += f"; {describe_page(head, self._body)}"
         wait = retry_after(head.status, header_value(head.headers, b"retry-after"))
-        return Refused(f"{head.status}: {message}", head.status, wait)
+        verdict = header_value(head.headers, REFUSED_HEADER).decode("latin-1")
+        return Refused(f"{head.status}: {message}", head.status, wait, verdict)
 
     def _is_own_https(self, location: bytes) -> bool:
         """Whether a redirect leads to the requested host with TLS. A portal redirects to a host of its own."""

@@ -46,6 +46,12 @@ _log: Final = Logger(namespace="tunnel")
 #: A session is replaced when it has fewer stream IDs left.
 MIN_STREAM_IDS: Final = 65_536
 
+#: The limits of a connection that carries the streams of many customers or services. Its memory is bounded by the
+#: windows that it grants, so ``max_buffered`` is not reached, and stalled streams cannot get another stream reset.
+SHARED_LIMITS: Final = YamuxLimits(
+    max_streams=10_000, max_unaccepted=10_000, max_unacked=10_000, max_growth=64 * 2**20, max_buffered=3 * 2**30
+)
+
 #: Approximate size of one write to the carrier, in bytes.
 FLUSH_SIZE: Final = 65_536
 

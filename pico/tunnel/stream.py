@@ -288,9 +288,9 @@ class TunnelStream:
             self._flow = Flow.FULL
             session.full.append(self)
 
-    def writeSequence(self, iovec: Iterable[bytes]) -> None:
+    def writeSequence(self, iovec: Iterable[bytes | memoryview]) -> None:
         for data in iovec:
-            self.write(data)
+            self.write(data if isinstance(data, bytes) else data.tobytes())
 
     def loseConnection(self) -> None:
         """Close the connection after sending the queued data, as the module's docstring describes."""

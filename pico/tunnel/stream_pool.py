@@ -22,7 +22,8 @@ from pico.base.names import CLIENTS, EndpointKey
 from pico.base.native import mypyc_attr
 from pico.errors import TunnelBusy, TunnelError
 from pico.net.deadlines import Deadlines
-from pico.net.http.client import FRESH, Backend, FailureKind, HTTPClientProtocol, Pool, Requester
+from pico.net.early_data import EarlyData
+from pico.net.http.client import FRESH, Backend, FailureKind, HTTPClientProtocol, Pool, Requester, never_processed
 from pico.net.http.exchange import Exchange
 from pico.net.http1.client import HTTP1ClientProtocol
 from pico.tunnel.bandwidth import Bandwidth
@@ -67,11 +68,17 @@ class StreamClient(Protocol):
     def preamble(self) -> Preamble:
         """The message with which the stream begins, which names the endpoint, the kind of traffic and the client."""
 
+    def early_data(self) -> EarlyData | None:
+        """Return the client's first bytes if they should follow the preamble, without waiting for the answer."""
+
     def stream_opened(self, stream: TunnelStream) -> None:
         """Attach a protocol to the stream."""
 
     def stream_refused(self, kind: FailureKind) -> None:
-        """Called when no stream could be opened for this client, or the peer has refused it; ``kind`` is the reason."""
+        """Called when no stream could be opened for this client, or the peer has refused it.
+
+        :param kind: the reason. After ``LOST``, the service may have got early bytes, so no other stream may be tried.
+        """
 
     def upstream_leaves(self) -> None:
         """Called when the tunnel or node behind the stream is about to shut down. No new work should be started on the
@@ -472,11 +479,12 @@ class ConsumerStream(NewStream):
     :ivar busy: whether the stream counts toward the pool's ``in_flight``.
     """
 
-    __slots__ = ("_consumer", "_opening", "busy", "opened_stream")
+    __slots__ = ("_consumer", "_early", "_opening", "busy", "opened_stream")
 
     def __init__(self, pool: StreamPool, consumer: StreamClient) -> None:
         super().__init__(pool, consumer.preamble.kind)
         self._consumer = consumer
+        self._early: EarlyData | None = None
         self._opening = False
         self.busy = True
         self.opened_stream: TunnelStream | None = None
@@ -488,6 +496,9 @@ class ConsumerStream(NewStream):
             stream.on_retire = self._consumer.upstream_leaves
             stream.attach(cast(IProtocol, self))
             self.limit(stream)
+            self._early = self._consumer.early_data()
+            if self._early is not None:
+                self._early.send_with(stream.write)
         else:
             self.limit(stream)
             self._consumer.stream_opened(stream)
@@ -512,11 +523,20 @@ class ConsumerStream(NewStream):
         if message.verdict is Verdict.ACCEPTED:
             self._opening = False
             self._consumer.stream_opened(self.stream)
-        else:
-            self._pool.release_stream(self._consumer)
-            self._consumer.stream_refused(FAILURES[message.verdict])
+            return
+        kind = FAILURES[message.verdict]
+        if self._early is not None:
+            # Another node answers FAILED if it has lost its tunnel.
+            if self._early.sent and message.verdict is Verdict.FAILED:
+                kind = FailureKind.LOST
+            else:
+                self._early.take_back()
+        self._pool.release_stream(self._consumer)
+        self._consumer.stream_refused(kind)
 
     def connectionLost(self, reason: Failure) -> None:
+        if self._opening and self._early is not None and never_processed(reason):
+            self._early.take_back()
         self.message_received(Answer(Verdict.FAILED))
 
 

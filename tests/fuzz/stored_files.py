@@ -12,7 +12,7 @@ from unittest.mock import patch
 from pico.agent.managed.owner import APPROVALS_FILE, OWNER_STATUS_FILE, PROGRESS_FILE, read_approvals
 from pico.agent.managed.timed import Approval, Moment, Progress, advance
 from pico.base.state_files import json_file
-from pico.client import DialSettings, NodeClient, parse_node_url
+from pico.client import DialSettings, parse_node_url
 from pico.config.targets import Targets
 from pico.config.text import format_time
 from pico.errors import PicoError
@@ -78,7 +78,7 @@ def fleet_record(pieces: Sequence[bytes]) -> object:
 
 def gateway_addresses(pieces: Sequence[bytes]) -> object:
     host = Network().host("desk")
-    nodes = Nodes([NodeClient(DialSettings(url=parse_node_url("http://node:8000")), reactor=host, clock=host)], host)
+    nodes = Nodes([DialSettings(url=parse_node_url("http://node:8000"))], host, host, shared_connections=0)
     with _stored("gateway.json", pieces) as path:
         book = AddressBook(nodes, 100, path, host)
         book.start()

@@ -292,7 +292,7 @@ class HTTPServerProtocol(metaclass=ABCMeta):
             former.retire()
 
     def switch(self, protocol: IProtocol) -> bytes:
-        """Hand the transport to another protocol after a 101 was sent. Only requests for an upgrade get one.
+        """Hand the transport of an upgrade request to another protocol: after a 101, or before any response.
 
         The caller calls :meth:`switched_lost` when the new protocol loses the connection.
 

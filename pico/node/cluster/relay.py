@@ -14,13 +14,25 @@ from twisted.internet.interfaces import IProtocol
 from twisted.python.failure import Failure
 
 from pico.base.names import DEFAULT_TENANT, EndpointKey
+from pico.net.early_data import EarlyData
 from pico.net.http.client import FailureKind, never_processed
+from pico.net.http.transport import hand_over
 from pico.net.splice import Splice, SpliceEnd
 from pico.node.tokens.audit import log_refusal
 from pico.tunnel.opening import AcceptedStream
 from pico.tunnel.stream import TunnelStream
 from pico.tunnel.stream_pool import StreamPool
-from pico.wire.link_streams import MAX_TUNNEL, Kind, Malformed, NoticeType, Preamble, Verdict, split_client
+from pico.wire.link_streams import (
+    MAX_TUNNEL,
+    Answer,
+    Kind,
+    Malformed,
+    NoticeType,
+    Preamble,
+    Verdict,
+    encode_answer,
+    split_client,
+)
 
 #: The maximum number of tunnels that are tried for one stream. The other node may then retry.
 ATTEMPTS: Final = 4
@@ -89,6 +101,7 @@ class Relay(AcceptedStream):
     """
 
     __slots__ = (
+        "_early",
         "_host",
         "_seen",
         "_splice",
@@ -103,6 +116,8 @@ class Relay(AcceptedStream):
 
     def __init__(self, host: RelayHost, upstreams: LocalUpstreams, now: float) -> None:
         super().__init__()
+        #: What the other node has sent behind the preamble of a TCP connection.
+        self._early: EarlyData | None = None
         self._host = host
         #: Bytes that had passed at the last call of :meth:`update_load`.
         self._seen = 0
@@ -168,8 +183,12 @@ class Relay(AcceptedStream):
             # Earlier versions return the whole field of the answer.
             self._upstreams.report_failed(message.key, [number & MAX_TUNNEL for number in message.failed])
         self.stage = Stage.OPENING
+        if message.kind is Kind.TCP:
+            self._early = EarlyData(self.connectionLost)
+            hand_over(self.transport, self._early)
+            self.pass_leftover()
         self._try_next()
-        if self.stage is Stage.OPENING:
+        if self.stage is Stage.OPENING and self._early is None:
             # Hold back what follows, including the end, until there is a tunnel's stream.
             self.stream.pauseProducing()
 
@@ -186,6 +205,9 @@ class Relay(AcceptedStream):
 
     # StreamClient, for the tunnel
 
+    def early_data(self) -> EarlyData | None:
+        return self._early  # The other node sends bytes early only if it knows no other agent.
+
     def stream_opened(self, stream: TunnelStream) -> None:
         """Accept the other node's stream, and splice it to the tunnel's stream."""
         upstream = self._upstream
@@ -196,7 +218,15 @@ class Relay(AcceptedStream):
         self._host.answered(Verdict.ACCEPTED)
         splice = self._splice = Splice(self._over, self._broken)
         agent = upstream.agent_of() if self.preamble.caller is not None else ""
-        self.accept(splice.left, upstream.number, upstream.keeps_streams, agent)
+        early = self._early
+        if early is None:
+            self.accept(splice.left, upstream.number, upstream.keeps_streams, agent)
+        else:
+            self._early = None
+            answer = Answer(Verdict.ACCEPTED, upstream.number, upstream.keeps_streams, agent)
+            self.transport.write(encode_answer(answer))
+            splice.left.received = early.sent
+            early.hand_over(cast(IProtocol, splice.left))
         stream.attach(cast(IProtocol, splice.right))
 
     def stream_refused(self, kind: FailureKind) -> None:
@@ -209,7 +239,11 @@ class Relay(AcceptedStream):
             log_refusal("gossip", client, "token required", detail, endpoint=self.preamble.key.name)
         self._tried.append(self._upstream)
         self._verdict = _VERDICTS.get(kind, Verdict.FAILED)
-        self._try_next()
+        if kind is FailureKind.LOST:
+            self._upstream = None
+            self.refuse(Verdict.FAILED)
+        else:
+            self._try_next()
 
     def upstream_leaves(self) -> None:
         """Tell the other node that this stream's tunnel is draining, so that it uses a new stream for further requests
@@ -252,4 +286,5 @@ class Relay(AcceptedStream):
     def _end(self, received: int, sent: int) -> None:
         self.stage = Stage.ENDED
         self._upstream = None
+        self._early = None
         self._host.ended(self, received, sent)

@@ -44,6 +44,11 @@ class ClientConnections:
         """The number of open connections."""
         return len(self.open)
 
+    @property
+    def is_draining(self) -> bool:
+        """Whether connections are closed after their next response."""
+        return not self._keep_alive
+
     # ConnectionCounter, for clients that use HTTP/2
 
     def connection_idle(self, connection: HTTPConnection) -> None:

@@ -19,7 +19,7 @@ from zope.interface import classImplements
 
 from pico.access.shared_caches import private_lines
 from pico.base.log.text import without_mistyped_key
-from pico.base.names import CALLER_HEADER, OWN_PATH, READING_HEADER, TIMEOUT_HEADER, TUNNEL_PATHS, EndpointKey
+from pico.base.names import CALLER_HEADER, READING_HEADER, TIMEOUT_HEADER, TUNNEL_PATHS, EndpointKey
 from pico.base.notifier import Notifier
 from pico.config.proxy import Proxy
 from pico.errors import RemoteProtocolError
@@ -49,24 +49,30 @@ from pico.node.proxy.middleware import ErrorResponses
 from pico.node.proxy.request_checks import RequestChecks
 from pico.node.proxy.responses import NO_PAGES, ErrorPages, failure_response, failure_to_log
 from pico.node.proxy.routing import RequestRouter
+from pico.node.proxy.shared_connections import SharedConnections
 from pico.node.proxy.sticky import StickyVisitors
 from pico.node.proxy.streams import RawStreams
 from pico.node.proxy.tcp_over_websocket import (
+    OWN_PATHS,
     STREAM_PATHS,
+    ClientFactory,
     WebSocketClient,
     endpoint_of_path,
     make_preamble,
     stream_failure,
 )
+from pico.tunnel.handshake import SHARED_PATH
+from pico.tunnel.session import TunnelSettings
 from pico.wire.http1.events import RequestHead, ResponseHead
-from pico.wire.http1.headers import HeaderCache
+from pico.wire.http1.headers import Header, HeaderCache
 from pico.wire.websocket.handshake import refusal_lines
 
 _log: Final = Logger(namespace="proxy")
 
 #: The path prefixes that Pico reserves. Requests for them never reach a service.
-_OWN_PATHS: Final = (OWN_PATH, b"/_piko/")
-_RESERVED: Final = (*_OWN_PATHS, *TUNNEL_PATHS)
+_RESERVED: Final = (*OWN_PATHS, *TUNNEL_PATHS)
+
+_SHARED_PATH: Final = SHARED_PATH.encode()
 
 #: Matches a loopback host that names no endpoint, and captures its port.
 _THIS_MACHINE: Final = re.compile(rb"(?i:localhost|127\.0\.0\.1|\[::1\])((?::\d+)?)")
@@ -81,6 +87,7 @@ class ProxySettings:
 
     :ivar server: the timeouts and limits of connections.
     :ivar pages: the operator's error pages for browsers.
+    :ivar shared: the settings of the shared connections of forwarders.
     """
 
     section: Proxy
@@ -88,6 +95,7 @@ class ProxySettings:
     trusted: TrustedProxies
     access_log: AccessLogger
     pages: ErrorPages = NO_PAGES
+    shared: TunnelSettings = attrs.field(factory=TunnelSettings)
 
     @property
     def max_response_timeout(self) -> float:
@@ -102,6 +110,7 @@ class ProxyPort(Intermediary):
     """The protocol factory of the proxy port, and the intermediary that routes its exchanges.
 
     :ivar clients: the clients' connections.
+    :ivar shared: the shared connections of forwarders.
     :ivar domains: maps hosts to endpoints. A reload replaces it.
     :ivar failed: reports each failed request with its path, from which secrets have been removed.
     """
@@ -147,6 +156,7 @@ class ProxyPort(Intermediary):
         self._shared_hosts = shared_hosts
         self.clients = ClientConnections(deadlines)
         self._idle = self.clients.idle
+        self.shared = SharedConnections(self, streams.authorizer, deadlines)
         self.domains = domains
         self._sticky = sticky
         self._sticky_endpoints = sticky.endpoints
@@ -179,6 +189,7 @@ class ProxyPort(Intermediary):
         self.max_body = proxy.http.max_body_bytes
         self.errors.page = settings.pages.error
         self.errors.trusted = settings.trusted
+        self.shared.configure(proxy.shared_connections, settings.shared, trusts_proxies=bool(proxy.trusted_proxies))
 
     def use_policy(self, policy: Policy) -> None:
         """Apply these settings to the new clients of all entry points."""
@@ -195,6 +206,7 @@ class ProxyPort(Intermediary):
                 self._private.responding(exchange)
         for stream in self.streams.open:
             stream.report()
+        self.shared.review()
 
     def collect_usage(self) -> dict[str, tuple[int, int, int, int]]:
         """Return what the clients of all ports have used since the last call; see :meth:`UsageMeter.collect`."""
@@ -250,8 +262,12 @@ class ProxyPort(Intermediary):
         self.clients.connection_closed(server)
 
     def request_received(self, server: HTTPServerProtocol, head: RequestHead) -> RequestHandler | None:
-        if head.upgrade is not None and head.path.startswith(STREAM_PATHS):
-            return self._stream_requested(server, head)
+        if head.upgrade is not None:
+            if head.path.startswith(STREAM_PATHS):
+                return self.stream_requested(server, head, WebSocketClient)
+            if head.path.partition(b"?")[0] == _SHARED_PATH:
+                self.shared.requested(server, head)
+                return None
         self._proxy_metrics.request_metrics.in_flight += 1
         self._idle.pop(server, None)
         exchange = Exchange(self, server, head, self._clock.seconds())
@@ -266,16 +282,18 @@ class ProxyPort(Intermediary):
             self._access_log.write_refused(LoggedRoute(server.peer_host, node=self._node_id), status, reason)
         return error_response(status, "malformed request" if status == 400 else reason, reason if status == 400 else "")
 
-    def _stream_requested(self, server: HTTPServerProtocol, head: RequestHead) -> RequestHandler | None:
-        """Begin a TCP connection or UDP session over a WebSocket."""
+    def stream_requested(
+        self, server: HTTPServerProtocol, head: RequestHead, make_client: ClientFactory
+    ) -> RequestHandler | None:
+        """Begin the TCP connection or UDP session that an upgrade request asks for."""
         self._idle.pop(server, None)
         try:
             route = route_to(self.domains.find(head.host or b"").tenant, endpoint_of_path(head.path))
-            address = self._settings.trusted.client_of(server.peer_host, head.headers)
+            address = self.client_of(server.peer_host, head.headers)
             preamble = make_preamble(server, head, route.keys[0], received_id(head) or self._ids.make(), address)
             attempt = Attempt(preamble.kind, route, "proxy", address, head.fields.value)
             refusal = self._authorizer.authenticate(attempt)
-            client = WebSocketClient(self.streams, server, head, attempt, preamble) if refusal is None else None
+            client = make_client(self.streams, server, head, attempt, preamble) if refusal is None else None
         except RemoteProtocolError as error:
             self._proxy_metrics.refused("endpoint")
             lines = refusal_lines(error.code)
@@ -290,6 +308,10 @@ class ProxyPort(Intermediary):
         server.respond(stream_failure(head, FailureKind.NO_BACKEND, refusal))
         return None
 
+    def client_of(self, peer: str, headers: Sequence[Header]) -> str:
+        """Return the address of a request's client, which a trusted proxy may have named."""
+        return self._settings.trusted.client_of(peer, headers)
+
     def _client_of(self, exchange: Exchange) -> str:
         return self._settings.trusted.client_of(exchange.peer_host, exchange.head.headers)
 
@@ -302,7 +324,7 @@ class ProxyPort(Intermediary):
             return self.errors.refusal(
                 exchange, 405, "method not allowed", "this port forwards requests, not CONNECT tunnels", label="method"
             )
-        if head.path[1:2] in (b"_", b"p") and head.path.startswith(_OWN_PATHS if self._shared_hosts else _RESERVED):
+        if head.path[1:2] in (b"_", b"p") and head.path.startswith(OWN_PATHS if self._shared_hosts else _RESERVED):
             return self._own_path(exchange)
         found = self._route_to_endpoint(exchange)
         if isinstance(found, Response):

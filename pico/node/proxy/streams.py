@@ -23,6 +23,7 @@ from pico.base.metrics import Metrics
 from pico.base.names import EndpointKey, NodeId, TenantId
 from pico.config.proxy import Proxy
 from pico.net.deadlines import Deadline, Deadlines
+from pico.net.early_data import EarlyData
 from pico.net.http.access_log import AccessLogger
 from pico.net.http.client import Backend, FailureKind
 from pico.net.splice import Splice, SpliceEnd
@@ -69,6 +70,7 @@ class RawStreams:
     """The settings, metrics and services that the raw streams of all ports share.
 
     :ivar limits_of: returns a tenant's request limits at a given time, against which streams count as requests.
+    :ivar count_tunnels: returns the number of an endpoint's tunnels at all nodes.
     :ivar open: the streams that have not ended.
     """
 
@@ -77,6 +79,7 @@ class RawStreams:
         *,
         authorizer: Authorizer,
         limits_of: Callable[[TenantId, float], RequestLimits | None],
+        count_tunnels: Callable[[EndpointKey], int],
         selector: ISelector,
         pending: PendingRequests,
         proxy: Proxy,
@@ -91,6 +94,7 @@ class RawStreams:
         self._gone_check: Deadline = deadlines.watch(self._drop_gone)
         self.authorizer = authorizer
         self.limits_of = limits_of
+        self.count_tunnels = count_tunnels
         self.private = PrivateUses(authorizer, deadlines)
         self.node_id = node_id
         self.open: dict[ClientStream, None] = {}
@@ -163,10 +167,20 @@ class ClientStream:
     on_abort: Callable[[str], None] | None = None
 
     def __init__(
-        self, streams: RawStreams, attempt: Attempt, preamble: Preamble, user: StreamUser, *, via: str
+        self,
+        streams: RawStreams,
+        attempt: Attempt,
+        preamble: Preamble,
+        user: StreamUser,
+        *,
+        via: str,
+        early: EarlyData | None = None,
     ) -> None:
-        """:param via: the port, path or host through which the client connected, for the access log."""
+        """:param via: the port, path or host through which the client connected, for the access log.
+        :param early: what the client sends while the stream is being opened.
+        """
         self._agent = ""
+        self._early = early
         self._deadline: Deadline = streams.deadlines.watch(self._timed_out)
         self._limits: RequestLimits | None = None
         self._stage = _Stage.OPENING
@@ -249,6 +263,13 @@ class ClientStream:
 
     # StreamClient
 
+    def early_data(self) -> EarlyData | None:
+        """Hold the client's bytes back if a lost tunnel can be replaced, or is about to be."""
+        streams = self._streams
+        if self._early is None or self._upstream is None or self._upstream.is_avoided(streams.clock.seconds()):
+            return None
+        return self._early if streams.count_tunnels(self.endpoint) == 1 else None
+
     def stream_opened(self, stream: TunnelStream) -> None:
         """Hand the stream to the client's handler, now that the service has accepted the connection."""
         self._stage = _Stage.OPEN
@@ -273,7 +294,10 @@ class ClientStream:
         if kind is FailureKind.DECLINED:
             self.declined = 502
         self.tried.append(upstream)
-        self._open_next(kind)
+        if kind is FailureKind.LOST:
+            self.fail(kind)
+        else:
+            self._open_next(kind)
 
     def upstream_leaves(self) -> None:
         """Record that the upstream is about to shut down. A TCP connection may continue until then."""
@@ -350,7 +374,7 @@ class ClientStream:
         if self._stage is _Stage.OPEN:
             streams.usage.add_stream(self.endpoint.name, received, sent)
         self._stage = _Stage.ENDED
-        self._user = self.on_leave = self.on_abort = self.splice = self._stream = None
+        self._user = self.on_leave = self.on_abort = self.splice = self._stream = self._early = None
         del streams.open[self]
         streams.authorizer.release(self)
         streams.private.closed(self)

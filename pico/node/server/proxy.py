@@ -45,6 +45,7 @@ from pico.node.server.shared import Node
 from pico.node.server.upstream import UpstreamPart
 from pico.node.server.verifiers import AllowAll, PortVerifiers
 from pico.node.upstream.sharing import SharingNotices
+from pico.tunnel.session import SHARED_LIMITS, TunnelSettings
 from pico.wire.link_streams import Kind
 
 if TYPE_CHECKING:
@@ -142,6 +143,9 @@ class ProxyPart(Part):
         remote = (key for entry in self._node.table.entries for key in entry.served)
         return [key.tenant for key in chain(self._node.registry.keys(), remote, self._privacy.keys)]
 
+    def _count_tunnels(self, key: EndpointKey) -> int:
+        return self._node.registry.count(key) + sum(each.tunnels for each in self._node.members.locations(key))
+
     def _make_port(self, errors: ErrorResponses) -> ProxyPort:
         node = self._node
         config = self._node.config
@@ -149,6 +153,7 @@ class ProxyPart(Part):
         streams = RawStreams(
             authorizer=self.authorizer,
             limits_of=self._limits.of,
+            count_tunnels=self._count_tunnels,
             selector=self._cluster.selector,
             pending=self.pending,
             proxy=config.proxy,
@@ -177,6 +182,11 @@ class ProxyPart(Part):
         )
         node.metrics.gauge(
             "pico_proxy_connections", "Clients connected to the proxy port.", lambda: port.clients.connections
+        )
+        node.metrics.gauge(
+            "pico_proxy_shared_connections",
+            "Connections of forwarders that carry many clients each.",
+            lambda: port.shared.count,
         )
         return port
 
@@ -379,7 +389,16 @@ def proxy_settings(config: ServerConfig) -> ProxySettings:
         own_lines=(b"Strict-Transport-Security: max-age=%d" % hsts,) if hsts else (),
     )
     access_log = AccessLogger(proxy.access_log, config.log, "proxy.access")
-    return ProxySettings(proxy, server, TrustedProxies(proxy.trusted_proxies), access_log, load_pages(proxy.pages))
+    # The node sends no pings, and waits for clients as on TCP connections, so that a suspended forwarder loses nothing.
+    shared = TunnelSettings(
+        keepalive_interval=0.0,
+        close_timeout=0.0,
+        limits=SHARED_LIMITS,
+        pacing=config.upstream.pacing,
+        bbr=config.upstream.bbr,
+    )
+    trusted = TrustedProxies(proxy.trusted_proxies)
+    return ProxySettings(proxy, server, trusted, access_log, load_pages(proxy.pages), shared)
 
 
 def load_rules(config: ServerConfig) -> Tables[Rules]:

@@ -158,8 +158,11 @@ class ServerConnection:
         self.held = 0
 
     def take_leftover(self) -> bytes:
-        """After a 101, return what the client sent after its request."""
-        if self.writing is not Writing.SWITCHED:
+        """Return what the client sent after its request: after a 101, or if another protocol will write the response
+        to an upgrade request.
+        """
+        is_unanswered_upgrade = self.writing is _W_HEAD and self.request is not None and bool(self.request.upgrade)
+        if self.writing is not Writing.SWITCHED and not is_unanswered_upgrade:
             raise LocalProtocolError("the connection has not switched protocols")
         held = self._held[self._held_from :]
         self._held = b""

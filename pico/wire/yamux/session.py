@@ -39,6 +39,7 @@ from pico.wire.yamux.stream import (
     GO_AWAY_REASONS,
     HEADER,
     HEADER_SIZE,
+    INITIAL_WINDOW,
     PING,
     RST,
     SYN,
@@ -114,6 +115,7 @@ class YamuxSession:
 
     __slots__ = (
         "_finish_after",
+        "_growth",
         "_into",
         "_left",
         "_limits",
@@ -145,6 +147,8 @@ class YamuxSession:
         self._unread: dict[Stream, None] = {}
         self._unaccepted = 0
         self._unacked = 0
+        # The bytes by which the windows of the open streams have grown.
+        self._growth = 0
         # Reading: an incomplete header; or the rest of a payload, its stream (None discards it), and whether its frame
         # had a FIN.
         self._rest = b""
@@ -553,13 +557,15 @@ class YamuxSession:
             return  # the peer has sent its FIN
         window = stream.window
         limits = self._limits
-        if window < limits.max_window and self.buffered <= limits.max_buffered // 2:
+        has_room = self.buffered <= limits.max_buffered // 2 and self._growth < limits.max_growth
+        if window < limits.max_window and has_room:
             rtt = self._pings.rtt
             if rtt is None:
                 self.ping(now)
             elif (now - stream.credited_at) * window < _GROW_WITHIN * rtt * credit:
                 stream.window = min(window * 2, limits.max_window)
                 credit += stream.window - window
+                self._growth += stream.window - window
         stream.credited_at = now
         stream.receive_window += credit
         self._out.control.append(_pack(WINDOW, stream.flags, stream.id, credit))
@@ -572,6 +578,7 @@ class YamuxSession:
         if self.streams.get(stream.id) is not stream:
             return
         del self.streams[stream.id]
+        self._growth -= stream.window - INITIAL_WINDOW
         if stream.opening is _SYN_SENT:
             self._unacked -= 1
         elif stream.opening is _SYN_RECEIVED:

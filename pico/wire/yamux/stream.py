@@ -65,6 +65,7 @@ class YamuxLimits:
     protocol error.
 
     :ivar max_window: how far a stream's receive window may grow, in bytes; up to 262144 it never grows.
+    :ivar max_growth: how far the windows of all open streams may grow together, in bytes.
     :ivar max_streams: open streams, in both directions.
     :ivar max_unaccepted: streams opened by the peer and not accepted yet; more are reset.
     :ivar max_unacked: streams opened by us that the peer has not accepted yet; more are not opened.
@@ -84,6 +85,7 @@ class YamuxLimits:
     last_stream_id: int = 2**32 - 2
     max_pings_per_second: int = 100
     max_control: int = 65_536
+    max_growth: int = 2**60
 
 
 DEFAULT_LIMITS: Final = YamuxLimits()

@@ -10,7 +10,7 @@ from pico.config.connect import ForwardConnect
 from pico.config.forward import GatewayConfig
 from pico.config.listener import ListenerConfig
 from pico.dialing.core import FILE_INTERVAL
-from pico.dialing.node_client import NodeClient, make_dial_settings
+from pico.dialing.node_client import make_dial_settings
 from pico.dialing.token import RenewingToken
 from pico.forwarder.gateway import GatewayService
 from pico.forwarder.ports import ForwardedPort, Forwarder
@@ -51,7 +51,7 @@ class ForwarderTestCase(PrivateTestCase):
         terms = {"private": bool(tenant), **terms}
         return self.start_agent(f"at-{len(self.services)}", service, LISTENERS, tenant=tenant, **terms)
 
-    def make_nodes(self, nodes="ab", tenant="", **options):
+    def make_nodes(self, nodes="ab", tenant="", shared_connections=4, **options):
         token = RenewingToken(
             lambda: self.token,
             text=self.token,
@@ -60,10 +60,8 @@ class ForwarderTestCase(PrivateTestCase):
             time_of_day=lambda: NOW + self.desk.seconds(),
         )
         connect = ForwardConnect(url=tuple(f"http://{name}:{PROXY_PORT}" for name in nodes), tenant_id=tenant)
-        clients = [
-            NodeClient(each, reactor=self.desk, clock=self.desk) for each in make_dial_settings(connect, token, {})
-        ]
-        made = Nodes(clients, self.desk, **options)
+        settings = make_dial_settings(connect, token, {})
+        made = Nodes(settings, self.desk, self.desk, shared_connections=shared_connections, **options)
         made.follow_token()
         return made
 

@@ -46,6 +46,9 @@ class OpeningTests(SynchronousTestCase):
         self.answers.append(None)
         stream.attach(self.client)
 
+    def early_data(self):
+        return None
+
     def stream_refused(self, kind: FailureKind) -> None:
         self.answers.append(kind)
 

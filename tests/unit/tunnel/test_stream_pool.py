@@ -36,6 +36,9 @@ class Consumer:
         self.stream = stream
         stream.attach(HalfCloser())
 
+    def early_data(self):
+        return None
+
     def stream_refused(self, kind: FailureKind) -> None:
         self.refused = kind
 

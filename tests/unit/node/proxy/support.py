@@ -92,6 +92,7 @@ def make_proxy_port(
         )
     proxy, logger = Proxy(retry_buffer=retry_buffer), AccessLogger(access_log, Log(), "proxy.access")
     streams = RawStreams(
+        count_tunnels=lambda key: 1,
         authorizer=make_authorizer(pending_requests, intermediary.deadlines, private),
         limits_of=lambda tenant, now: None,
         selector=selector,

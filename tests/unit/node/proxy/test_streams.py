@@ -109,6 +109,7 @@ class StreamTestCase(SynchronousTestCase):
         )
         self.access_log = AccessLogger(AccessLog(), Log(), "proxy.access")
         self.streams = RawStreams(
+            count_tunnels=lambda key: 1,
             authorizer=make_authorizer(self.pending, self.deadlines),
             limits_of=lambda tenant, now: None,
             selector=self.upstreams,
