@@ -27,6 +27,7 @@ from dev.benchmark.history import measure_history, measure_instructions
 from dev.benchmark.lines import make_lines_table, measure_lines
 from dev.benchmark.managed import measure_managed
 from dev.benchmark.programs import Bench, start_inspected, start_tls
+from dev.benchmark.round_trips import measure_round_trips
 from dev.benchmark.scale import measure_cluster, measure_idle, measure_overload, measure_sizes
 from dev.benchmark.streams import measure_passthrough, measure_tcp, start_streams
 from pico.errors import PicoError
@@ -143,6 +144,7 @@ MEASUREMENTS = {
     "managed": measure_managed,
     "instructions": measure_instructions,
     "lines": measure_lines,
+    "gateway": measure_round_trips,
     "fleet": measure_fleet,
     "fleet-overload": measure_overload,
     "fleet-idle": measure_idle,
@@ -151,7 +153,7 @@ MEASUREMENTS = {
 }
 
 #: The measurements that start their own programs. Alone, they run for three rounds instead of five.
-_SLOW = {"lines", "clients", *(name for name in MEASUREMENTS if name.startswith("fleet"))}
+_SLOW = {"lines", "clients", "gateway", *(name for name in MEASUREMENTS if name.startswith("fleet"))}
 
 
 # Main program

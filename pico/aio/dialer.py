@@ -432,6 +432,8 @@ class WebSocket(asyncio.Transport, asyncio.Protocol):
         super().__init__()
         self._closing = False
         self._half_closes = HALF_CLOSE in accepted.capabilities
+        #: Whether the node has yet to announce its end. A node that supports half-close always does.
+        self._awaits_end = self._half_closes
         self._protocol = protocol
         self._stream = ByteStream(Side.CLIENT, masks=os.urandom)
 
@@ -448,8 +450,10 @@ class WebSocket(asyncio.Transport, asyncio.Protocol):
             elif not isinstance(event, Notice):
                 self._closing = True
                 self._below.close()
-            elif event.text == END and self._half_closes and not self._protocol.eof_received():
-                self.close()
+            elif event.text == END and self._half_closes:
+                self._awaits_end = False
+                if not self._protocol.eof_received():
+                    self.close()
         replies = self._stream.data_to_send()
         if replies:
             self._below.write(replies)
@@ -461,6 +465,8 @@ class WebSocket(asyncio.Transport, asyncio.Protocol):
         self._protocol.resume_writing()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        if exc is None and self._awaits_end and not self._closing:
+            exc = ConnectionResetError("the connection was cut, at the node or on the way to it")
         self._closing = True
         self._protocol.connection_lost(exc)
 

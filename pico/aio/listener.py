@@ -75,8 +75,20 @@ async def connect(
     # These modules are imported late, because they would double the import time of the package.
     from pico.aio.settings import agent_settings
     from pico.config.addresses import PROXY_PORT
+    from pico.dialing.bound_name import BoundName
     from pico.dialing.settings import load_forward
+    from pico.tunnel.handshake import DialError
 
     key = split_name(endpoint)
     settings = agent_settings(load_forward(server=server, token=token, tenant=tenant, profile=profile), PROXY_PORT)
-    return await open_connection(NodeClient(attrs.evolve(settings, tenant=key.tenant or settings.tenant)), key.endpoint)
+    client = NodeClient(attrs.evolve(settings, tenant=key.tenant or settings.tenant))
+    try:
+        return await open_connection(client, key.endpoint)
+    except DialError as refusal:
+        name = BoundName(endpoint, settings.tenant)
+        current_token = await client.token.get()
+        name.tenant_for(current_token)
+        if not name.read_as_host(refusal):
+            raise
+    client.settings = attrs.evolve(settings, tenant=name.tenant_for(current_token))
+    return await open_connection(client, name.endpoint)

@@ -55,7 +55,11 @@ def parse_forward(text: str) -> ForwardedPort:
 class GatewayConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The settings of pico forward gateway."""
 
-    port: Annotated[Count, "The gateway's port on 127.0.0.1 and ::1.", Traits(most=65_535)] = 7000
+    port: Annotated[
+        Count,
+        "The gateway's port on 127.0.0.1 and ::1. On a Mac where AirPlay has the default port, it uses 7001.",
+        Traits(most=65_535),
+    ] = 7000
     max_addresses: Annotated[Count, "Maximum number of open addresses. Each needs a file descriptor."] = 10_000
     grace_period: Annotated[Duration, "On shutdown, how long to keep serving while connections are open."] = 25.0
 

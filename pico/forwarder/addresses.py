@@ -34,10 +34,10 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from pico.base.names import OTHER_PROTOCOL, EndpointKey, split_name
+from pico.base.names import EndpointKey, split_name
 from pico.base.state_files import json_file
 from pico.config.addresses import Address
-from pico.dialing.client_endpoint import BoundName
+from pico.dialing.bound_name import BoundName
 from pico.errors import ListenError, RemoteProtocolError, RequestError, Unavailable
 from pico.forwarder.browsers import is_browser_stream
 from pico.forwarder.ports import ForwardedPort, LocalConnection, errno_of
@@ -65,9 +65,6 @@ _CANDIDATES: Final = 4
 #: Seconds for which changes are gathered before they are saved, and for which an endpoint is known to speak HTTP.
 _SAVE_DELAY: Final = 0.5
 _HTTP_MEMORY: Final = 60.0
-
-#: A part of the text with which a node of version 0.4.0 refuses to open a TCP connection to an HTTP endpoint.
-_OTHER_PROTOCOL_TEXT: Final = "speaks another protocol"
 
 
 def derive_addresses(urls: Sequence[str], key: EndpointKey, ports: range = PORTS) -> Iterator[Address]:
@@ -242,19 +239,13 @@ class _AddressConnection(LocalConnection):
         return cast(IProtocol, _NoBrowser(self._splice.left, self._port.name))
 
     def _failed(self, reason: Failure) -> None:
-        if not _is_for_other_protocol(reason.value) or cast(EarlyData, self._early).sent:
+        is_http = isinstance(reason.value, DialError) and reason.value.is_for_other_protocol
+        if not is_http or cast(EarlyData, self._early).sent:
             super()._failed(reason)
             return
         del self._port.open[self]
         self._port.learn_http()
         self._take_early().hand_over(self._port.serve_http())
-
-
-def _is_for_other_protocol(error: BaseException | None) -> bool:
-    """Return whether a node has refused a TCP connection because the endpoint does not speak TCP."""
-    if not isinstance(error, DialError):
-        return False
-    return error.verdict == OTHER_PROTOCOL if error.verdict else _OTHER_PROTOCOL_TEXT in str(error)
 
 
 @implementer(IHalfCloseableProtocol)

@@ -7,6 +7,7 @@ cannot choose its ``Host`` names the endpoint in headers at ``localhost``, as it
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable
 from hashlib import sha256
 from html import escape
@@ -26,7 +27,6 @@ from pico.base.names import (
     has_capitals_in_tenant,
     host_of_key,
     key_of_host,
-    split_name,
     tenant_header,
 )
 from pico.config.addresses import Address
@@ -35,7 +35,7 @@ from pico.config.kinds import parse_full_name
 from pico.errors import ListenError, RemoteProtocolError, RequestError
 from pico.forwarder.addresses import AddressBook
 from pico.forwarder.browsers import OWN_PAGE_LINES, is_from_browser, split_host
-from pico.forwarder.ports import Forwarder, LocalPort
+from pico.forwarder.ports import Forwarder, LocalPort, errno_of
 from pico.forwarder.web import Nodes, WebForwarder, no_token_response
 from pico.net.http.exchange import Exchange
 from pico.net.http.responses import Response, error_response, wants_page
@@ -113,7 +113,7 @@ class _GatewayPort(WebForwarder):
             name = parse_full_name(b"/".join(filter(None, parts)).decode())
         except ValueError as error:
             return error_response(400, "invalid name", str(error))
-        key = self.nodes.complete(split_name(name))
+        key = self.nodes.read_name(name)
         if refusal := self.nodes.browsers.check_request(head, lambda other: False):
             return refusal
         return no_token_response(head) if not key.tenant and self.nodes.awaits_token() else key
@@ -160,7 +160,7 @@ class _GatewayPort(WebForwarder):
             name = parse_full_name(unquote_to_bytes(path[len(_ADDRESSES) + 1 :]).decode())
         except ValueError as error:
             raise RemoteProtocolError(400, "invalid name", str(error)) from None
-        key = self.nodes.complete(split_name(name))
+        key = self.nodes.read_name(name)
         if not key.tenant and self.nodes.awaits_token():
             return no_token_response(head)
         if head.method == b"DELETE" and not self._book.close(key):
@@ -193,8 +193,13 @@ class GatewayService(Forwarder):
         state_directory: str,
         reactor: IReactorTCP,
         on_open: Callable[[LocalPort], object],
+        *,
+        fallback_port: int = 0,
     ) -> None:
-        """:param state_directory: where the open addresses are remembered; empty for nowhere."""
+        """:param state_directory: where the open addresses are remembered; empty for nowhere.
+        :param fallback_port: the port to use if another program has the configured one; 0 to fail instead.
+        """
+        self._fallback_port = fallback_port
         name = sha256(repr((sorted(nodes.urls), config.port)).encode()).hexdigest()[:8]
         stem = Path(state_directory, f"gateway-{name}") if state_directory else None
         self._book = AddressBook(nodes, config.max_addresses, stem, reactor)
@@ -208,7 +213,15 @@ class GatewayService(Forwarder):
         raise error  # That program would get the cookies and passwords of all devices.
 
     def privilegedStartService(self) -> None:
-        super().privilegedStartService()
+        try:
+            super().privilegedStartService()
+        except ListenError as error:
+            if not self._fallback_port or errno_of(error) != errno.EADDRINUSE:
+                raise
+            while self._listening:
+                self._listening.pop().stopListening()
+            self._port.address = Address("localhost", self._fallback_port)
+            super().privilegedStartService()
         self._book.start()
 
     def stopService(self) -> Deferred[None]:

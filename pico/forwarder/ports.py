@@ -36,6 +36,7 @@ from pico.net.http.transport import IStreamTransport, hand_over
 from pico.net.listening import listen_tcp, listen_udp
 from pico.net.socket_limit import check_room
 from pico.net.splice import Splice, SpliceEnd
+from pico.net.transport import reset_on_exit
 from pico.net.udp_port import MAX_SIZE, UDPPort, UDPSession, UDPSettings
 from pico.net.waiters import SingleProtocolFactory
 from pico.net.websocket import LEAVING, HalfCloseableWebSocket
@@ -96,6 +97,7 @@ class LocalConnection(Protocol):
             self.transport.abortConnection()
             return
         self._port.open[self] = None
+        reset_on_exit(self.transport)  # If this process is killed, the client must not take that for the end.
         self._early = EarlyData(self._client_lost, self._may_send)
         hand_over(self.transport, self._early)
         factory = cast(IProtocolFactory, SingleProtocolFactory(cast(IProtocol, self._splice.right)))

@@ -30,32 +30,39 @@ from pico.agent.http.listener import LIMITS
 from pico.agent.http.rewriter import HostRewriter
 from pico.base.names import (
     FORWARDER_HEADER,
+    OTHER_PROTOCOL,
     TENANT_HEADERS,
     TOKEN_HEADERS,
     EndpointKey,
     TenantId,
+    has_capitals_in_tenant,
+    key_of_host,
+    split_name,
     tenant_header_value,
 )
 from pico.config.addresses import Address, is_ip
-from pico.dialing.client_endpoint import BoundName, ClientEndpoint, NodeChoice
+from pico.dialing.bound_name import BoundName
+from pico.dialing.client_endpoint import ClientEndpoint, NodeChoice
 from pico.dialing.node_client import DialSettings, NodeClient
 from pico.dialing.sharing_client import SharingClient
 from pico.dialing.token import RenewingToken
 from pico.errors import PicoError
 from pico.forwarder.browsers import BrowserGuard, is_webkit, split_host, without_secure
-from pico.forwarder.ports import SETTING
+from pico.forwarder.ports import SETTING, UDP_PATH
 from pico.net.attempts import DialAttempt
 from pico.net.deadlines import Deadlines
 from pico.net.http.client import Backend, FailureKind
 from pico.net.http.exchange import Exchange, Intermediary
 from pico.net.http.responses import Response, error_response
-from pico.net.http.server import HTTPServerProtocol, RequestHandler, ServerSettings
+from pico.net.http.server import HTTPServerProtocol, Pause, RequestHandler, ServerSettings
 from pico.net.http1.server import HTTP1ServerProtocol
 from pico.net.listening import listen_tcp
-from pico.tunnel.handshake import DialError, shown
+from pico.net.waiters import background
+from pico.tunnel.handshake import Accepted, DialError, shown
 from pico.wire.http1.events import RequestHead, ResponseHead
 from pico.wire.http1.headers import HeaderCache
-from pico.wire.jwt import only_tenant
+from pico.wire.jwt import is_for_several_tenants, only_tenant
+from pico.wire.websocket.connection import ByteStream
 
 _log: Final = Logger(namespace="forwarder")
 
@@ -175,6 +182,13 @@ class Nodes:
         """Give an endpoint without a tenant the tenant of the settings, or the token's only tenant."""
         tenant = key.tenant or self._settings.tenant_id or only_tenant(self.token)
         return EndpointKey(TenantId(tenant), key.endpoint)
+
+    def read_name(self, name: str) -> EndpointKey:
+        """Return the endpoint for ``acme/db`` or ``db``, or for ``db.acme`` if the token needs a tenant's name."""
+        key = self.complete(split_name(name))
+        if key.tenant or not is_for_several_tenants(self.token) or has_capitals_in_tenant(name):
+            return key
+        return key_of_host(name) or key
 
     def bind(self, name: str) -> BoundName:
         return BoundName(name, self._settings.tenant_id)
@@ -330,6 +344,30 @@ class ForwardedWebPort(WebForwarder):
 
     def listen(self, reactor: IReactorTCP, host: str = "") -> IListeningPort:
         return listen_tcp(reactor, host or self.address.host, self.address.port, self, setting=SETTING)
+
+    def connection_made(self, server: HTTPServerProtocol) -> None:
+        super().connection_made(server)
+        if self._bound.may_be_host and "." in self._bound.endpoint and self.nodes.token:
+            server.pause_reading(Pause.EXCHANGE)
+            background(ensureDeferred(self._settle_name(server)), _log, "looking up a name")
+
+    async def _settle_name(self, server: HTTPServerProtocol) -> None:
+        """Find out whether a name such as ``web.acme`` means ``acme/web``, before a client's requests are read.
+
+        A request cannot be repeated under another name. So this asks for a UDP session, which the node decides about in
+        the same way, but which never reaches an HTTP service.
+        """
+
+        def close(accepted: Accepted, stream: ByteStream) -> tuple[None, IProtocol]:
+            raise DialError("this is a UDP endpoint", 502, verdict=OTHER_PROTOCOL)
+
+        try:
+            await self.nodes.endpoint(self._bound).request(UDP_PATH, close)
+        except DialError as refusal:
+            if refusal.is_for_other_protocol:
+                self._bound.may_be_host = False
+        finally:
+            server.resume_reading(Pause.EXCHANGE)
 
     def endpoint_for(self, head: RequestHead) -> EndpointKey | Response:
         # A foreign page can point its own name at this machine (DNS rebinding), but that name has a dot.

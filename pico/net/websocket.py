@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final, cast
 
-from twisted.internet.error import ConnectionDone
+from twisted.internet.error import ConnectionDone, ConnectionLost
 from twisted.internet.interfaces import (
     IAddress,
     IConsumer,
@@ -250,12 +250,17 @@ CUT: Final = b"cut: "
 
 
 class HalfCloseableWebSocket(WebSocketTransport):
-    """A WebSocket whose directions end separately. Both sides must agree on :data:`pico.base.names.HALF_CLOSE`."""
+    """A WebSocket whose directions end separately. Both sides must agree on :data:`pico.base.names.HALF_CLOSE`.
 
-    __slots__ = ()
+    Such a peer always announces its end. If the connection ends before that, the peer was killed or a proxy has given
+    up, so the protocol above gets ``ConnectionLost`` even if TCP has ended in order.
+    """
+
+    __slots__ = ("_peer_has_ended",)
 
     def __init__(self, upper: IProtocol, stream: ByteStream) -> None:
         super().__init__(upper, stream)
+        self._peer_has_ended = False
         self.on_notice = self._noticed
 
     def loseWriteConnection(self) -> None:
@@ -275,8 +280,14 @@ class HalfCloseableWebSocket(WebSocketTransport):
     def writeConnectionLost(self, reason: Failure) -> None:
         """Required by the interface; not called."""
 
+    def _lose(self, reason: Failure) -> None:
+        if self._open and not self._peer_has_ended and reason.check(ConnectionDone):
+            reason = Failure(ConnectionLost())
+        super()._lose(reason)
+
     def _noticed(self, text: bytes) -> None:
         if text == END:
+            self._peer_has_ended = True
             self.readConnectionLost(Failure(ConnectionDone()))
         elif text.startswith(CUT):
             self._end = PicoError(text[len(CUT) :].decode("utf-8", "replace"))

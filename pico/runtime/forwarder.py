@@ -24,6 +24,9 @@ if TYPE_CHECKING:
     from pico.forwarder.web import Nodes
     from pico.runtime.foreground import Reactor
 
+#: The gateway's port on a Mac whose AirPlay receiver has port 7000.
+_PORT_BESIDE_AIRPLAY = 7001
+
 
 def run_forwarder(
     loaded: Loaded[ForwardConfig],
@@ -80,11 +83,13 @@ def run_forwarder(
 
         addresses = config.gateway.max_addresses if is_gateway else 0
         raise_file_limit(OpenFiles(OTHER_FILES + addresses, "gateway.max_addresses"))
-        forwarder = (
-            GatewayService(nodes, config.gateway, state_directory(), tcp, show)
-            if is_gateway
-            else Forwarder([make_port(*each) for each in ports], tcp, show)
-        )
+        forwarder: Forwarder
+        if is_gateway:
+            may_meet_airplay = sys.platform == "darwin" and "gateway.port" not in loaded.origins
+            fallback = _PORT_BESIDE_AIRPLAY if may_meet_airplay else 0
+            forwarder = GatewayService(nodes, config.gateway, state_directory(), tcp, show, fallback_port=fallback)
+        else:
+            forwarder = Forwarder([make_port(*each) for each in ports], tcp, show)
         clock.callLater(0, nodes.follow_token)
         status = run_service(
             Supervisor(clock).watch(forwarder, lambda: "forwarding", lambda: succeed(None)), reactor, log

@@ -9,7 +9,15 @@ from math import ceil
 
 import attrs
 
-from pico.base.names import CAPABILITIES_HEADER, GO_AWAY, PROTOCOLS, REFUSED_HEADER, TOKEN_HEADERS, tenant_header_value
+from pico.base.names import (
+    CAPABILITIES_HEADER,
+    GO_AWAY,
+    OTHER_PROTOCOL,
+    PROTOCOLS,
+    REFUSED_HEADER,
+    TOKEN_HEADERS,
+    tenant_header_value,
+)
 from pico.config.addresses import NodeURL
 from pico.errors import PicoError, RemoteProtocolError
 from pico.net.http.headers import header_value
@@ -78,6 +86,13 @@ class DialError(PicoError):
     def is_from_node(self) -> bool:
         """See :attr:`Refused.is_from_node`."""
         return Refused(str(self), self.status).is_from_node
+
+    @property
+    def is_for_other_protocol(self) -> bool:
+        """Whether the endpoint exists, but speaks another protocol. Nodes of version 0.4.0 say so only in the text."""
+        if self.verdict:
+            return self.verdict == OTHER_PROTOCOL
+        return "speaks another protocol" in str(self)
 
 
 class Unreachable(DialError):

@@ -31,8 +31,10 @@ class PostgreSQL:
     :ivar url: the value for ``database.url``.
     """
 
-    def __init__(self, host: str = "127.0.0.1") -> None:
-        """:param host: the address to listen on. Its whole network may connect."""
+    def __init__(self, host: str = "127.0.0.1", namespace: str = "") -> None:
+        """:param host: the address to listen on. Its whole network may connect.
+        :param namespace: the network namespace to run in.
+        """
         self._host = host
         self._initdb, self._postgres, self._is_ready = map(_program, ("initdb", "postgres", "pg_isready"))
         self.port = free_port()
@@ -43,6 +45,9 @@ class PostgreSQL:
         user = pwd.getpwnam("nobody") if os.geteuid() == 0 else pwd.getpwuid(os.geteuid())
         os.chown(self.directory, user.pw_uid, -1)
         self._options = {"user": user.pw_uid, "cwd": self.directory, "stdout": subprocess.DEVNULL}
+        self._enter: list[str] = []
+        if namespace:
+            self._enter = ["nsenter", f"--net=/run/netns/{namespace}", f"--setuid={self._options.pop('user')}"]
 
     def start(self) -> None:
         """Start the server, with the data that it had before."""
@@ -50,13 +55,15 @@ class PostgreSQL:
             (self.directory / "password").write_text(PASSWORD)
             (self.directory / "password").chmod(0o644)
             options = ["--username=pico", "--pwfile=password", "--auth=password", "--encoding=UTF8", "--no-locale"]
-            subprocess.run([self._initdb, *options, "--no-sync", "data"], check=True, **self._options)
+            subprocess.run([*self._enter, self._initdb, *options, "--no-sync", "data"], check=True, **self._options)
             with (self.directory / "data/pg_hba.conf").open("a") as rules:
                 rules.write("host all all samenet password\n")
         options = ["-p", str(self.port), "-h", self._host, "-k", "", "-F", "-B", "16MB"]
         with (self.directory / "log").open("ab") as log:
-            self._process = subprocess.Popen([self._postgres, "-D", "data", *options], stderr=log, **self._options)
-        ready = [self._is_ready, "--quiet", f"--host={self._host}", f"--port={self.port}", "--username=pico"]
+            command = [*self._enter, self._postgres, "-D", "data", *options]
+            self._process = subprocess.Popen(command, stderr=log, **self._options)
+        address = [f"--host={self._host}", f"--port={self.port}"]
+        ready = [*self._enter, self._is_ready, "--quiet", *address, "--username=pico"]
         eventually(lambda: subprocess.run(ready, check=False).returncode == 0, "PostgreSQL to accept connections")
 
     def stop(self) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import enum
 from abc import ABCMeta, abstractmethod
 from collections.abc import Sequence
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 import attrs
 from twisted.internet.interfaces import IAddress, IProtocol
@@ -148,6 +148,7 @@ class HTTPServerProtocol(metaclass=ABCMeta):
     :ivar peer_host: the client's address.
     :ivar private: the backend connection that is reserved for this client. It is closed with the client's connection.
     :ivar requests: the number of requests received so far.
+    :ivar verifier: a slot for the application's verifier of tokens, if this connection needs a special one.
     """
 
     __slots__ = (
@@ -164,6 +165,7 @@ class HTTPServerProtocol(metaclass=ABCMeta):
         "private",
         "requests",
         "transport",
+        "verifier",
     )
 
     transport: IStreamTransport
@@ -183,6 +185,7 @@ class HTTPServerProtocol(metaclass=ABCMeta):
         self.phase = Phase.IDLE
         self.private: HTTPClientProtocol | None = None
         self.requests = 0
+        self.verifier: Any = None
 
     # For the transport
 

@@ -344,6 +344,7 @@ class ProxyPort(Intermediary):
         if not route.endpoints:
             return self._missing_endpoint(exchange, route)
         attempt = RequestAttempt(exchange, route, by_host, self.errors.trusted)
+        attempt.verifier = exchange.server.verifier
         exchange.attempt = attempt
         decision = self._checks.admit(exchange, attempt)
         return self._refuse(exchange, decision) if isinstance(decision, Refusal) else decision

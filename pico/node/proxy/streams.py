@@ -502,11 +502,18 @@ class TCPClient:
         self._on_ended(self)
 
 
+class Abortable(Protocol):
+    """A client's connection."""
+
+    def abort(self, failure: str = ...) -> None:
+        """Drop the connection."""
+
+
 class ConnectedClients:
     """Tracks the TCP clients of a group of ports, and shares the connection limit fairly among tenants."""
 
     def __init__(self) -> None:
-        self._clients: FairTable[TCPClient, None] = FairTable()
+        self._clients: FairTable[Abortable, None] = FairTable()
         self._disconnected = Waiters[None]()
 
     @property
@@ -539,10 +546,10 @@ class ConnectedClients:
         oldest.abort(FailureKind.LIMITED.value)
         return True
 
-    def _add(self, tenant: TenantId, connection: TCPClient) -> None:
+    def _add(self, tenant: TenantId, connection: Abortable) -> None:
         self._clients.put(tenant, connection, None)
 
-    def _remove(self, connection: TCPClient) -> None:
+    def _remove(self, connection: Abortable) -> None:
         self._clients.pop(connection)
         if not self._clients:
             self._disconnected.notify(None)

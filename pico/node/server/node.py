@@ -226,7 +226,7 @@ def _assemble(
     if ssh_keys is not None:
         from pico.node.server.ssh import SSHPart
 
-        ssh = SSHPart(node, ssh_keys, verifiers, upstream, proxy_part.port.streams)
+        ssh = SSHPart(node, ssh_keys, verifiers, upstream, proxy_part.port, cluster.selector.serves_only_http)
         shared_ssh = ssh.on_proxy_port
     client_listeners: ClientListeners = ClientListeners(
         node, verifiers, cluster, certificates, upstream, proxy_part, raw_ports, ssh=shared_ssh

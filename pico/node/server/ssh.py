@@ -30,6 +30,7 @@ from twisted.internet.interfaces import IAddress, IProtocolFactory, IReactorSock
 from twisted.internet.protocol import Factory, Protocol
 from twisted.logger import Logger
 
+from pico.base.names import EndpointKey
 from pico.base.state_files import StateFile
 from pico.config.addresses import parse_address
 from pico.config.exposure import ssh_access
@@ -37,7 +38,8 @@ from pico.config.server import ServerConfig
 from pico.errors import ConfigError, describe_error
 from pico.net.http.headers import RequestIds
 from pico.node.interfaces import IVerifier
-from pico.node.proxy.streams import ConnectedClients, RawStreams
+from pico.node.proxy.port import ProxyPort
+from pico.node.proxy.streams import ConnectedClients
 from pico.node.server.key_history import HISTORY, SSH_HOST_KEY
 from pico.node.server.listener import PortListener, behind_balancers
 from pico.node.server.own_keys import cluster_keys
@@ -168,7 +170,13 @@ class SSHPart(Part):
     """
 
     def __init__(
-        self, node: Node, ssh_keys: SSHKeys, verifiers: PortVerifiers, upstream: UpstreamPart, streams: RawStreams
+        self,
+        node: Node,
+        ssh_keys: SSHKeys,
+        verifiers: PortVerifiers,
+        upstream: UpstreamPart,
+        proxy_port: ProxyPort,
+        serves_only_http: Callable[[EndpointKey], bool],
     ) -> None:
         self._node = node
         self._host_key = ssh_keys.host_key
@@ -178,7 +186,9 @@ class SSHPart(Part):
             make_rules(node.config), self._keys, verifiers.agents, _client_verifier(verifiers), node.clock
         )
         limit = node.config.proxy.http.max_connections
-        self._connector = Connector(streams, self._login, RequestIds(random.Random()), limit)
+        self._connector = Connector(
+            proxy_port, self._login, RequestIds(random.Random()), limit, serves_only_http=serves_only_http
+        )
         key = Key(self._host_key)
         keys = [key, _ecdsa_key_for(key)] if key.type() == "Ed25519" else [key]
         internal = _InternalPort(upstream.port, self._stall_check_of)

@@ -45,6 +45,7 @@ class Side(enum.Enum):
     OPEN = "sends data"
     ENDING = "sends EOF after the queued data"
     ENDED = "has sent EOF"
+    FINISHING = "sends EOF and CLOSE after the queued data"
     CLOSING = "sends CLOSE after the queued data"
     CLOSED = "has sent CLOSE"
 
@@ -55,7 +56,7 @@ class Channel:
     :ivar id: our number for the channel, which the peer puts in its messages.
     :ivar peer_id: the peer's number for the channel, which we put in our messages; set once the channel is open.
     :ivar ours: the state of our sending side.
-    :ivar peer: the state of the peer's sending side, which is never ``ENDING`` or ``CLOSING``.
+    :ivar peer: the state of the peer's sending side, which is ``OPEN``, ``ENDED`` or ``CLOSED``.
     :ivar queued: the number of bytes that are waiting to be sent.
     :ivar window: the size of our receive window.
     :ivar unused: the number of bytes that were received but not yet passed to :meth:`use`.
@@ -117,6 +118,13 @@ class Channel:
         if self.ours is Side.OPEN:
             self.ours = Side.ENDING
 
+    def finish(self) -> None:
+        """Send EOF and CLOSE after the queued data. Only the EOF tells the peer that it has all data."""
+        if self.ours is Side.OPEN or self.ours is Side.ENDING:
+            self.ours = Side.FINISHING
+        elif self.ours is Side.ENDED:
+            self.ours = Side.CLOSING
+
     def close(self) -> None:
         """Send CLOSE after the queued data."""
         if self.ours is not Side.CLOSED:
@@ -144,6 +152,9 @@ class Channel:
             return Message.CHANNEL_DATA, _DATA_HEAD.pack(self.peer_id, size) + self._take_data(size)
         if self.ours is Side.ENDING:
             self.ours = Side.ENDED
+            return Message.CHANNEL_EOF, number(self.peer_id)
+        if self.ours is Side.FINISHING:
+            self.ours = Side.CLOSING
             return Message.CHANNEL_EOF, number(self.peer_id)
         if self.ours is Side.CLOSING:
             self.ours = Side.CLOSED

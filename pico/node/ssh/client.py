@@ -45,7 +45,6 @@ from pico.dialing.core import PROTECTED
 from pico.errors import ConfigError
 from pico.net.deadlines import Deadline, Deadlines
 from pico.net.waiters import background
-from pico.node.proxy.streams import TCPClient
 from pico.node.ssh.agents import AgentMaker, ForwardedService
 from pico.node.ssh.approvals import SessionPrompts
 from pico.node.ssh.arguments import Arguments, parse_arguments
@@ -59,7 +58,7 @@ from pico.node.ssh.connection import (
     Reply,
     WindowBudget,
 )
-from pico.node.ssh.direct import Connector, DirectClient
+from pico.node.ssh.direct import Connector, DirectChannel
 from pico.node.ssh.interfaces import SSHLimits, SSHUser
 from pico.node.ssh.messages import Fields, OpenFailure, number
 from pico.node.ssh.terminal import Terminal, describe, describe_link
@@ -195,7 +194,7 @@ class Client(ConnectionUser):
         self._forwards: dict[tuple[bytes, int], _Forward] = {}
         self._asked = 0
         #: The client's connections to endpoints.
-        self._direct: dict[TCPClient, DirectClient] = {}
+        self._direct: dict[DirectChannel, None] = {}
         self._idle_check: Deadline = tools.deadlines.watch(self._end_when_idle)
         self._terminal: Terminal | None = None
         #: The approval prompts, if the arguments let visitors request access.
@@ -342,7 +341,7 @@ class Client(ConnectionUser):
         self._deadline.cancel()
         self._hold.cancel()
         self._idle_check.cancel()
-        for client in list(self._direct.values()):
+        for client in list(self._direct):
             client.cancel()
         self.connection.lost(reason)
         self._stop_agents(lambda: None)

@@ -31,7 +31,7 @@ _MIN_WINDOW: Final = 16_384
 #: A window grows to at most this fraction of the free budget, which leaves room for later channels.
 _GROWTH_SHARE: Final = 1 / 8
 
-_CLOSING: Final = (Side.CLOSING, Side.CLOSED)
+_CLOSING: Final = (Side.FINISHING, Side.CLOSING, Side.CLOSED)
 
 #: The global request that is used as a ping. Every client answers it, most with a failure.
 _PING: Final = string(b"keepalive@openssh.com") + b"\1"
@@ -243,7 +243,7 @@ class Connection:
     @property
     def is_sending(self) -> bool:
         """Whether a channel that has ended on this side still has data for the client."""
-        return any(user.channel.queued and user.channel.ours is Side.CLOSING for user in self._channels.values())
+        return any(user.channel.queued and user.channel.ours in _CLOSING for user in self._channels.values())
 
     @property
     def unanswered(self) -> float:

@@ -1,4 +1,4 @@
-"""Connects the ``direct-tcpip`` channels of an SSH client to TCP endpoints: ``ssh -L``, ``-J``, ``-W`` and ``-D``.
+"""Connects the ``direct-tcpip`` channels of an SSH client to endpoints: ``ssh -L``, ``-J``, ``-W`` and ``-D``.
 
 The host that the client asks for is the name of an endpoint, and the port is ignored. The node never dials an address.
 """
@@ -15,6 +15,7 @@ from twisted.internet.interfaces import IAddress, IProtocol, IProtocolFactory
 from pico.base.names import (
     CAPITALS_HEADER,
     DEFAULT_TENANT,
+    TOKEN_HEADERS,
     EndpointKey,
     TenantId,
     has_capitals_in_tenant,
@@ -31,12 +32,14 @@ from pico.net.waiters import SingleProtocolFactory
 from pico.node.interfaces import IVerifier
 from pico.node.proxy.attempt import Attempt
 from pico.node.proxy.domains import HostRoute
+from pico.node.proxy.port import ProxyPort
 from pico.node.proxy.responses import describe_stream_failure
 from pico.node.proxy.streams import ConnectedClients, RawStreams, TCPClient
 from pico.node.ssh.connection import ChannelRefused, ChannelRequest
 from pico.node.ssh.interfaces import SSHUser
 from pico.node.ssh.messages import OpenFailure
 from pico.node.ssh.stream import ChannelStream
+from pico.node.ssh.web import WebChannel
 from pico.tunnel.stream import TunnelStream
 from pico.wire.link_streams import Kind, Preamble
 
@@ -51,9 +54,20 @@ class Connector(ConnectedClients):
     :ivar max_connections: the limit on these channels, which the users share fairly.
     """
 
-    def __init__(self, streams: RawStreams, verifier: IVerifier, ids: RequestIds, max_connections: int) -> None:
+    def __init__(
+        self,
+        port: ProxyPort,
+        verifier: IVerifier,
+        ids: RequestIds,
+        max_connections: int,
+        *,
+        serves_only_http: Callable[[EndpointKey], bool],
+    ) -> None:
+        """:param serves_only_http: returns whether an endpoint's agent takes requests, but no TCP connections."""
         super().__init__()
-        self.streams = streams
+        self._port = port
+        self._serves_only_http = serves_only_http
+        self.streams = port.streams
         self.verifier = verifier
         self.ids = ids
         self.max_connections = max_connections
@@ -64,7 +78,7 @@ class Connector(ConnectedClients):
         user: SSHUser,
         peer: IAddress,
         host: IAddress,
-        own: dict[TCPClient, DirectClient],
+        own: dict[DirectChannel, None],
         on_stdio_cut: Callable[[], None],
     ) -> None:
         """Answer a request for a channel, now or later.
@@ -74,7 +88,8 @@ class Connector(ConnectedClients):
         :raises ChannelRefused: the request names no endpoint, or there are too many channels.
         """
 
-        def ended(client: TCPClient) -> None:
+        def ended(client: object) -> None:
+            client = cast(DirectChannel, client)
             del own[client]
             self._remove(client)
 
@@ -82,25 +97,58 @@ class Connector(ConnectedClients):
         request.fields.number()  # the port, which is ignored
         is_stdio = (request.fields.text(), request.fields.number()) == _STDIO_ORIGIN
         key = _endpoint_of(name)
-        has_capitals = "/" not in name and has_capitals_in_tenant(name)
         owner = TenantId(user.tenant or user.name)
         if not self._reserve_slot(owner, self.max_connections):
             limit = f"too many connections: {self.max_connections} (proxy.http.max_connections)"
             raise ChannelRefused(limit, OpenFailure.SHORTAGE)
-        client = DirectClient(
-            self,
-            request,
-            key,
-            user,
-            has_capitals=has_capitals,
+        headers = _headers_for(name, key, user)
+        route = HostRoute(DEFAULT_TENANT, [key.endpoint])
+        attempt = Attempt(Kind.TCP, route, "ssh", user.address, lambda header: headers.get(header, b""))
+        attempt.verifier = self.verifier
+        make_channel = partial(
+            ChannelStream,
             peer=peer,
             host=host,
-            on_cut=on_stdio_cut if is_stdio else lambda: None,
-            on_ended=ended,
+            deadlines=self.streams.deadlines,
+            close_timeout=0,  # The reader is the client's own program, which may pause for as long as it likes.
+            on_abort=on_stdio_cut if is_stdio else lambda: None,
         )
-        own[client] = client
+
+        def open_channel(protocol: IProtocol) -> None:
+            factory = cast(IProtocolFactory, SingleProtocolFactory(protocol))
+            request.accept(partial(make_channel, factory=factory, connected=Deferred[IProtocol]())).opened()
+
+        if self._leads_to_http(attempt, key.endpoint):
+            web = WebChannel(self._port, name, headers, ended)
+            protocol = web.make_protocol(peer, self.verifier)
+            if protocol is None:
+                raise ChannelRefused("too many connections (proxy.http.max_connections)", OpenFailure.SHORTAGE)
+            own[web] = None
+            self._add(owner, web)
+            open_channel(protocol)
+            return
+        preamble = Preamble(key, Kind.TCP, format_address(peer), self.ids.make(), server=format_address(host))
+        client = DirectClient(self.streams, request, attempt, preamble, open_channel=open_channel, on_ended=ended)
+        own[client] = None
         self._add(owner, client)
         client.start()
+
+    def _leads_to_http(self, attempt: Attempt, endpoint: str) -> bool:
+        """Return whether the user's credentials cover an endpoint, and the endpoint takes only HTTP requests."""
+        is_refused = self.streams.authorizer.authenticate(attempt) is not None
+        return not is_refused and self._serves_only_http(EndpointKey(attempt.tenant, endpoint))
+
+
+def _headers_for(name: str, key: EndpointKey, user: SSHUser) -> dict[bytes, bytes]:
+    """Return the headers with which a client of the proxy port would ask for an endpoint."""
+    headers = {
+        TOKEN_HEADERS[0]: b"Bearer " + user.token.encode("utf-8", "replace"),
+        b"x-pico-tenant-id": tenant_header_value(key.tenant or user.connects_to).encode(),
+        b"x-pico-endpoint": key.endpoint.encode(),
+    }
+    if "/" not in name and has_capitals_in_tenant(name):
+        headers[CAPITALS_HEADER] = b"1"
+    return headers
 
 
 def _endpoint_of(host: str) -> EndpointKey:
@@ -119,48 +167,22 @@ class DirectClient(TCPClient):
 
     def __init__(
         self,
-        connector: Connector,
+        streams: RawStreams,
         request: ChannelRequest,
-        key: EndpointKey,
-        user: SSHUser,
+        attempt: Attempt,
+        preamble: Preamble,
         *,
-        has_capitals: bool,
-        peer: IAddress,
-        host: IAddress,
-        on_cut: Callable[[], None],
+        open_channel: Callable[[IProtocol], None],
         on_ended: Callable[[TCPClient], object],
     ) -> None:
-        """:param has_capitals: whether the client has written the tenant's name with capital letters.
-        :param on_cut: called before the open channel is aborted.
-        """
-        headers = {
-            b"authorization": b"Bearer " + user.token.encode("utf-8", "replace"),
-            b"x-pico-tenant-id": tenant_header_value(key.tenant or user.connects_to).encode(),
-        }
-        if has_capitals:
-            headers[CAPITALS_HEADER] = b"1"
-        route = HostRoute(DEFAULT_TENANT, [key.endpoint])
-        attempt = Attempt(Kind.TCP, route, "ssh", user.address, lambda name: headers.get(name, b""))
-        attempt.verifier = connector.verifier
-        preamble = Preamble(key, Kind.TCP, format_address(peer), connector.ids.make(), server=format_address(host))
-        super().__init__(connector.streams, attempt, preamble, via="ssh", on_ended=on_ended)
+        """:param open_channel: accepts the request, and connects a protocol to the channel."""
+        super().__init__(streams, attempt, preamble, via="ssh", on_ended=on_ended)
         self._request: ChannelRequest | None = request
-        self._make_channel = partial(
-            ChannelStream,
-            factory=cast(IProtocolFactory, SingleProtocolFactory(self.protocol)),
-            connected=Deferred[IProtocol](),
-            peer=peer,
-            host=host,
-            deadlines=connector.streams.deadlines,
-            close_timeout=0,  # The reader is the client's own program, which may pause for as long as it likes.
-            on_abort=on_cut,
-        )
+        self._open_channel = open_channel
 
     def stream_opened(self, stream: TunnelStream) -> None:
-        assert self._request is not None
-        channel = self._request.accept(self._make_channel)
         self._request = None
-        channel.opened()
+        self._open_channel(self.protocol)
         super().stream_opened(stream)
 
     def stream_failed(self, kind: FailureKind) -> None:
@@ -183,3 +205,7 @@ class DirectClient(TCPClient):
         """Give up a request that has no answer yet. An open channel learns by itself that its client is gone."""
         if self._request is not None:
             self.abort()
+
+
+#: A channel to an endpoint of either kind.
+DirectChannel = DirectClient | WebChannel

@@ -312,7 +312,7 @@ class ChannelStream(OwnChannelUser):
 
     def _finish(self) -> None:
         """Close the channel after the queued data."""
-        self.channel.close()
+        self.channel.finish()
         self._connection.send_soon(self)
         self._lose_soon(self._reason)
 

@@ -411,6 +411,13 @@ class Selector:
         first = self._first(key)
         return first.protocol if first is not None else None
 
+    def serves_only_http(self, key: EndpointKey) -> bool:
+        """Return whether an endpoint has one of Pico's agents for HTTP, which refuse raw TCP connections."""
+        first = self._first(key)
+        if first is None or first.protocol:
+            return False
+        return first.logs_callers if isinstance(first, TunnelUpstream) else first.callers
+
     def owner(self, key: EndpointKey) -> str | None:
         """Return the account whose quota an endpoint counts against: its tenant, or else a name derived from its
         agent's token; see :attr:`pico.node.interfaces.Identity.owner`.

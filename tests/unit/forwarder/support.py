@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from pico.config.addresses import PROXY_PORT, Address
 from pico.config.connect import ForwardConnect
 from pico.config.forward import GatewayConfig
@@ -16,6 +18,7 @@ from pico.forwarder.gateway import GatewayService
 from pico.forwarder.ports import ForwardedPort, Forwarder
 from pico.forwarder.web import ForwardedWebPort, Nodes
 from pico.testing import MemoryPipe
+from tests.scrape import value_of
 from tests.unit.node.server.support import HalfClosingClient, Service, request_bytes
 from tests.unit.node.server.test_private import PrivateTestCase
 from tests.unit.node.tokens.support import NOW, sign
@@ -37,17 +40,17 @@ def token_of(tenant, *endpoints, **claims):
 class ForwarderTestCase(PrivateTestCase):
     """:ivar token: the content of the forwarder's token file."""
 
-    def setUp(self):
-        self.net = self.make_fleet("ab")
+    def setUp(self, **settings):
+        self.net = self.make_fleet("ab", **settings)
         self.desk = self.net.host("desk")
         self.state = Path(self.mktemp()).absolute()
         self.state.mkdir()
         self.services = {}
         self.token = token_of(ALL)
 
-    def add_customer(self, tenant, **terms):
+    def add_customer(self, tenant, service=None, **terms):
         """Start an agent whose services respond with the tenant's name."""
-        service = self.services[tenant] = Service((tenant or "public").encode())
+        service = self.services[tenant] = service or Service((tenant or "public").encode())
         terms = {"private": bool(tenant), **terms}
         return self.start_agent(f"at-{len(self.services)}", service, LISTENERS, tenant=tenant, **terms)
 
@@ -93,16 +96,26 @@ class ForwarderTestCase(PrivateTestCase):
         self.run_service(Forwarder([port], self.desk))
         return address.port
 
+    def reload(self, **proxy):
+        for machine in self.net.machines.values():
+            machine.reload(proxy=replace(machine.config.proxy, **proxy))
+        self.net.advance(1)
+
     def use_token(self, token):
         self.token = token
         self.net.advance(FILE_INTERVAL + 1)
 
-    def send(self, port, data):
-        """Connect to a port of the desk, and return the client after it has sent some data."""
+    def connect(self, port):
+        """Connect to a port of the desk. Nothing is delivered yet."""
         client = HalfClosingClient()
         pipe = MemoryPipe(clock=self.net.clock)
         pipe.connect(client, self.desk.ports[port].factory.buildProtocol(None))
         self.net.pipes.append(pipe)
+        return client
+
+    def send(self, port, data):
+        """Connect to a port of the desk, and return the client after it has sent some data."""
+        client = self.connect(port)
         client.transport.write(data)
         self.net.advance(1)
         return client
@@ -120,6 +133,9 @@ class ForwarderTestCase(PrivateTestCase):
 
     def address(self, name):
         return Address(**json.loads(self.ask(name).body))
+
+    def metric(self, name, node="a"):
+        return value_of(self.net.api("GET", "/metrics", node=node).body.decode(), name)
 
     def logged(self, text):
         return any(text in str(each.get("reason", "")) + each["log_format"] for each in self.log.events)

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import json
 
+from pico.config.forward import GatewayConfig
+from pico.config.listener import ListenerConfig
 from pico.errors import ListenError
+from pico.forwarder.gateway import GatewayService
 from pico.node.fleet.membership.ledger import CHECK_INTERVAL
-from tests.unit.forwarder.support import PORT, ForwarderTestCase, token_of
+from tests.unit.forwarder.support import ALL, PORT, ForwarderTestCase, TwoLoopbacks, token_of
 from tests.unit.node.fleet.support import Device
 from tests.unit.node.server.support import Service
 from tests.unit.node.server.test_logins import location_of
@@ -224,3 +227,42 @@ class OwnPageTests(GatewayTestCase):
             self.assertEqual(response.status, status, (method, path))
             self.assertEqual(next((each for each in response.head.split(b"\r\n") if b"Allow:" in each), None), allowed)
         self.assertEqual(json.loads(self.page("localhost", "/addresses")), {})
+
+
+class SpellingTests(ForwarderTestCase):
+    def setUp(self):
+        super().setUp()
+        self.add_customer("acme")
+
+    def test_hostname_names_an_address_and_a_header_if_the_token_is_for_several_tenants(self):
+        self.start_gateway()
+        self.assertEqual(self.address("db.acme"), self.address("acme/db"))
+        self.assertEqual(self.request("localhost", "/", "x-pico-endpoint: web.acme").body, b"acme")
+        self.assertNotEqual(self.address("db.Acme"), self.address("acme/db"))
+
+    def test_forward_http_takes_a_hostname_from_its_first_request_on(self):
+        for self.token in (token_of(ALL), token_of("acme")):
+            port = self.forward("web.acme", "http")
+            self.assertEqual([self.reached(port), self.reached(port)], ["acme", "acme"])
+
+    def test_endpoint_whose_name_has_a_dot_keeps_its_meaning_and_is_looked_up_once(self):
+        listeners = (ListenerConfig(endpoint_id="web.acme", addr="4000"),)
+        self.start_agent("dotted", Service(b"dotted"), listeners, private=True)
+        self.token = token_of("acme")
+        port = self.forward("web.acme", "http")
+        self.assertEqual([self.reached(port), self.reached(port)], ["dotted", "dotted"])
+        self.assertEqual(self.metric('pico_proxy_streams_total{protocol="udp",reason="wrong protocol"}'), 1)
+
+
+class FallbackPortTests(ForwarderTestCase):
+    def test_gateway_takes_its_fallback_port_if_another_program_has_the_usual_one(self):
+        for host in (self.net.host("desk-ipv6"), self.desk):
+            taken = host.listenTCP(PORT, Service())
+            reactor = TwoLoopbacks(self.desk)
+            config = GatewayConfig(grace_period=0)
+            gateway = GatewayService(self.make_nodes(), config, "", reactor, lambda _: None, fallback_port=7001)
+            self.run_service(gateway)
+            self.assertEqual(self.request("localhost", "/_pico/ready", port=7001).status, 200)
+            gateway.stopService()
+            taken.stopListening()
+            self.assertEqual(self.desk.ports, {})

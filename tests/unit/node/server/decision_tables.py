@@ -22,6 +22,8 @@ tcp-agent     ok    ok     ok       ok       ok        ok      ok     ok      ok
 forward-tcp   502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       401      ends    ends    ends
 forward-host  ok    ok     ok       ok       ok        ok      ok     ok      ok     ok        ok     ok      ok   ok        ok       stays   stays   stays
 forward-udp   ok    ok     ok       ok       ok        ok      ok     ok      ok     ok        ok     ok      ok   ok        ok       stays   stays   stays
+shared-http   502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       401      stays   stays   stays
+shared-tcp    502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       401      ends    ends    ends
 ssh           401   ok     401      401      401       502     401    401     401    401       401    ok      ok   401       401      ends    ends    ends
 tcp-port      ok    ok     ok       ok       ok        ok      ok     ok      ok     ok        ok     ok      ok   ok        ok       stays   stays   stays
 udp-port      ok    ok     ok       ok       ok        ok      ok     ok      ok     ok        ok     ok      ok   ok        ok       stays   stays   stays
@@ -39,6 +41,8 @@ tcp-agent     502   ok     401      401      502       502     502    502     50
 forward-tcp   502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       401      ends    ends    ends
 forward-host  502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       ok       ends    ends    ends
 forward-udp   502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       ok       ends    ends    ends
+shared-http   502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       401      ends    ends    ends
+shared-tcp    502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       401      ends    ends    ends
 ssh           401   ok     401      401      401       502     401    401     401    401       401    ok      ok   401       401      ends    ends    ends
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
 udp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
@@ -56,6 +60,8 @@ tcp-agent     401   ok     401      401      401       401     401    401     40
 forward-tcp   401   ok     401      401      401       502     401    401     401    401       401    ok      ok   401       401      ends    ends    ends
 forward-host  401   ok     401      401      401       401     401    401     401    401       401    ok      ok   401       ok       ends    ends    ends
 forward-udp   401   ok     401      401      401       401     401    401     401    401       401    ok      ok   401       ok       ends    ends    ends
+shared-http   401   ok     401      401      401       502     401    401     401    401       401    ok      ok   401       401      stays   stays   stays
+shared-tcp    401   ok     401      401      401       502     401    401     401    401       401    ok      ok   401       401      ends    ends    ends
 ssh           401   ok     401      401      401       502     401    401     401    401       401    ok      ok   401       401      ends    ends    ends
 tcp-port      ok    ok     ok       ok       ok        ok      ok     ok      ok     ok        ok     ok      ok   ok        ok       stays   stays   stays
 udp-port      ok    ok     ok       ok       ok        ok      ok     ok      ok     ok        ok     ok      ok   ok        ok       stays   stays   stays
@@ -73,6 +79,8 @@ tcp-agent     401   401    401      401      401       401     401    401     ok
 forward-tcp   502   403    401      401      502       502     502    502     502    502       502    403     403  401       401      .       .       .
 forward-host  403   403    403      403      403       403     403    403     403    403       403    403     403  403       403      .       .       .
 forward-udp   403   403    403      403      403       403     403    403     403    403       403    403     403  403       403      .       .       .
+shared-http   502   401    401      401      502       502     502    502     502    502       502    401     401  401       401      .       .       .
+shared-tcp    502   403    401      401      502       502     502    502     502    502       502    403     403  401       401      .       .       .
 ssh           401   403    401      401      401       502     401    401     401    401       401    403     403  401       401      .       .       .
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
 udp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
@@ -90,6 +98,8 @@ tcp-agent     403   ok     403      403      403       403     403    403     40
 forward-tcp   502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       401      ends    ends    ends
 forward-host  403   ok     403      403      403       403     403    403     403    403       403    ok      ok   403       ok       ends    ends    ends
 forward-udp   403   ok     403      403      403       403     403    403     403    403       403    ok      ok   403       ok       ends    ends    ends
+shared-http   502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       401      stays   stays   stays
+shared-tcp    502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       401      ends    ends    ends
 ssh           401   ok     401      401      401       502     401    401     401    401       401    ok      ok   401       401      ends    ends    ends
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
 udp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
@@ -107,6 +117,8 @@ tcp-agent     403   403    403      403      403       403     403    403     40
 forward-tcp   403   403    401      401      403       403     502    403     403    403       403    403     403  401       401      .       .       .
 forward-host  403   403    403      403      403       403     403    403     403    403       403    403     403  403       403      .       .       .
 forward-udp   403   403    403      403      403       403     403    403     403    403       403    403     403  403       403      .       .       .
+shared-http   502   403    401      401      502       502     502    502     502    502       502    403     403  401       401      .       .       .
+shared-tcp    403   403    401      401      403       403     502    403     403    403       403    403     403  401       401      .       .       .
 ssh           401   403    401      401      401       403     401    401     401    401       401    403     403  401       401      .       .       .
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
 udp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
@@ -124,6 +136,8 @@ tcp-agent     401   ok     401      401      401       401     401    401     40
 forward-tcp   403   ok     401      401      403       502     502    403     403    403       403    ok      ok   401       401      ends    ends    ends
 forward-host  403   ok     403      403      403       403     403    403     403    403       403    ok      ok   403       ok       ends    ends    ends
 forward-udp   403   ok     403      403      403       403     403    403     403    403       403    ok      ok   403       ok       ends    ends    ends
+shared-http   502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       401      stays   stays   stays
+shared-tcp    403   ok     401      401      403       502     502    403     403    403       403    ok      ok   401       401      ends    ends    ends
 ssh           401   ok     401      401      401       502     401    401     401    401       401    ok      ok   401       401      ends    ends    ends
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
 udp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
@@ -141,6 +155,8 @@ tcp-agent     401   401    401      401      401       401     401    401     40
 forward-tcp   403   403    401      401      403       403     502    403     403    403       403    403     403  401       401      .       .       .
 forward-host  403   403    403      403      403       403     403    403     403    403       403    403     403  403       403      .       .       .
 forward-udp   403   403    403      403      403       403     403    403     403    403       403    403     403  403       403      .       .       .
+shared-http   502   401    401      401      502       502     502    502     502    502       502    401     401  401       401      .       .       .
+shared-tcp    403   403    401      401      403       403     502    403     403    403       403    403     403  401       401      .       .       .
 ssh           401   403    401      401      401       403     401    401     401    401       401    403     403  401       401      .       .       .
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
 udp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
@@ -158,6 +174,8 @@ tcp-agent     401   401    401      401      401       401     401    401     40
 forward-tcp   403   403    401      401      403       403     502    403     403    403       403    403     403  401       401      .       .       .
 forward-host  403   403    403      403      403       403     403    403     403    403       403    403     403  403       403      .       .       .
 forward-udp   403   403    403      403      403       403     403    403     403    403       403    403     403  403       403      .       .       .
+shared-http   502   401    401      401      502       502     502    502     502    502       502    401     401  401       401      .       .       .
+shared-tcp    403   403    401      401      403       403     502    403     403    403       403    403     403  401       401      .       .       .
 ssh           401   403    401      401      401       403     401    401     401    401       401    403     403  401       401      .       .       .
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
 udp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
@@ -175,6 +193,8 @@ tcp-agent     401   ok     401      401      401       401     401    401     40
 forward-tcp   401   ok     401      401      401       502     401    401     401    401       401    ok      ok   401       401      ends    ends    ends
 forward-host  401   ok     401      401      401       401     401    401     401    401       401    ok      ok   401       ok       ends    ends    ends
 forward-udp   401   ok     401      401      401       401     401    401     401    401       401    ok      ok   401       ok       ends    ends    ends
+shared-http   401   ok     401      401      401       502     401    401     401    401       401    ok      ok   401       401      ends    ends    ends
+shared-tcp    401   ok     401      401      401       502     401    401     401    401       401    ok      ok   401       401      ends    ends    ends
 ssh           401   ok     401      401      401       502     401    401     401    401       401    ok      ok   401       401      ends    ends    ends
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
 udp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
@@ -192,6 +212,8 @@ tcp-agent     502   ok     401      401      502       502     502    502     50
 forward-tcp   502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       401      ends    ends    ends
 forward-host  502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       ok       ends    ends    ends
 forward-udp   502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       ok       ends    ends    ends
+shared-http   502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       401      ends    ends    ends
+shared-tcp    502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       401      ends    ends    ends
 ssh           401   ok     401      401      401       502     401    401     401    401       401    ok      ok   401       401      ends    ends    ends
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
 udp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
@@ -209,6 +231,8 @@ tcp-agent     502   ok     401      401      502       502     502    502     50
 forward-tcp   403   ok     401      401      403       502     502    403     403    403       403    ok      ok   401       401      ends    ends    ends
 forward-host  403   ok     403      403      403       403     403    403     403    403       403    ok      ok   403       ok       ends    ends    ends
 forward-udp   403   ok     403      403      403       403     403    403     403    403       403    ok      ok   403       ok       ends    ends    ends
+shared-http   502   ok     401      401      502       502     502    502     502    502       502    ok      ok   401       401      ends    ends    ends
+shared-tcp    403   ok     401      401      403       502     502    403     403    403       403    ok      ok   401       401      ends    ends    ends
 ssh           401   ok     401      401      401       502     401    401     401    401       401    ok      ok   401       401      ends    ends    ends
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
 udp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
@@ -226,6 +250,8 @@ tcp-agent     502   403    401      401      502       502     502    502     50
 forward-tcp   403   403    401      401      403       403     502    403     403    403       403    403     403  401       401      .       .       .
 forward-host  403   403    403      403      403       403     403    403     403    403       403    403     403  403       403      .       .       .
 forward-udp   403   403    403      403      403       403     403    403     403    403       403    403     403  403       403      .       .       .
+shared-http   502   403    401      401      502       502     502    502     502    502       502    403     403  401       401      .       .       .
+shared-tcp    403   403    401      401      403       403     502    403     403    403       403    403     403  401       401      .       .       .
 ssh           401   403    401      401      401       403     401    401     401    401       401    403     403  401       401      .       .       .
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
 udp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
@@ -243,6 +269,8 @@ tcp-agent     401   401    401      401      401       401     401    401     ok
 forward-tcp   502   403    401      401      502       502     502    502     502    502       502    403     403  401       401      .       .       .
 forward-host  403   403    403      403      403       403     403    403     403    403       403    403     403  403       403      .       .       .
 forward-udp   403   403    403      403      403       403     403    403     403    403       403    403     403  403       403      .       .       .
+shared-http   502   401    401      401      502       502     502    502     502    502       502    401     401  401       401      .       .       .
+shared-tcp    502   403    401      401      502       502     502    502     502    502       502    403     403  401       401      .       .       .
 ssh           401   403    401      401      401       502     401    401     401    401       401    403     403  401       401      .       .       .
 tcp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
 udp-port      -     -      -        -        -         -       -      -       -      -         -      -       -    -         -        .       .       .
@@ -265,6 +293,8 @@ tcp-agent     ends     stays     stays  stays  ends  ends   ends      ends
 forward-tcp   .        .         .      .      .     .      .         .
 forward-host  ends     ends      ends   stays  ends  ends   ends      ends
 forward-udp   ends     ends      ends   stays  ends  ends   ends      ends
+shared-http   .        .         .      .      .     .      .         .
+shared-tcp    .        .         .      .      .     .      .         .
 ssh           .        .         .      .      .     .      .         .
 tcp-port      ends     stays     ends   stays  ends  ends   ends      ends
 udp-port      ends     stays     ends   stays  ends  ends   ends      ends
@@ -282,6 +312,8 @@ tcp-agent     ends        stays     stays  stays  ends  stays  ends      ends
 forward-tcp   stays       stays     ends   stays  ends  stays  ends      ends
 forward-host  ends        ends      ends   stays  ends  ends   ends      ends
 forward-udp   ends        ends      ends   stays  ends  ends   ends      ends
+shared-http   ends/stays  stays     stays  stays  ends  stays  ends      ends
+shared-tcp    stays       stays     ends   stays  ends  stays  ends      ends
 ssh           stays       stays     ends   stays  ends  stays  ends      ends
 tcp-port      ends        stays     ends   stays  ends  ends   ends      ends
 udp-port      ends        stays     ends   stays  ends  ends   ends      ends

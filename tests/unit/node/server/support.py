@@ -23,10 +23,16 @@ from pico.config.listener import ListenerConfig
 from pico.config.load import load
 from pico.config.server import ServerConfig
 from pico.net.connecting import make_client_endpoint
+from pico.net.http.transport import hand_over
+from pico.net.turn import Turn
+from pico.net.websocket import WebSocketTransport
 from pico.node.interfaces import IVerifier
 from pico.node.server.node import make_server
 from pico.node.server.service import NodeService
 from pico.testing import HalfCloseRecordingProtocol, MemoryHost, MemoryNetwork, MemoryTransport, RecordingProtocol
+from pico.tunnel.session import TunnelSession, TunnelSettings
+from pico.wire.websocket.connection import ByteStream, Side, no_masks
+from pico.wire.yamux.session import Role
 from tests.scrape import value_of
 
 PROXY, UPSTREAM, ADMIN, GOSSIP = 8000, 8001, 8002, 8003
@@ -255,6 +261,27 @@ class Network(MemoryNetwork):
                 if end.getHost().host == self.host(host).address:
                     end.abortConnection()
         self.pump()
+
+
+def open_stream(net: Network, node: str, token: str, *lines: str) -> Client:
+    """Open a shared connection to a node, with additional header lines, and return a client on one of its streams."""
+    handshake = UPGRADE.replace(b"/pico/v1/upstream/%s", b"/_pico/v1/shared")[:-2]
+    more = "".join(f"{line}\r\n" for line in (f"Authorization: Bearer {token}", *lines, ""))
+    outer = net.request(handshake + more.encode(), node=node)
+    assert outer.status == 101, outer.received
+    session = TunnelSession(
+        Role.CLIENT,
+        clock=net.clock,
+        turn=Turn(net.clock),
+        settings=TunnelSettings(keepalive_interval=0),
+        on_stream=None,
+        on_going_away=lambda: None,
+        on_closed=lambda reason: None,
+    )
+    hand_over(outer.transport, WebSocketTransport(session, ByteStream(Side.CLIENT, masks=no_masks)))
+    client = Client()
+    session.open_stream().attach(client)
+    return client
 
 
 class NodeTestCase(SynchronousTestCase):

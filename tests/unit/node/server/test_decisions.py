@@ -22,7 +22,7 @@ from pico.config.ssh import SSH as SSHServer  # noqa: N811
 from pico.config.tenants import Tenant
 from tests.unit.node.login.support import Provider
 from tests.unit.node.server.decision_tables import PROTECTED, TABLES
-from tests.unit.node.server.support import DOWNLOAD, OK, Client, Service
+from tests.unit.node.server.support import DOWNLOAD, OK, Client, Service, open_stream
 from tests.unit.node.server.test_auth_methods import basic
 from tests.unit.node.server.test_logins import LOGIN, Browser
 from tests.unit.node.server.test_private import DNS, LISTENERS, PASSTHROUGH, SSH, SWITCHING, PrivateTestCase, get
@@ -67,6 +67,17 @@ def request(host, path, *more, upload=False):
         if upload:
             data = data.replace(b"GET", b"PUT", 1)[:-2] + b"Content-Length: 9\r\n\r\nearly"
         return test.watch(lambda: test.net.request(data, node=node))
+
+    return connect
+
+
+def shared(path, *more):
+    """The shared connection has a token for everything, which must not help the request inside."""
+
+    def connect(test, node, lines):
+        token = test.lines("all", "gateway")[0].rpartition(" ")[2]
+        client = open_stream(test.net, node, token)
+        return test.watch(lambda: test.net.send(client, get("node", *more, *lines, path=path)) or client)
 
     return connect
 
@@ -142,6 +153,8 @@ ENTRY_POINTS = {
     "forward-tcp": request("node", "/_pico/v1/tcp/ssh", *UPGRADE),
     "forward-host": request("x.acme.example.com", "/_pico/v1/tcp/ssh", *UPGRADE),
     "forward-udp": request("x.acme.example.com", "/_pico/v1/udp/dns", *UPGRADE),
+    "shared-http": shared("/events", "x-pico-endpoint: web"),
+    "shared-tcp": shared("/_pico/v1/tcp/ssh", *UPGRADE, "x-pico-capabilities: raw"),
     "ssh": ssh_channel,
     "tcp-port": raw(SSH, b"x"),
     "udp-port": datagram,
@@ -155,7 +168,7 @@ SEVERAL_TENANTS = CREDENTIALS[-4:]
 WITHDRAWALS = {"revoke": "revoked", "reload": "revoked", "expiry": "expired"}
 
 #: The entry points whose host belongs to no tenant.
-WITHOUT_TENANT = ("by-header", "forward-tcp", "ssh")
+WITHOUT_TENANT = ("by-header", "forward-tcp", "shared-http", "shared-tcp", "ssh")
 
 #: Why the audit log says that a private endpoint has refused a credential.
 REASONS = {

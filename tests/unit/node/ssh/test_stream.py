@@ -51,7 +51,7 @@ class StreamTests(SynchronousTestCase):
         self.protocol.transport.loseConnection()
         self.protocol.transport.write(b"too late")
         self.wire.pump()
-        self.assertEqual((len(self.service.received), self.service.events), (300_000, ["closed"]))
+        self.assertEqual((len(self.service.received), self.service.events), (300_000, ["eof", "closed"]))
         self.assertIs(self.protocol.lost, ConnectionDone)
 
     def test_aborting_drops_the_rest(self) -> None:
@@ -111,7 +111,7 @@ class StreamTests(SynchronousTestCase):
         self.protocol.transport.write(b"a")
         self.protocol.transport.loseWriteConnection()
         self.wire.pump()
-        self.assertEqual((self.service.received, self.service.events), (b"a", ["closed"]))
+        self.assertEqual((self.service.received, self.service.events), (b"a", ["eof", "closed"]))
         self.assertIs(self.protocol.lost, ConnectionDone)
 
     def test_lost_connection_ends_all_channels(self) -> None:

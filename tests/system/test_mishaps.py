@@ -1,0 +1,209 @@
+"""The ways to a customer with real programs in between, and with a node that is frozen, killed or older.
+
+:mod:`tests.unit.forwarder.test_mishaps` has the table of all mishaps, on a simulated network.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import sys
+import threading
+from socketserver import StreamRequestHandler, ThreadingTCPServer
+
+from tests.executables import tool
+from tests.system.balancers import Backend, HAProxy, NginxBalancer
+from tests.system.case import SystemTestCase, run
+from tests.system.customers import Company, token
+from tests.system.installation import Installation
+from tests.system.processes import DEADLINE, eventually, free_port
+from tests.system.services import HTTPService
+from tests.system.ssh_clients import SSHFiles
+from tests.system.test_former_release import LAST_WITH_MEMFD
+from tests.system.test_ssh_connect import LARGE, NamedEcho, ssh
+
+#: Programs that print what an endpoint sends, and then how the connection has ended.
+SDK_CLIENTS = (
+    """
+import asyncio, sys, pico.aio
+async def main(name, server, token):
+    reader, writer = await pico.aio.connect(name, server=server, token=token)
+    print((await reader.readline()).decode(), end="", flush=True)
+    try:
+        await reader.read()
+        print("clean end")
+    except OSError:
+        print("cut")
+asyncio.run(main(*sys.argv[1:]))
+""",
+    """
+import sys, pico.client
+from twisted.internet import defer, error, protocol, task
+class Printer(protocol.Protocol):
+    done = defer.Deferred()
+    def dataReceived(self, data):
+        print(data.decode(), end="", flush=True)
+    def connectionLost(self, reason):
+        self.done.callback(print("clean end" if reason.check(error.ConnectionDone) else "cut"))
+async def main(reactor, name, server, token):
+    await pico.client.connect(name, protocol.Factory.forProtocol(Printer), server=server, token=token)
+    await Printer.done
+task.react(main, sys.argv[1:])
+""",
+)
+
+
+class OfficeProxy(ThreadingTCPServer):
+    """An HTTP proxy that leads to one port, whatever host it is asked for.
+
+    :ivar clients: the sockets of its clients so far.
+    """
+
+    daemon_threads = True
+
+    def __init__(self, target):
+        super().__init__(("127.0.0.1", 0), _Tunnel)
+        self.target = target
+        self.clients = []
+        self.url = f"http://127.0.0.1:{self.server_address[1]}"
+
+    def start(self):
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def close(self):
+        self.shutdown()
+        self.server_close()
+
+    def give_up(self):
+        """End all connections in order, as a proxy does after its timeout."""
+        for client in self.clients:
+            with contextlib.suppress(OSError):  # The client has left already.
+                client.shutdown(socket.SHUT_WR)
+
+
+class _Tunnel(StreamRequestHandler):
+    def handle(self):
+        while self.rfile.readline().strip():
+            pass
+        self.server.clients.append(self.connection)
+        with socket.create_connection(("127.0.0.1", self.server.target)) as node:
+            self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\n")
+            threading.Thread(target=_copy, args=(node, self.connection), daemon=True).start()
+            _copy(self.connection, node)
+
+
+def _copy(source, target):
+    with contextlib.suppress(OSError):
+        while data := source.recv(65_536):
+            target.sendall(data)
+
+
+class MishapTests(SystemTestCase):
+    def setUp(self):
+        super().setUp()
+        self.files = SSHFiles(self.testbed.directory / "client")
+        self.company = Company(self.testbed, f'connect="acme/*" {self.files.public}\n')
+        self.node = self.company.node
+        self.company.serve("acme/admin", "http", self.testbed.run(HTTPService("acme")).port)
+        self.company.serve("acme/echo", "tcp", self.testbed.run(NamedEcho("acme")).port)
+
+    def connect(self, address):
+        connection = socket.create_connection(address, DEADLINE)
+        self.addCleanup(connection.close)
+        self.assertEqual(connection.recv(100), b"acme\n")
+        return connection
+
+    def check_gateway(self, gateway):
+        """Send much data through a page and an address, the latter with early bytes and a half-close."""
+        self.assertEqual(gateway.get("admin.acme", "/echo", method="POST", body=LARGE[:500_000]).body, LARGE[:500_000])
+        with socket.create_connection(gateway.address("acme/echo"), DEADLINE) as connection:
+
+            def send():
+                connection.sendall(LARGE)
+                connection.shutdown(socket.SHUT_WR)
+
+            threading.Thread(target=send, daemon=True).start()
+            self.assertTrue(connection.makefile("rb").read() == b"acme\n" + LARGE)
+
+    def start_sdk_clients(self, server, **environment):
+        commands = [[sys.executable, "-c", program, "echo.acme", server, token()] for program in SDK_CLIENTS]
+        clients = [self.testbed.start("client", each, environment=environment, forked=False) for each in commands]
+        for client in clients:
+            client.wait_for_log("acme\n")
+        return clients
+
+    def shared_connections(self, node=None):
+        return (node or self.node).metrics()["pico_proxy_shared_connections"]
+
+    def test_gateway_leaves_a_frozen_node_and_resets_its_clients(self):
+        other = self.company.add_node()
+        gateway = self.company.gateway({"connect.url": f"127.0.0.1:{other.proxy},127.0.0.1:{self.node.proxy}"})
+        address = gateway.address("acme/echo")
+        connection = eventually(lambda: self.connect(address), "the other node to know the endpoint")
+        other.program.freeze()
+        self.assertEqual(gateway.get("admin.acme").body, b"acme: GET /\n")
+        self.assertRaises(ConnectionResetError, connection.recv, 100)
+        self.check_gateway(gateway)
+
+    def test_killed_node_or_gateway_is_an_error_for_every_client(self):
+        gateways = [self.company.gateway() for _ in range(2)]
+        connections = [self.connect(gateway.address("acme/echo")) for gateway in gateways]
+        clients = self.start_sdk_clients(f"http://127.0.0.1:{self.node.proxy}")
+        for program, connection in zip((gateways[0].program, self.node.program), connections, strict=True):
+            program.kill()
+            self.assertRaises(ConnectionResetError, connection.recv, 100)
+        for client in clients:
+            client.wait_for_log("cut\n")
+
+    def test_office_proxy_carries_all_data_and_its_timeout_is_an_error(self):
+        proxy = self.testbed.run(OfficeProxy(self.node.proxy))
+        url = "http://node.invalid:8000"
+        gateways = [
+            self.company.gateway({"connect.url": url, "connect.proxy_url": proxy.url, "connect.shared_connections": n})
+            for n in (4, 0)
+        ]
+        connections = [self.connect(gateway.address("acme/echo")) for gateway in gateways]
+        clients = self.start_sdk_clients(url, PICO_CONNECT__PROXY_URL=proxy.url)
+        proxy.give_up()
+        for connection in connections:
+            self.assertRaises(ConnectionResetError, connection.recv, 100)
+        for client in clients:
+            client.wait_for_log("cut\n")
+        for gateway in gateways:
+            self.check_gateway(gateway)
+
+    def test_gateway_shares_a_connection_through_nginx_and_haproxy(self):
+        backends = [Backend("a", self.node.proxy, self.node.upstream, self.node.admin)]
+        ports = (NginxBalancer(self.testbed, backends).port, HAProxy(self.testbed, backends).clients)
+        for count, port in enumerate(ports, 1):
+            self.check_gateway(self.company.gateway({"connect.url": f"http://127.0.0.1:{port}"}))
+            self.assertEqual(self.shared_connections(), count)
+
+    def test_gateway_and_its_early_bytes_work_with_a_node_of_the_last_release(self):
+        old = self.company.add_node(Installation(self.testbed.directory / "old", LAST_WITH_MEMFD).pico)
+        gateway = self.company.gateway({"connect.url": f"http://127.0.0.1:{old.proxy}"})
+        eventually(lambda: self.connect(gateway.address("acme/echo")), "the old node to know the endpoint")
+        self.check_gateway(gateway)
+        host, port = gateway.address("acme/admin")
+        self.assertEqual(run([tool("curl"), "-s", f"http://{host}:{port}/"]).stdout, "acme: GET /\n")
+        self.company.serve("globex/echo", "tcp", self.testbed.run(NamedEcho("globex")).port, old)
+        address = self.company.gateway().address("globex/echo")
+
+        def echo():
+            with socket.create_connection(address, DEADLINE) as connection:
+                connection.sendall(b"early")
+                connection.shutdown(socket.SHUT_WR)
+                return connection.makefile("rb").read()
+
+        self.assertEqual(eventually(echo, "the new node to know the endpoint"), b"globex\nearly")
+
+    def test_ssh_forwards_ports_to_an_http_service(self):
+        for password in (token(), ""):
+            local = free_port()
+            socks = free_port()
+            words = ("-N", f"-L{local}:admin.acme:80", f"-D{socks}")
+            command = ssh(self.files, self.node.proxy, *words, password=password)
+            self.testbed.start("ssh", command.words, environment=command.environment)
+            for target in ([f"http://localhost:{local}/a"], [f"-xsocks5h://localhost:{socks}", "http://admin.acme/a"]):
+                curl = [tool("curl"), "-s", *target]
+                eventually(lambda curl=curl: run(curl).stdout == "acme: GET /a\n", "a response through ssh")
