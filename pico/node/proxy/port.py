@@ -73,6 +73,7 @@ _log: Final = Logger(namespace="proxy")
 _RESERVED: Final = (*OWN_PATHS, *TUNNEL_PATHS)
 
 _SHARED_PATH: Final = SHARED_PATH.encode()
+_DEFAULT_SHARED: Final = TunnelSettings()
 
 #: Matches a loopback host that names no endpoint, and captures its port.
 _THIS_MACHINE: Final = re.compile(rb"(?i:localhost|127\.0\.0\.1|\[::1\])((?::\d+)?)")
@@ -95,7 +96,7 @@ class ProxySettings:
     trusted: TrustedProxies
     access_log: AccessLogger
     pages: ErrorPages = NO_PAGES
-    shared: TunnelSettings = attrs.field(factory=TunnelSettings)
+    shared: TunnelSettings = _DEFAULT_SHARED
 
     @property
     def max_response_timeout(self) -> float:
