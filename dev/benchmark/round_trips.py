@@ -136,7 +136,7 @@ class Client:
 
         figures = {
             "new connection and its first response": min(_count(self._new_connection) for _ in range(3)),
-            "PostgreSQL, login and one query": min(_count(query) for _ in range(3)),
+            "PostgreSQL, login with a password and one query": min(_count(query) for _ in range(3)),
         }
         _load_page()
         time.sleep(_PAUSE)

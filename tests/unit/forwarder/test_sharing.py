@@ -372,6 +372,20 @@ class EarlyBytesTests(SharingTestCase):
         self.assertEqual(self.delivered(), COMMAND)
         self.assertIsNone(client.lost)
 
+    def test_node_holds_the_bytes_back_while_the_only_agent_is_silent(self):
+        self.reload(wait_for_upstream=10)
+        self.add_database()
+        port = self.begin("a")
+        self.stop_reading_tunnels()
+        self.send(port, b"")
+        self.net.advance(3)
+        client = self.send(port, COMMAND)
+        self.assertEqual(self.delivered(), b"")
+        self.break_connections("tunnel")
+        self.net.advance(3)
+        self.assertEqual(self.delivered(), COMMAND)
+        self.assertIsNone(client.lost)
+
     def test_bytes_go_to_the_next_node_after_an_explicit_refusal(self):
         self.add_database()
         port = self.begin("ba")

@@ -155,6 +155,16 @@ class GrowthTests(SynchronousTestCase):
         self.assertEqual(sizes, [2 * W, 1_000_000, 1_000_000, 1_000_000])
         self.assertEqual(stream.receive_window, stream.window)
 
+    def test_windows_share_a_limit_on_growth_until_a_stream_ends(self) -> None:
+        session, first = self.ready(YamuxLimits(max_growth=W))
+        second = accepted(session, 3)
+        for stream in (first, first, second):
+            self.use(session, stream, stream.window, 0.2)
+        self.assertEqual((first.window, second.window), (2 * W, W))
+        session.reset(first)
+        self.use(session, second, W, 0.3)
+        self.assertEqual(second.window, 2 * W)
+
     def test_window_stays_if_it_is_used_more_slowly(self) -> None:
         session, stream = self.ready()
         self.use(session, stream, W, 0.1 + 0.41)
