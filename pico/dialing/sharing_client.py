@@ -87,6 +87,7 @@ class SharingClient(NodeClient):
         self._next_attempt = -inf
         #: Why the node has refused the latest attempt; empty if it has not.
         self._refusal = ""
+        self._logged_refusal = ""
         self._was_silent = False
 
     async def connect(self, factory: IProtocolFactory, attempt: DialAttempt) -> IProtocol:
@@ -111,7 +112,9 @@ class SharingClient(NodeClient):
         if not self._limit or not (token if isinstance(token, str) else token.text):
             return None
         usable = self._usable()
-        if not usable and not self._refusal:
+        if not usable and self._refusal:
+            self._log_refusal()
+        elif not usable:
             await self._wait_for_session()
             usable = self._usable()
         wants_another = len(usable) < self._limit and all(each.streams >= _BUSY_STREAMS for each in usable)
@@ -119,6 +122,16 @@ class SharingClient(NodeClient):
             self._open_in_background()
         session = min(usable, key=lambda each: each.streams, default=None)
         return session if session is not None and session.streams < _MAX_STREAMS else None
+
+    def _log_refusal(self) -> None:
+        """Say once why clients do not share. This waits for the second client, because one client loses nothing."""
+        if self._refusal != self._logged_refusal:
+            self._logged_refusal = self._refusal
+            _log.info(
+                "each client gets its own connection, because {url} does not share one: {refusal}",
+                url=self.settings.url.text,
+                refusal=self._refusal,
+            )
 
     def _usable(self) -> list[TunnelSession]:
         return [session for session in self._sessions if session.open]
@@ -171,8 +184,6 @@ class SharingClient(NodeClient):
         is_temporary = error.status is None or error.status >= 500
         self._next_attempt = self._clock.seconds() + (_RETRY_AFTER_FAILURE if is_temporary else _RETRY_AFTER_REFUSAL)
         self._was_silent = False
-        if str(error) != self._refusal:
-            _log.debug("{url} shares no connection: {reason}", url=self.settings.url.text, reason=str(error))
         self._refusal = str(error)
         if error.status == 503 and self._use_next_node is not None:
             self._use_next_node()

@@ -9,7 +9,6 @@ from twisted.application.service import Service
 from twisted.internet.error import ConnectionDone, ConnectionLost
 from twisted.internet.interfaces import IProtocol, IProtocolFactory, IReactorFDSet
 from twisted.internet.stdio import StandardIO
-from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from pico.dialing.client_endpoint import ClientEndpoint
@@ -17,8 +16,6 @@ from pico.errors import PicoError
 from pico.forwarder.ports import describe_cut
 from pico.net.splice import Splice, SpliceEnd
 from pico.net.waiters import SingleProtocolFactory
-
-_log = Logger(namespace="forwarder")
 
 
 class StandardStreams(Service):
@@ -28,12 +25,13 @@ class StandardStreams(Service):
         self, service: ClientEndpoint, reactor: IReactorFDSet, ended: Callable[[PicoError | None], object]
     ) -> None:
         """:param ended: called once: with ``None`` when both directions have closed, or with the error if connecting
-        fails.
+        fails or the connection is cut.
         """
         self._ended = ended
         self._reactor = reactor
         self._service = service
-        self._splice = Splice(lambda received, sent: self._end(None), self._broken)
+        self._cut: PicoError | None = None
+        self._splice = Splice(lambda received, sent: self._end(self._cut), self._broken)
 
     def startService(self) -> None:
         Service.startService(self)
@@ -55,7 +53,7 @@ class StandardStreams(Service):
 
     def _broken(self, end: SpliceEnd, reason: Failure) -> bool:
         if end is self._splice.right:
-            _log.warn("{name}: {reason}", name=self._service.name, reason=describe_cut(reason))
+            self._cut = PicoError(f"{self._service.name}: {describe_cut(reason)}")
         return False
 
     def _end(self, error: PicoError | None) -> None:

@@ -57,6 +57,7 @@ from pico.net.http.responses import Response, error_response
 from pico.net.http.server import HTTPServerProtocol, Pause, RequestHandler, ServerSettings
 from pico.net.http1.server import HTTP1ServerProtocol
 from pico.net.listening import listen_tcp
+from pico.net.transport import reset_on_exit
 from pico.net.waiters import background
 from pico.tunnel.handshake import Accepted, DialError, shown
 from pico.wire.http1.events import RequestHead, ResponseHead
@@ -258,6 +259,7 @@ class WebForwarder(Intermediary):
 
     def connection_made(self, server: HTTPServerProtocol) -> None:
         self._connections.add(server)
+        reset_on_exit(server.transport)  # If this process is killed, a response must not look complete.
 
     def connection_lost(self, server: HTTPServerProtocol) -> None:
         self._connections.discard(server)
@@ -328,9 +330,9 @@ class WebForwarder(Intermediary):
 
     def _describe(self, exchange: Exchange) -> str:
         if exchange.response is not None:
-            return "a response was cut; the token may have expired or been revoked, or the agent has disconnected"
+            return "a response was cut; the token may have expired or been revoked, or the agent or the node is gone"
         problem = self.nodes.by_backend[exchange.backend].endpoint.problem
-        return problem or "the node closed the connection without a response"
+        return problem or "the connection to the node ended without a response; the service may have got the request"
 
 
 class ForwardedWebPort(WebForwarder):

@@ -7,16 +7,18 @@ from __future__ import annotations
 
 import contextlib
 import socket
+import subprocess
 import sys
 import threading
 from socketserver import StreamRequestHandler, ThreadingTCPServer
+from subprocess import PIPE
 
 from tests.executables import tool
 from tests.system.balancers import Backend, HAProxy, NginxBalancer
 from tests.system.case import SystemTestCase, run
 from tests.system.customers import Company, token
 from tests.system.installation import Installation
-from tests.system.processes import DEADLINE, eventually, free_port
+from tests.system.processes import DEADLINE, PICO, clean_environment, eventually, free_port
 from tests.system.services import HTTPService
 from tests.system.ssh_clients import SSHFiles
 from tests.system.test_former_release import LAST_WITH_MEMFD
@@ -154,6 +156,21 @@ class MishapTests(SystemTestCase):
             self.assertRaises(ConnectionResetError, connection.recv, 100)
         for client in clients:
             client.wait_for_log("cut\n")
+
+    def test_killed_node_makes_the_standard_streams_fail_and_a_killed_gateway_resets_a_page(self):
+        gateway = self.company.gateway()
+        with socket.create_connection(("127.0.0.1", gateway.port), DEADLINE) as page:
+            page.sendall(b"GET /sse/x HTTP/1.0\r\nHost: admin.acme.localhost\r\n\r\n")
+            self.assertIn(b" 200 ", page.recv(1000))
+            gateway.program.kill()
+            self.assertRaises(ConnectionResetError, page.makefile("rb").read)
+        connect = [f"--connect.url=127.0.0.1:{self.node.proxy}", f"--connect.token={token()}"]
+        command = [*PICO, "forward", "tcp", "-", "acme/echo", *connect]
+        with subprocess.Popen(command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=clean_environment(None)) as forward:
+            self.assertEqual(forward.stdout.readline(), b"acme\n")
+            self.node.program.kill()
+            self.assertEqual(forward.wait(DEADLINE), 1)
+            self.assertIn(b"a connection was cut", forward.stderr.read())
 
     def test_office_proxy_carries_all_data_and_its_timeout_is_an_error(self):
         proxy = self.testbed.run(OfficeProxy(self.node.proxy))

@@ -7,12 +7,14 @@ from itertools import count, product
 
 from msgspec.structs import replace
 
+from pico.config.auth import TunnelAuth
 from pico.config.listener import ListenerConfig
+from pico.config.tenants import Tenant
 from pico.net.early_data import MAX_EARLY
 from tests.unit.forwarder.support import ALL, ForwarderTestCase, token_of
-from tests.unit.node.server.support import PROXY, HalfClosingClient, Service, open_stream, request_bytes
+from tests.unit.node.server.support import PROXY, HalfClosingClient, Network, Service, open_stream, request_bytes
 from tests.unit.node.server.test_udp import UPGRADE
-from tests.unit.node.tokens.support import NOW
+from tests.unit.node.tokens.support import NOW, sign
 
 WEB = "web.acme.localhost"
 COMMAND = b"DELETE FROM orders;"
@@ -66,6 +68,7 @@ class ConnectionTests(SharingTestCase):
             self.assertEqual([self.reached(port), self.reached(port)], ["acme", "acme"])
             self.assertEqual(len(self.connections()), before + 2)
             self.assertEqual(self.shared(), 0)
+            self.assertEqual(self.logged("does not share one"), bool(limit))
 
     def test_forwarder_asks_again_a_minute_after_a_refusal(self):
         self.reload(shared_connections="never")
@@ -179,6 +182,45 @@ class ConnectionTests(SharingTestCase):
         self.net.advance(2)
         self.assertEqual(client.body, b"acme")
 
+    def test_only_node_that_is_silent_costs_each_later_client_three_seconds(self):
+        self.start_gateway(self.make_nodes("a"))
+        self.request(WEB)
+        self.net.cut(self.desk, self.net.host("a"))
+        self.net.advance(11)
+        client = self.request(WEB)
+        self.net.advance(2.5)
+        self.assertIn("no answer within 3s", json.loads(client.body)["detail"])
+
+    def test_forwarder_shares_again_within_seconds_after_a_drain_is_undone(self):
+        port = self.forward("acme/db", nodes="b")
+        self.net.api("POST", "/drain", node="b")
+        self.assertEqual((self.reached(port), self.shared("b")), ("acme", 0))
+        self.assertEqual(self.net.api("POST", "/undrain", node="b").status // 100, 2)
+        self.net.advance(5)
+        self.assertEqual((self.reached(port), self.shared("b")), ("acme", 1))
+
+    def test_node_without_keys_shares_no_connection(self):
+        net = Network()
+        net.start_node()
+        lines = (*UPGRADE, f"Authorization: Bearer {self.token}")
+        self.assertEqual(net.request(request_bytes("GET", "/_pico/v1/shared", *lines)).status, 403)
+
+    def test_token_of_a_tenants_own_key_opens_a_shared_connection(self):
+        key = "the key of acme, which is long enough"
+        self.net.machines["a"].reload(tenants=(Tenant(id="acme", auth=TunnelAuth(hmac_secret_key=key)),))
+        for count_after, (claim, setting) in enumerate((({"tenant": "acme"}, ""), ({}, "acme")), 1):
+            self.token = sign({"pico": {"endpoints": ["*"], "rights": ["connect"], **claim}}, key=key).decode()
+            self.assertEqual(self.reached(self.forward("acme/db", nodes="a", tenant=setting)), "acme")
+            self.assertEqual(self.shared(), count_after)
+
+    def test_connection_with_a_stream_is_not_closed_when_the_port_is_full(self):
+        self.reload(http=replace(self.net.machines["a"].config.proxy.http, max_connections=2))
+        client = self.request("localhost", port=self.forward("acme/db", nodes="a"))
+        self.net.connect(node="a")
+        self.net.advance(1)
+        self.assertIsNone(client.lost)
+        self.assertEqual(self.shared(), 1)
+
     def test_streams_count_against_the_limit_on_connections(self):
         self.reload(http=replace(self.net.machines["a"].config.proxy.http, max_connections=4))
         port = self.forward("acme/db", nodes="a")
@@ -260,6 +302,7 @@ class InnerRequestTests(SharingTestCase):
             ("/_pico/v1/shared", UPGRADE, 404),
             ("/_pico/v1/fleet/agents", (), 404),
             ("/_piko/v1/other", (), 404),
+            ("/_pico/logout", (), 200),
             ("/pico/v1/upstream/web", UPGRADE, 400),
         ):
             client = open_stream(self.net, "a", self.token)
@@ -274,6 +317,7 @@ class InnerRequestTests(SharingTestCase):
             self.net.send(client, request_bytes("GET", "/_pico/v1/tcp/missing", *lines, *tenant) + smuggled)
             self.assertIn("error", json.loads(client.body))
             self.assertIn(b"x-pico-refused: yes", client.head)
+            self.assertIsNotNone(client.lost)
         self.assertEqual(self.services["acme"].received, b"")
 
     def test_raw_bytes_are_refused_outside_a_shared_connection(self):
@@ -383,6 +427,20 @@ class EarlyBytesTests(SharingTestCase):
         self.assertEqual(self.delivered(), b"")
         self.break_connections("tunnel")
         self.net.advance(3)
+        self.assertEqual(self.delivered(), COMMAND)
+        self.assertIsNone(client.lost)
+
+    def test_relay_sends_the_bytes_to_an_agent_that_the_first_node_does_not_know_yet_after_a_refusal(self):
+        self.add_database()
+        port = self.begin("b")
+        self.net.host("device-db-0").ports[4000].stopListening()
+        paused = self.stop_reading_tunnels()
+        client = self.connect(port)
+        self.net.send(client, COMMAND)
+        self.add_database()
+        for end in paused:
+            end.resumeProducing()
+        self.net.advance(1)
         self.assertEqual(self.delivered(), COMMAND)
         self.assertIsNone(client.lost)
 

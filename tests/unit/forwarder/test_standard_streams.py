@@ -97,12 +97,12 @@ class StandardStreamTests(ForwarderTestCase):
         (error,) = self.ends
         self.assertIn("acme/missing: 502: no available upstreams", str(error))
 
-    def test_connection_that_is_cut_is_logged(self):
+    def test_connection_that_is_cut_is_an_error(self):
         self.start()
         self.net.abort_connections("a")
         self.pump()
-        self.assertEqual(self.ends, [None])
-        self.assertTrue(self.logged("a connection was cut"))
+        (error,) = self.ends
+        self.assertIn("acme/db: a connection was cut", str(error))
 
     def test_stopping_ends_the_connection_and_reports_no_result(self):
         self.start()

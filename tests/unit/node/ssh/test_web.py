@@ -65,6 +65,14 @@ class WebChannelTests(ForwarderTestCase):
         self.net.advance(3)
         self.assertFalse(channel.is_open)
 
+    def test_channel_of_the_busiest_tenant_is_closed_to_make_room_for_another_tenant(self):
+        self.token = token_of("acme")
+        channels = [self.open() for _ in range(3)]
+        self.reload(http=replace(self.net.machines["b"].config.proxy.http, max_connections=3))
+        self.token = token_of("globex")
+        self.assertTrue(self.open("db.globex").is_open)
+        self.assertEqual([each.is_open for each in channels], [False, True, True])
+
     def test_channels_count_against_the_limit_on_connections_until_they_close(self):
         self.reload(http=replace(self.net.machines["b"].config.proxy.http, max_connections=1))
         channel = self.open()
