@@ -63,6 +63,7 @@ from pico.tunnel.handshake import Accepted, DialError, shown
 from pico.wire.http1.events import RequestHead, ResponseHead
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.jwt import is_for_several_tenants, only_tenant
+from pico.wire.staff import TOKEN_HEADER
 from pico.wire.websocket.connection import ByteStream
 
 _log: Final = Logger(namespace="forwarder")
@@ -185,9 +186,13 @@ class Nodes:
         return EndpointKey(TenantId(tenant), key.endpoint)
 
     def read_name(self, name: str) -> EndpointKey:
-        """Return the endpoint for ``acme/db`` or ``db``, or for ``db.acme`` if the token needs a tenant's name."""
+        """Return the endpoint for ``acme/db`` or ``db``, or for ``db.acme`` if the token needs a tenant's name.
+
+        Staff may also reach endpoints without a tenant, so for them a name with a dot stays as it is.
+        """
         key = self.complete(split_name(name))
-        if key.tenant or not is_for_several_tenants(self.token) or has_capitals_in_tenant(name):
+        needs_tenant = is_for_several_tenants(self.token) and not self.token.startswith(f"{TOKEN_HEADER}.")
+        if key.tenant or not needs_tenant or has_capitals_in_tenant(name):
             return key
         return key_of_host(name) or key
 

@@ -9,6 +9,7 @@ from pico.config.listener import ListenerConfig
 from pico.errors import ListenError
 from pico.forwarder.gateway import GatewayService
 from pico.node.fleet.membership.ledger import CHECK_INTERVAL
+from pico.wire.staff import SIGNED_OUT
 from tests.unit.forwarder.support import ALL, PORT, ForwarderTestCase, TwoLoopbacks, token_of
 from tests.unit.node.fleet.support import Device
 from tests.unit.node.server.support import Service
@@ -239,6 +240,11 @@ class SpellingTests(ForwarderTestCase):
         self.assertEqual(self.address("db.acme"), self.address("acme/db"))
         self.assertEqual(self.request("localhost", "/", "x-pico-endpoint: web.acme").body, b"acme")
         self.assertNotEqual(self.address("db.Acme"), self.address("acme/db"))
+
+    def test_name_with_a_dot_has_no_tenant_for_staff(self):
+        self.token = SIGNED_OUT
+        self.start_gateway()
+        self.assertNotEqual(self.address("db.acme"), self.address("acme/db"))
 
     def test_forward_http_takes_a_hostname_from_its_first_request_on(self):
         for self.token in (token_of(ALL), token_of("acme")):
