@@ -7,6 +7,7 @@ import json
 import socket
 import sys
 
+from tests.executables import tool
 from tests.system.balancers import HAProxy
 from tests.system.case import Node, SystemTestCase, pico, run
 from tests.system.crowd import Crowd
@@ -22,6 +23,7 @@ from tests.system.rolling import KEY, STEP, RollingTestCase, RoutingMonitor
 from tests.system.services import HTTPService, WebSocketEcho
 from tests.system.ssh_clients import SSHFiles
 from tests.system.test_forward import exchange
+from tests.system.test_mishaps import MishapTestCase
 from tests.system.test_replace import ParentTestCase, children
 from tests.system.test_revocation import RevocationCase
 from tests.system.test_ssh_connect import ALL_CUSTOMERS, NamedEcho, ssh, through_ssh
@@ -437,3 +439,23 @@ class FormerParentTests(ParentTestCase):
         self.install()
         self.assertIn("a new process serves", pico("reload", str(node.pid)).stdout)
         self.assertNotIn("restart the node once", node.log)
+
+
+class GatewayTests(MishapTestCase):
+    def test_gateway_and_its_early_bytes_work_with_a_node_of_the_last_release(self):
+        old = self.company.add_node(Installation(self.testbed.directory / "old", LAST_WITH_MEMFD).pico)
+        gateway = self.company.gateway({"connect.url": f"http://127.0.0.1:{old.proxy}"})
+        eventually(lambda: self.connect(gateway.address("acme/echo")), "the old node to know the endpoint")
+        self.check_gateway(gateway)
+        host, port = gateway.address("acme/admin")
+        self.assertEqual(run([tool("curl"), "-s", f"http://{host}:{port}/"]).stdout, "acme: GET /\n")
+        self.company.serve("globex/echo", "tcp", self.testbed.run(NamedEcho("globex")).port, old)
+        address = self.company.gateway().address("globex/echo")
+
+        def echo():
+            with socket.create_connection(address, DEADLINE) as connection:
+                connection.sendall(b"early")
+                connection.shutdown(socket.SHUT_WR)
+                return connection.makefile("rb").read()
+
+        self.assertEqual(eventually(echo, "the new node to know the endpoint"), b"globex\nearly")

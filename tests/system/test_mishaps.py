@@ -1,4 +1,4 @@
-"""The ways to a customer with real programs in between, and with a node that is frozen, killed or older.
+"""The ways to a customer with real programs in between, and with a node that is frozen or killed.
 
 :mod:`tests.unit.forwarder.test_mishaps` has the table of all mishaps, on a simulated network.
 """
@@ -17,11 +17,9 @@ from tests.executables import tool
 from tests.system.balancers import Backend, HAProxy, NginxBalancer
 from tests.system.case import SystemTestCase, run
 from tests.system.customers import Company, token
-from tests.system.installation import Installation
 from tests.system.processes import DEADLINE, PICO, clean_environment, eventually, free_port
 from tests.system.services import HTTPService
 from tests.system.ssh_clients import SSHFiles
-from tests.system.test_former_release import LAST_WITH_MEMFD
 from tests.system.test_ssh_connect import LARGE, NamedEcho, ssh
 
 #: Programs that print what an endpoint sends, and then how the connection has ended.
@@ -100,7 +98,7 @@ def _copy(source, target):
             target.sendall(data)
 
 
-class MishapTests(SystemTestCase):
+class MishapTestCase(SystemTestCase):
     def setUp(self):
         super().setUp()
         self.files = SSHFiles(self.testbed.directory / "client")
@@ -137,6 +135,8 @@ class MishapTests(SystemTestCase):
     def shared_connections(self, node=None):
         return (node or self.node).metrics()["pico_proxy_shared_connections"]
 
+
+class MishapTests(MishapTestCase):
     def test_gateway_leaves_a_frozen_node_and_resets_its_clients(self):
         other = self.company.add_node()
         gateway = self.company.gateway({"connect.url": f"127.0.0.1:{other.proxy},127.0.0.1:{self.node.proxy}"})
@@ -195,24 +195,6 @@ class MishapTests(SystemTestCase):
         for count, port in enumerate(ports, 1):
             self.check_gateway(self.company.gateway({"connect.url": f"http://127.0.0.1:{port}"}))
             self.assertEqual(self.shared_connections(), count)
-
-    def test_gateway_and_its_early_bytes_work_with_a_node_of_the_last_release(self):
-        old = self.company.add_node(Installation(self.testbed.directory / "old", LAST_WITH_MEMFD).pico)
-        gateway = self.company.gateway({"connect.url": f"http://127.0.0.1:{old.proxy}"})
-        eventually(lambda: self.connect(gateway.address("acme/echo")), "the old node to know the endpoint")
-        self.check_gateway(gateway)
-        host, port = gateway.address("acme/admin")
-        self.assertEqual(run([tool("curl"), "-s", f"http://{host}:{port}/"]).stdout, "acme: GET /\n")
-        self.company.serve("globex/echo", "tcp", self.testbed.run(NamedEcho("globex")).port, old)
-        address = self.company.gateway().address("globex/echo")
-
-        def echo():
-            with socket.create_connection(address, DEADLINE) as connection:
-                connection.sendall(b"early")
-                connection.shutdown(socket.SHUT_WR)
-                return connection.makefile("rb").read()
-
-        self.assertEqual(eventually(echo, "the new node to know the endpoint"), b"globex\nearly")
 
     def test_ssh_forwards_ports_to_an_http_service(self):
         for password in (token(), ""):
