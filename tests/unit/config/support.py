@@ -41,6 +41,7 @@ SAMPLES: dict[Kind, tuple[str, str, str]] = {
     Kind.ENDPOINT: ("one", "two", "three"),
     Kind.LEVEL: ("debug", "warn", "error"),
     Kind.CHALLENGE: ("http-01", "dns-01", "dns-persist-01"),
+    Kind.SHARING: ("always", "never", "auto"),
     Kind.WORDS: ("one", "one,two", "three"),
     Kind.DIRECTORY: ("/one", "/two", "/three"),
     Kind.PATHS: ("a.pem", "b.pem,c.pem", "d.pem"),
