@@ -190,6 +190,7 @@ _INSIDE = (
         "Clients and requests in flight",
         "Most client connections are usually idle. At proxy.http.max_connections, idle ones are closed for new ones.",
         ('sum(pico_proxy_connections{instance=~"$node"})', "clients"),
+        ('sum(pico_proxy_shared_connections{instance=~"$node"})', "shared by forwarders"),
         ('sum(pico_proxy_requests_in_flight{instance=~"$node"})', "in flight"),
         (
             'sum(rate(pico_proxy_idle_connections_closed_total{instance=~"$node"}[$__rate_interval]))',
