@@ -50,6 +50,7 @@ COMPILED = (
     "agent/inspector/store.py",
     "agent/inspector/tap.py",
     "tunnel/opening.py",
+    "tunnel/registration.py",
     "tunnel/session.py",
     "tunnel/stream.py",
     "tunnel/stream_pool.py",

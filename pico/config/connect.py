@@ -64,6 +64,11 @@ class Connect(NodeConnection, frozen=True, kw_only=True):
     keepalive_timeout: Annotated[
         Duration, "Reconnect if the node does not answer a probe within this time.", Traits(least=0.001)
     ] = 5.0
+    shared_tunnels: Annotated[
+        Bool,
+        "Carry all services of an agent that has joined a fleet over one connection. On a line that loses packets, "
+        "one service's downloads then delay the others.",
+    ] = True
     pacing: Annotated[
         Bool,
         "Send data to the node no faster than the network can carry it, so that small responses are not queued "

@@ -78,6 +78,9 @@ class Upstream(msgspec.Struct, frozen=True, kw_only=True):
         "behind large uploads.",
     ] = True
     bbr: Annotated[Bool, "Use BBR congestion control for tunnels if the system allows it (Linux)."] = True
+    shared_tunnels: Annotated[
+        Bool, "Let an agent that has joined the fleet carry the tunnels of all its services over one connection."
+    ] = True
     max_tunnels: Annotated[
         Count, "Maximum number of tunnels. Further agents get status 503 and try again.", Traits(least=1)
     ] = 20_000

@@ -7,14 +7,15 @@ import os
 import re
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from hashlib import sha256
 from typing import Protocol as TypingProtocol
-from typing import runtime_checkable
+from typing import cast, runtime_checkable
 from urllib.parse import quote
 
 import attrs
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IReactorTCP, IReactorTime, IStreamClientEndpoint
+from twisted.internet.interfaces import IProtocol, IProtocolFactory, IReactorTCP, IReactorTime, IStreamClientEndpoint
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -27,12 +28,14 @@ from pico.dialing.joined_agent import JoinedAgent, JoinLog
 from pico.dialing.machine import machine_lines
 from pico.dialing.node_client import DialSettings, NodeClient, make_dial_settings, process_agent_id
 from pico.dialing.token import FleetToken, RenewingToken, make_token
-from pico.net.attempts import AddressOrder
+from pico.errors import TunnelError
+from pico.net.attempts import AddressOrder, DialAttempt
 from pico.net.connecting import Race
 from pico.net.deadlines import Deadlines
 from pico.net.turn import Turn
 from pico.net.websocket import WebSocketTransport
 from pico.tunnel.handshake import TUNNEL_PATH, Accepted, DialError, ProxyAddress, keepalive_lines, shown
+from pico.tunnel.registration import Registration
 from pico.tunnel.session import TunnelSession, TunnelSettings
 from pico.tunnel.stream import TunnelStream
 from pico.wire.check_in import (
@@ -44,7 +47,7 @@ from pico.wire.check_in import (
     SINCE_HEADER,
     ManagedService,
 )
-from pico.wire.fleet import RENEW_NOW, WAIT
+from pico.wire.fleet import RENEW_NOW, SHARED, WAIT
 from pico.wire.websocket.connection import ByteStream
 from pico.wire.yamux.session import Role
 
@@ -188,6 +191,32 @@ class RoundRobinDialer:
         return {token for dialer in self._dialers for token in dialer.tokens()}
 
 
+class _RegisteringClient(NodeClient):
+    """Sends each request in a new stream of a shared connection.
+
+    :ivar stream: the stream of the latest request.
+    """
+
+    def __init__(self, client: NodeClient, connection: Tunnel) -> None:
+        # No proxy stands between the ends of a stream, so the path has no prefix.
+        settings = attrs.evolve(client.settings, url=attrs.evolve(client.settings.url, path="", query=""))
+        super().__init__(settings, reactor=client._reactor, clock=client._clock, random_bytes=client._random_bytes)
+        self.connection = connection
+        self.stream: TunnelStream | None = None
+
+    def _follow(self, token: FleetToken) -> None:
+        """Do nothing, because the shared connection follows the fleet's address."""
+
+    async def connect(self, factory: IProtocolFactory, attempt: DialAttempt) -> IProtocol:
+        try:
+            self.stream = self.connection.session.open_stream()
+        except TunnelError as error:
+            raise DialError(f"{self.connection.url}: {error}") from None
+        protocol = cast(IProtocol, factory.buildProtocol(self.stream.getPeer()))
+        self.stream.attach(protocol)
+        return protocol
+
+
 class Dialer:
     """Connects tunnels to one node, for any number of endpoints."""
 
@@ -252,6 +281,18 @@ class Dialer:
             dialer._suffix = RESTRICTED_SUFFIX
         return dialer
 
+    def for_sharing(self) -> Dialer:
+        """Return a copy of this dialer that offers to share a connection among all endpoints."""
+        dialer = copy.copy(self)
+        dialer._offered |= {SHARED}
+        return dialer
+
+    def over(self, connection: Tunnel) -> Dialer:
+        """Return a copy of this dialer for one tunnel inside a shared connection."""
+        dialer = copy.copy(self)
+        dialer._client = _RegisteringClient(self._client, connection)
+        return dialer
+
     @property
     def url(self) -> NodeURL:
         """The node's URL."""
@@ -311,6 +352,9 @@ class Dialer:
         if WAIT in tunnel.capabilities and fleet is not None:
             fleet.wait(endpoint, tunnel.session)
             raise DialError(_NOT_PERMITTED, 401)
+        if SHARED in offered - tunnel.capabilities and not endpoint:
+            tunnel.session.close()
+            raise DialError("this node does not share connections", 501)
         if STANDBY in offered - tunnel.capabilities:
             tunnel.session.close()
             raise DialError(_NO_STANDBY, 501)
@@ -335,11 +379,14 @@ class Dialer:
             self.clock.callLater(0, session.close)
 
         waits = WAIT in accepted.capabilities
-        session = TunnelSession(
-            Role.CLIENT,
+        url = self.url.text
+        make_session: Callable[..., TunnelSession] = partial(TunnelSession, Role.CLIENT, settings=self._settings.tunnel)
+        if isinstance(self._client, _RegisteringClient):
+            url = self._client.connection.url
+            make_session = partial(Registration, Role.CLIENT, cast(TunnelStream, self._client.stream))
+        session = make_session(
             clock=self.clock,
             turn=self._turn,
-            settings=self._settings.tunnel,
             on_stream=None if waits or PRIVATE in self._offered - accepted.capabilities else user.stream_opened,
             on_going_away=stop_waiting if waits else user.node_leaves,
             on_closed=waiting_ended if waits else user.tunnel_closed,
@@ -350,7 +397,7 @@ class Dialer:
             session,
             accepted.node,
             accepted.capabilities,
-            self.url.text,
+            url,
             accepted.proxy,
             carrier.notify,
         )

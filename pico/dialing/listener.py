@@ -31,9 +31,10 @@ from pico.net.waiters import Waiters
 from pico.tunnel.drain import SessionDrain
 from pico.tunnel.errors import describe_disconnect
 from pico.tunnel.handshake import DialError
+from pico.tunnel.registration import Registration
 from pico.tunnel.stream import TunnelStream
 from pico.wire.backoff import Backoff, ReconnectPolicy, is_permanent
-from pico.wire.fleet import RENEW, token_notices
+from pico.wire.fleet import RENEW, SHARED, token_notices
 
 _log = Logger(namespace="client")
 
@@ -86,7 +87,11 @@ class _Link:
         """Send a new token, so that the node keeps the tunnel open when the old token expires."""
         if self.tunnel is None:
             self.new_token = token
-        elif RENEW in self.tunnel.capabilities:
+        elif not isinstance(self.tunnel.session, Registration):  # The shared connection sends it once for all.
+            self.send_token(token)
+
+    def send_token(self, token: str) -> None:
+        if self.tunnel is not None and RENEW in self.tunnel.capabilities:
             for notice in token_notices(token):
                 self.tunnel.notify(notice)
 
@@ -146,6 +151,14 @@ class ReconnectingTunnel:
         """
         self._plan.replace(*self._now())
         self._follow_plan()
+
+    def redial(self, stays: Callable[[Tunnel], bool]) -> None:
+        """See :meth:`Listener.redial`."""
+        is_idle = self._plan.state in (TunnelState.CONNECTED, TunnelState.WAITING)
+        needs_tunnel = self.tunnel is None or not stays(self.tunnel)
+        if is_idle and needs_tunnel:
+            self._plan.renew()
+            self._follow_plan()
 
     def extend(self, token: str) -> None:
         """Send a fleet's new token over the open tunnels, including those that drain. If there is no tunnel, dial soon,
@@ -252,7 +265,7 @@ class ReconnectingTunnel:
         self._was_refused = False
         link.tunnel = tunnel
         if link.new_token:
-            link.extend(link.new_token)
+            link.send_token(link.new_token)
         placement = self._plan.connected(tunnel.node, self._listener._nodes(self), *self._now())
         self._follow_plan()
         if placement is Placement.REDUNDANT:
@@ -332,6 +345,7 @@ class ReconnectingTunnel:
                 clock=self._clock,
                 grace=grace,
                 peer_retries=GO_AWAY in link.tunnel.capabilities,
+                is_shared=SHARED in link.tunnel.capabilities and not self._listener.endpoint,
             )
             drain.start(after)
 
@@ -404,6 +418,11 @@ class Listener:
         """Replace the tunnels soon, without losing a request."""
         for each in self._tunnels:
             each.replace()
+
+    def redial(self, stays: Callable[[Tunnel], bool]) -> None:
+        """Dial the missing tunnels now, and replace those for which ``stays`` is false, without losing a request."""
+        for each in self._tunnels:
+            each.redial(stays)
 
     def start(self) -> None:
         """Connect all tunnels."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable
+from math import inf
 from typing import Protocol
 
 #: The minimum seconds for which a session stays open after GOAWAY if its round-trip time is unknown. A stream that the
@@ -72,10 +73,22 @@ class _State(enum.Enum):
 class SessionDrain:
     """Drains one session. The owner must call :meth:`closed` when the session has closed, and may do so reentrantly."""
 
-    def __init__(self, session: DrainableSession, *, clock: Clock, grace: float, peer_retries: bool = True) -> None:
+    def __init__(
+        self,
+        session: DrainableSession,
+        *,
+        clock: Clock,
+        grace: float,
+        peer_retries: bool = True,
+        is_shared: bool = False,
+    ) -> None:
         """:param grace: seconds that streams have to end; may be infinite.
         :param peer_retries: whether the peer sends refused requests elsewhere.
+        :param is_shared: whether the session carries the tunnels of endpoints, each of which sends its own GOAWAY.
         """
+        self._idle_wait = 0.0 if peer_retries else IDLE_WAIT
+        if is_shared:
+            self._idle_wait = inf
         self._session = session
         self._clock = clock
         self._grace = grace
@@ -113,7 +126,7 @@ class SessionDrain:
         self._state = _State.WAITING
         now = self._clock.seconds()
         self._grace_end = now + self._grace
-        self._idle_end = now if self._peer_retries else now + IDLE_WAIT
+        self._idle_end = now + self._idle_wait
         self._check()
 
     def _check(self) -> None:

@@ -39,7 +39,16 @@ from pico.wire.keepalive import Action, KeepAlive
 from pico.wire.throughput import INTERVAL, PeakRate
 from pico.wire.yamux import stream as yamux
 from pico.wire.yamux.session import Role, YamuxSession
-from pico.wire.yamux.stream import DEFAULT_LIMITS, GO_AWAY_REASONS, DataReceived, GoAwayCode, State, Stream, YamuxLimits
+from pico.wire.yamux.stream import (
+    DEFAULT_LIMITS,
+    GO_AWAY_REASONS,
+    DataReceived,
+    GoAwayCode,
+    State,
+    Stream,
+    StreamGroup,
+    YamuxLimits,
+)
 
 _log: Final = Logger(namespace="tunnel")
 
@@ -110,13 +119,13 @@ def _ignore(reason: Failure | None = None) -> None:
 class TunnelSession(StreamHost):
     """The Twisted protocol that runs yamux on the underlying connection (the carrier), and the carrier's push producer.
 
-    :ivar bytes_received: the number of bytes received from the carrier.
-    :ivar bytes_sent: the number of bytes written to the carrier.
     :ivar opened_at: the clock time at which the carrier was connected.
     """
 
     __slots__ = (
         "__weakref__",
+        "_bytes_received",
+        "_bytes_sent",
         "_carrier",
         "_clock",
         "_close_code",
@@ -139,8 +148,6 @@ class TunnelSession(StreamHost):
         "_timer_at",
         "_turn",
         "_wanted",
-        "bytes_received",
-        "bytes_sent",
         "opened_at",
     )
 
@@ -189,8 +196,8 @@ class TunnelSession(StreamHost):
         self._turn = turn
         #: Whether ``TunnelBusy`` was raised and ``on_room`` has not been called since.
         self._wanted = False
-        self.bytes_received = 0
-        self.bytes_sent = 0
+        self._bytes_received = 0
+        self._bytes_sent = 0
         self.capabilities = frozenset()
         self.flush_due = False
         self.full: list[TunnelStream] = []
@@ -203,6 +210,41 @@ class TunnelSession(StreamHost):
     def streams(self) -> int:
         """The number of open streams."""
         return 0 if self._phase is Phase.CLOSED else len(self._core.streams)
+
+    @property
+    def bytes_received(self) -> int:
+        """The number of bytes received from the carrier."""
+        return self._bytes_received
+
+    @property
+    def bytes_sent(self) -> int:
+        """The number of bytes written to the carrier."""
+        return self._bytes_sent
+
+    @property
+    def reason(self) -> Failure | None:
+        """Why the session has failed, if this side knows more than that the carrier was lost."""
+        return self._reason
+
+    @property
+    def peer_leaves(self) -> bool:
+        """Whether the peer has sent GOAWAY."""
+        return self._core.remote_going_away
+
+    @property
+    def groups(self) -> int:
+        """The number of endpoints that share this connection."""
+        return len(self._core.groups)
+
+    def claim_group(self, group_id: int, on_stream: Callable[[TunnelStream], None]) -> StreamGroup:
+        """Send the streams of a group to a function until :meth:`drop_group`. Some may be waiting in it already."""
+        group = self._core.group_of(group_id)
+        group.owner = on_stream
+        return group
+
+    def drop_group(self, group: StreamGroup) -> None:
+        group.owner = None
+        self._core.release_group(group)
 
     @property
     def open(self) -> bool:
@@ -239,7 +281,7 @@ class TunnelSession(StreamHost):
         now = self._clock.seconds()
         if now >= self._rates_due:
             self._rates_due = now + INTERVAL
-        return self._peak_received.read(self.bytes_received, now), self._peak_sent.read(self.bytes_sent, now)
+        return self._peak_received.read(self._bytes_received, now), self._peak_sent.read(self._bytes_sent, now)
 
     def find(self, stream_id: int) -> TunnelStream | None:
         """Return an open stream by its ID."""
@@ -253,10 +295,14 @@ class TunnelSession(StreamHost):
             changes.
         :raises TunnelError: if no stream can be opened any more.
         """
+        return self.open_in_group(None)
+
+    def open_in_group(self, group: StreamGroup | None) -> TunnelStream:
+        """Like :meth:`open_stream`, but for one of the endpoints that share this connection."""
         if self._phase is not _OPEN:
             raise TunnelError("the tunnel is closed")
         try:
-            core = self._core.open()
+            core = self._core.open(group)
         except TunnelBusy:
             self._wanted = True
             raise
@@ -338,7 +384,7 @@ class TunnelSession(StreamHost):
     def dataReceived(self, data: bytes) -> None:
         if self._phase is not _OPEN:
             return
-        self.bytes_received += len(data)
+        self._bytes_received += len(data)
         self.now = now = self._clock.seconds()
         self._keepalive.received(now)
         if now >= self._rates_due:
@@ -419,7 +465,14 @@ class TunnelSession(StreamHost):
             self._call(event.stream, lambda stream: stream.readConnectionLost(DONE))
         elif isinstance(event, yamux.StreamOpened):
             TunnelStream(self, self._core, event.stream)
-            self._call(event.stream, self._on_stream or TunnelStream.abortConnection)
+            group = event.stream.group
+            if group is None:
+                self._call(event.stream, self._on_stream or TunnelStream.abortConnection)
+            elif group.owner is not None:
+                self._call(event.stream, cast(Callable[[TunnelStream], None], group.owner))
+            elif group.id not in self._core.streams:
+                self._call(event.stream, TunnelStream.abortConnection)
+            # Otherwise the stream has overtaken the response to its registration, and waits for that.
         elif isinstance(event, yamux.YamuxStreamReset):
             self._lose(event.stream, self._reset_reason(event))
         elif isinstance(event, yamux.GoAwayReceived):
@@ -500,7 +553,7 @@ class TunnelSession(StreamHost):
             size = 0
             for piece in pieces:
                 size += len(piece)
-            self.bytes_sent += size
+            self._bytes_sent += size
             if size < JOINED:
                 carrier.write(b"".join(pieces))
             else:

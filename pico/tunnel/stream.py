@@ -166,6 +166,7 @@ class TunnelStream:
         "_flow",
         "_held",
         "_held_back",
+        "_host",
         "_incoming",
         "_life",
         "_outgoing",
@@ -185,6 +186,8 @@ class TunnelStream:
 
     def __init__(self, session: StreamHost, yamux: YamuxSession, core: Stream, deadline: float = inf) -> None:
         self.session = session
+        #: The session that sends the stream's frames. Only on a shared connection does it differ from ``session``.
+        self._host = session
         self._yamux = yamux
         self._core = core
         core.owner = self
@@ -233,14 +236,14 @@ class TunnelStream:
         if life is Life.LOST:
             reason = self._reason or DONE
             protocol.makeConnection(self)
-            self.session.call_at_end(lambda: protocol.connectionLost(reason))
+            self._host.call_at_end(lambda: protocol.connectionLost(reason))
             return
         self.protocol = protocol
         if life is Life.NEW:
             self._life = Life.CONNECTED
             if self._core.opening is Opening.SYN_RECEIVED:
                 self._yamux.accept(self._core)
-                self.session.flush_soon()
+                self._host.flush_soon()
         protocol.makeConnection(self)
         self._deliver_held()
 
@@ -279,9 +282,9 @@ class TunnelStream:
             data = throttle.put(data)
             if self._flow is _RUNNING and self._is_blocked():
                 self._flow = Flow.FULL
-                self.session.full.append(self)
+                self._host.full.append(self)
         self._yamux.send(core, data)
-        session = self.session
+        session = self._host
         if not session.flush_due:
             session.flush_soon()
         if self._flow is _RUNNING and core.queued > HIGH_WATER:
@@ -299,7 +302,7 @@ class TunnelStream:
             self.abortConnection()
         elif life is Life.NEW or life is Life.CONNECTED:
             self._life = Life.CLOSING
-            self.deadline = self.session.close_deadline()
+            self.deadline = self._host.close_deadline()
             self._discard()
             self._end_writing()
             if self._core.state is State.CLOSED:
@@ -314,7 +317,7 @@ class TunnelStream:
         life = self._life
         if life is not Life.LOSING and life is not Life.LOST:
             self._yamux.reset(self._core)
-            self.session.flush_soon()
+            self._host.flush_soon()
             self._lose_soon(reason)
 
     def loseWriteConnection(self) -> None:
@@ -323,10 +326,10 @@ class TunnelStream:
             self._end_writing()
 
     def getPeer(self) -> IAddress:
-        return self.peer or self.session.get_peer()
+        return self.peer or self._host.get_peer()
 
     def getHost(self) -> IAddress:
-        return self.session.get_host()
+        return self._host.get_host()
 
     # IConsumer
 
@@ -343,8 +346,8 @@ class TunnelStream:
         self._flow = _RUNNING
         if self._core.queued > HIGH_WATER or self._is_blocked():
             self._flow = Flow.FULL
-            self.session.full.append(self)
-            self.session.flush_soon()
+            self._host.full.append(self)
+            self._host.flush_soon()
 
     def unregisterProducer(self) -> None:
         self._producer = None
@@ -359,8 +362,8 @@ class TunnelStream:
         self._held_back = True
         if self._flow is _RUNNING:
             self._flow = Flow.FULL
-            self.session.full.append(self)
-            self.session.flush_soon()
+            self._host.full.append(self)
+            self._host.flush_soon()
 
     def go_ahead(self) -> None:
         """Undo :meth:`hold_back`: resume the producer at the end of this reactor iteration, or once the queue has
@@ -371,7 +374,7 @@ class TunnelStream:
             if self._core.queued > LOW_WATER:
                 self._yamux.notify(self._core, LOW_WATER)
             else:
-                self.session.call_at_end(self.queue_drained)
+                self._host.call_at_end(self.queue_drained)
 
     # For pico.net.transport.hangup_of
 
@@ -395,7 +398,7 @@ class TunnelStream:
             self._paused = False
             if self._reading is _HELD and self.protocol is not None:
                 if self._held or self._peer_end is PeerEnd.HELD:
-                    self.session.call_at_end(self._deliver_held)
+                    self._host.call_at_end(self._deliver_held)
                 else:
                     self._reading = _FLOWING
 
@@ -414,7 +417,7 @@ class TunnelStream:
             protocol = self.protocol
             if protocol is not None:
                 protocol.dataReceived(data)
-                self._yamux.consumed(self._core, len(data), self.session.now)
+                self._yamux.consumed(self._core, len(data), self._host.now)
                 return
             self._reading = _HELD
         if self._reading is _HELD:
@@ -422,7 +425,7 @@ class TunnelStream:
                 self._held = deque()
             self._held.append(data)
         else:
-            self._yamux.consumed(self._core, len(data), self.session.now)
+            self._yamux.consumed(self._core, len(data), self._host.now)
 
     def readConnectionLost(self, reason: Failure) -> None:
         """The peer has ended its side."""
@@ -479,11 +482,11 @@ class TunnelStream:
             self.deadline = inf
         if now >= self.deadline and life is Life.CLOSING:
             # A peer that still takes what was written has the same time again.
-            self.deadline = self._core.accepted_at + self.session.close_deadline() - now
+            self.deadline = self._core.accepted_at + self._host.close_deadline() - now
         if now >= self.deadline:
             self.deadline = inf
             self._yamux.reset(self._core)
-            self.session.flush_soon()
+            self._host.flush_soon()
             self.connection_lost(Failure(StreamTimedOut()))
         return self.deadline
 
@@ -500,7 +503,7 @@ class TunnelStream:
         """Return the received data that may pass now, and return the window of datagrams that were dropped."""
         offered = throttle.size + len(data)
         data = throttle.put(data)
-        self._yamux.consumed(self._core, offered - throttle.size - len(data), self.session.now)
+        self._yamux.consumed(self._core, offered - throttle.size - len(data), self._host.now)
         return data
 
     def _receive_released(self, data: bytes) -> None:
@@ -509,20 +512,20 @@ class TunnelStream:
             self.data_received(data, True)
         except Exception:
             self.broken()
-        self.session.flush_soon()
+        self._host.flush_soon()
 
     def _send_released(self, data: bytes) -> None:
         self._update_time()
-        self._core.accepted_at = self.session.now
+        self._core.accepted_at = self._host.now
         self._yamux.send(self._core, data)
         if self._flow is Flow.PAUSED:
             self._yamux.notify(self._core, LOW_WATER)
-        self.session.flush_soon()
+        self._host.flush_soon()
 
     def _update_time(self) -> None:
         """Keep the window from growing, as it would if throttled data seemed to be consumed when it arrived."""
         if self._bandwidth is not None:
-            self.session.now = self._bandwidth.clock.seconds()
+            self._host.now = self._bandwidth.clock.seconds()
 
     def _is_blocked(self) -> bool:
         """Return whether the producer has to wait even if little data is queued in the session."""
@@ -542,8 +545,8 @@ class TunnelStream:
         while self._delivering() and self.protocol is not None:
             if self._held:
                 data = self._held.popleft()
-                self._yamux.consumed(self._core, len(data), self.session.now)
-                self.session.flush_soon()
+                self._yamux.consumed(self._core, len(data), self._host.now)
+                self._host.flush_soon()
                 try:
                     self.protocol.dataReceived(data)
                 except Exception:
@@ -564,7 +567,7 @@ class TunnelStream:
             if half is not None:
                 half.readConnectionLost()
             else:
-                self.deadline = self.session.close_deadline()
+                self.deadline = self._host.close_deadline()
                 if self._writing is not _ENDED:
                     self._finish()
                 self.connection_lost(reason)
@@ -579,14 +582,14 @@ class TunnelStream:
         if self._peer_end is PeerEnd.HELD or (throttle is not None and throttle.is_ending):
             self._peer_end = PeerEnd.DELIVERED
         if throttle is not None:
-            self._yamux.consumed(self._core, throttle.size, self.session.now)
-            self.session.flush_soon()
+            self._yamux.consumed(self._core, throttle.size, self._host.now)
+            self._host.flush_soon()
             throttle.close()
         held = self._held
         self._held = None
         if held:
-            self._yamux.consumed(self._core, sum(map(len, held)), self.session.now)
-            self.session.flush_soon()
+            self._yamux.consumed(self._core, sum(map(len, held)), self._host.now)
+            self._host.flush_soon()
 
     def _end_writing(self) -> None:
         if self._writing is Writing.OPEN:
@@ -604,14 +607,14 @@ class TunnelStream:
 
     def _send_fin(self) -> None:
         self._yamux.finish(self._core)
-        self.session.flush_soon()
+        self._host.flush_soon()
 
     def _lose_soon(self, reason: Failure) -> None:
         self._life = Life.LOSING
         self._reason = reason
         self._discard()
         self._writing = _ENDED
-        self.session.call_at_end(self._lost)
+        self._host.call_at_end(self._lost)
 
     def _lost(self) -> None:
         self._life = Life.LOST

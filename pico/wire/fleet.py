@@ -65,6 +65,11 @@ def encode(data: bytes) -> str:
     return urlsafe_b64encode(data).rstrip(b"=").decode("ascii")
 
 
+#: The capability to carry the tunnels of all endpoints over a control tunnel; see :mod:`pico.tunnel.registration`. On
+#: an endpoint's own tunnel, it only says that the node could do that.
+SHARED = "shared"
+
+
 def token_notices(token: str) -> list[bytes]:
     """Split a token into notices. The last begins with :data:`NEW_TOKEN`, and the others with :data:`TOKEN_PART`."""
     *parts, last = (token[start : start + _PART_SIZE] for start in range(0, len(token), _PART_SIZE))

@@ -140,9 +140,9 @@ class AccessTools:
                 raise ConfigError(f"{rule.origin}: access: only nodes can check tokens; write the rule into their file")
         return rules
 
-    def protect(self, config: ListenerConfig, dialers: Sequence[TunnelDialer]) -> tuple[Gate, Sequence[TunnelDialer]]:
-        """Return the gate that enforces an endpoint's access rules, and dialers that accept only nodes that support
-        these rules.
+    def protect(self, config: ListenerConfig) -> tuple[Gate, Callable[[TunnelDialer], TunnelDialer]]:
+        """Return the gate that enforces an endpoint's access rules, and a function that makes a dialer accept only
+        the nodes that support these rules.
 
         :raises ConfigError: the rules make no sense for its protocol.
         """
@@ -176,7 +176,7 @@ class AccessTools:
                     tenant, endpoint, self._saver, url=link.url, key=self._key, private=private, link_paths=paths
                 )
 
-        return gate, [CheckedDialer(dialer, rules, connected) for dialer in dialers]
+        return gate, partial(CheckedDialer, rules=rules, connected=connected)
 
 
 def _record_of(store: AccessStore, scope: Scope) -> EndpointRecord:

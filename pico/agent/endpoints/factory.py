@@ -35,6 +35,8 @@ from pico.dialing.core import refusal_delays
 from pico.dialing.dialer import Dialer, RoundRobinDialer, Tunnel, TunnelDialer, make_agent_token, make_dialers
 from pico.dialing.listener import Listener, Watcher
 from pico.dialing.settings import keep_private
+from pico.dialing.shared_tunnels import SharedTunnels, SharingDialer, SharingListener
+from pico.dialing.token import FleetToken
 from pico.errors import ConfigError
 from pico.net.connecting import Permit
 from pico.net.http.access_log import AccessLogger, RequestMetricFamilies
@@ -125,24 +127,30 @@ class EndpointFactory:
             from pico.agent.http.route_rules import with_index_rules  # Most agents do not need it.
 
             config = with_index_rules(config)
-        nodes: Sequence[TunnelDialer] = [
-            each if terms is None else each.for_service(terms.service) for each in self._dialers_for(config)
-        ]
+        connections = config.connections or self._config.connections
+        shared = self._shared if connections <= self._config.connections else None
+        plain = [each if terms is None else each.for_service(terms.service) for each in self._dialers_for(config)]
+        offering = plain if shared is None else [each.for_sharing() for each in plain]
         gate = None
+        checked: Callable[[TunnelDialer], TunnelDialer] = _unchecked
         if config.rules:
-            gate, nodes = self._access.protect(config, nodes)
+            gate, checked = self._access.protect(config)
         # Listeners start with different nodes.
         first = runtime.rng.randrange(len(connect.url))
-        connections = config.connections or self._config.connections
+        dialer: TunnelDialer = RoundRobinDialer([*map(checked, offering)], clock=runtime.clock, first=first)
+        make_listener: Callable[..., Listener] = Listener
+        if shared is not None:
+            dialer = SharingDialer(shared, dialer, lambda connection: checked(plain[0].over(connection)))
+            make_listener = partial(SharingListener, shared)
         status = EndpointStatus(
             config.endpoint_id, connections, (terms or self._observers).on_event, runtime.time_of_day
         )
         reach = _Reach(local, terms, ServiceState(status, runtime.clock))
         service = checked_service(config)
         served, server = self._make_listener(config, service, reach, gate)
-        status.listener = listener = Listener(
+        status.listener = listener = make_listener(
             config.endpoint_id,
-            dialer=RoundRobinDialer(nodes, clock=runtime.clock, first=first),
+            dialer=dialer,
             clock=runtime.clock,
             on_stream=server.serve,
             watcher=status,
@@ -177,6 +185,21 @@ class EndpointFactory:
             watcher=watcher,
             rng=runtime.rng,
             refusals=refusal_delays(connect.keepalive_interval, joined=True),
+        )
+
+    @cached_property
+    def _shared(self) -> SharedTunnels | None:
+        """The connections that the endpoints share; ``None`` if each has its own."""
+        runtime = self._runtime
+        connect = self._config.connect
+        if not isinstance(self.token, FleetToken) or not connect.shared_tunnels:
+            return None
+        nodes = [each.for_sharing() for each in self._dialers_for(ListenerConfig(endpoint_id="", addr=""))]
+        return SharedTunnels(
+            RoundRobinDialer(nodes, clock=runtime.clock, first=runtime.rng.randrange(len(nodes))),
+            connections=self._config.connections,
+            refusals=refusal_delays(connect.keepalive_interval, joined=True),
+            rng=runtime.rng,
         )
 
     def _dialers_for(self, config: ListenerConfig) -> Sequence[Dialer]:
@@ -441,6 +464,10 @@ class EndpointFactory:
         )
         reach.state.add_service(path, connector.test)
         return connector
+
+
+def _unchecked(dialer: TunnelDialer) -> TunnelDialer:
+    return dialer
 
 
 def checked_service(config: ListenerConfig) -> ServiceAddress:

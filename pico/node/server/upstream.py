@@ -174,6 +174,7 @@ def upstream_settings(config: ServerConfig, node_id: str = "") -> UpstreamPortSe
         ),
         pool=stream_pool_settings(config),
         node_id=node_id,
+        shares=upstream.shared_tunnels,
         max_keepalive_interval=upstream.max_keepalive_interval,
         max_tunnels=upstream.max_tunnels,
         max_connections=upstream.max_tunnels + upstream.max_handshakes,

@@ -29,6 +29,7 @@ from pico.node.cluster.replicas import replica_name
 from pico.node.interfaces import Identity
 from pico.tunnel.handshake import KEEPALIVE_HEADER, USUAL_KEEPALIVE
 from pico.wire.check_in import CHECK_IN, EXPIRES_HEADER, PRIVATE, RESTRICTED_SUFFIX
+from pico.wire.fleet import SHARED
 from pico.wire.http1.events import RequestHead
 
 #: An agent's version is truncated to this many characters.
@@ -98,7 +99,7 @@ def endpoint_of(head: RequestHead) -> str:
     path = head.path.partition(b"?")[0]
     name = next((path[len(prefix) :] for prefix in TUNNEL_PATHS if path.startswith(prefix)), b"")
     offered = offered_by(head)
-    if path in TUNNEL_PATHS and CHECK_IN in offered:
+    if path in TUNNEL_PATHS and offered & {CHECK_IN, SHARED}:
         return ""
     if PRIVATE in offered or header_value(head.headers, EXPIRES_HEADER):
         name = name.removesuffix(RESTRICTED_SUFFIX.encode())
@@ -128,7 +129,7 @@ def read_agent(head: RequestHead, address: str, identity: Identity, known: froze
     :raises RemoteProtocolError: the agent asks for something that needs a token of the fleet.
     """
     offered = offered_by(head)
-    if identity.joined is None and offered & {PRIVATE, CHECK_IN}:
+    if identity.joined is None and offered & {PRIVATE, CHECK_IN, SHARED}:
         raise RemoteProtocolError(400, "not joined", "only an agent that has joined the fleet can be managed")
     sticky_id = header_value(head.headers, REPLICA_HEADER) if STICKY in offered else b""
     version = header_value(head.headers, b"x-pico-version")[:MAX_VERSION].decode("latin-1")

@@ -39,7 +39,7 @@ from pico.node.upstream.tunnel import TunnelUpstream
 from pico.tunnel.bandwidth import Bandwidth
 from pico.tunnel.errors import describe_disconnect
 from pico.tunnel.session import STALL_CHECK_INTERVAL
-from pico.wire.fleet import RENEW_NOW
+from pico.wire.fleet import RENEW_NOW, SHARED
 from pico.wire.yamux.stream import GoAwayCode
 
 #: Stands for the endpoint of a control tunnel in logs.
@@ -114,7 +114,8 @@ class OpenTunnels:
         )
         #: The control tunnels, and how many of them each agent has.
         self._controls: set[TunnelUpstream] = set()
-        self._control_counts: Counter[str] = Counter()
+        self._control_counts: Counter[tuple[str, bool]] = Counter()
+        self._shared = 0
         self.managed = ManagedTunnels(checks.closing_of, self._service_ended, deadlines, time_of_day)
         self.changed: Notifier[[TunnelUpstream]] = Notifier()
         self.notices = AgentNotices(registry, self._renew, self.changed.notify)
@@ -127,6 +128,11 @@ class OpenTunnels:
             "pico_upstreams_connected_upstreams",
             "Tunnels connected to this node.",
             lambda: len(self._upstreams),
+        )
+        metrics.gauge(
+            "pico_upstreams_shared_connections",
+            "Connections that carry the tunnels of all services of an agent.",
+            lambda: self._shared,
         )
         metrics.gauge(
             "pico_upstreams_registered_endpoints",
@@ -153,7 +159,7 @@ class OpenTunnels:
             self._register(upstream, is_internal=is_internal)
         else:
             self._controls.add(upstream)
-            self._control_counts[upstream.agent.joined_id] += 1
+            self._count_control(upstream, 1)
         self.changed.notify(upstream)
 
     def agent_leaves(self, upstream: TunnelUpstream) -> None:
@@ -166,9 +172,7 @@ class OpenTunnels:
         """Forget a tunnel whose session has ended."""
         if upstream in self._controls:
             self._controls.remove(upstream)
-            self._control_counts[upstream.agent.joined_id] -= 1
-            if not self._control_counts[upstream.agent.joined_id]:
-                del self._control_counts[upstream.agent.joined_id]
+            self._count_control(upstream, -1)
         else:
             self.traffic.closed(upstream, reason)
             self._unregister(upstream)
@@ -218,11 +222,21 @@ class OpenTunnels:
 
     @property
     def count_with_controls(self) -> int:
-        return len(self._upstreams) + len(self._controls)
+        """The number of tunnels for ``max_tunnels``. A shared connection counts as the tunnels that it carries."""
+        return len(self._upstreams) + len(self._controls) - self._shared
 
-    def controls_of(self, joined_id: str) -> int:
-        """Return the number of a joined agent's control tunnels."""
-        return self._control_counts[joined_id]
+    def controls_of(self, joined_id: str, *, shared: bool) -> int:
+        """Return the number of a joined agent's control tunnels that are shared connections, or that are not."""
+        return self._control_counts[joined_id, shared]
+
+    def _count_control(self, control: TunnelUpstream, change: int) -> None:
+        is_shared = SHARED in control.capabilities
+        key = control.agent.joined_id, is_shared
+        self._control_counts[key] += change
+        if not self._control_counts[key]:
+            del self._control_counts[key]
+        if is_shared:
+            self._shared += change
 
     # Draining
 
@@ -233,8 +247,7 @@ class OpenTunnels:
         tunnels until :meth:`end`, because they reconnect only after losing a tunnel and may know no other node.
         """
         for upstream in [*self._movable(), *self._controls]:
-            if upstream.session is not None and not upstream.session.going_away:
-                upstream.session.go_away()
+            upstream.ask_to_move()
 
     def when_moved(self) -> Deferred[None]:
         """Wait until the agents that were asked to move have moved. Requests may still be in progress."""
@@ -323,6 +336,9 @@ class OpenTunnels:
 
     def _renew(self, upstream: TunnelUpstream, authorization: bytes) -> None:
         """Apply what the new token of a joined agent grants to the agent's open tunnel."""
+        if upstream.control is None:
+            for each in list(upstream.companions):
+                self._renew(each, authorization)
         identity = self.authorized.renew(upstream, authorization)
         former = upstream.agent
         if identity is None:

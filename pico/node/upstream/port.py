@@ -10,9 +10,11 @@ import enum
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from ipaddress import IPv6Address
 from math import inf
+from typing import cast
 
 import attrs
 from twisted.internet.interfaces import IAddress, IProtocol, IProtocolFactory
@@ -61,11 +63,14 @@ from pico.node.upstream.advertised import AdvertisedPorts
 from pico.node.upstream.open_tunnels import CONTROL, OpenTunnels, TunnelChecks
 from pico.node.upstream.rebalancer import Rebalancer
 from pico.node.upstream.registry import Registry
+from pico.node.upstream.shared_tunnels import Registrar
 from pico.node.upstream.tunnel import StallCheck, TunnelUpstream
+from pico.tunnel.registration import Registration
 from pico.tunnel.session import TunnelSession, TunnelSettings
+from pico.tunnel.stream import TunnelStream
 from pico.tunnel.stream_pool import StreamPoolSettings
 from pico.wire.check_in import CHECK_IN, PRIVATE, SERVICE_STATE
-from pico.wire.fleet import AGENT_PATHS, RENEW, WAIT
+from pico.wire.fleet import AGENT_PATHS, RENEW, SHARED, WAIT
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import Header, HeaderCache
 from pico.wire.websocket.connection import ByteStream, Side
@@ -80,6 +85,9 @@ CAPABILITIES = frozenset(
 #: The capabilities of a control tunnel, and the maximum number of one agent's control tunnels at a node.
 _OF_CONTROL = frozenset({GO_AWAY, RENEW, CHECK_IN, WAIT})
 MAX_CONTROLS = 4
+
+#: The maximum number of one agent's shared connections at a node. Two versions have theirs during an update.
+MAX_SHARED = 16
 
 #: The minimum seconds between two warnings that the node is full.
 _WARNING_INTERVAL = 60.0
@@ -103,6 +111,7 @@ class UpstreamPortSettings:
     """The settings of the upstream port.
 
     :ivar node_id: this node's ID, which is sent to agents.
+    :ivar shares: whether joined agents may carry all their tunnels over one connection.
     :ivar max_keepalive_interval: the longest interval between pings that an agent may ask for, in seconds.
     :ivar max_tunnels: the maximum number of tunnels. Further tunnels are refused with status 503.
     :ivar max_connections: the maximum number of TCP connections, including tunnels. At the limit, a connection that has
@@ -117,6 +126,7 @@ class UpstreamPortSettings:
     tunnel: TunnelSettings
     pool: StreamPoolSettings
     node_id: str = ""
+    shares: bool = True
     max_tunnels: int = 20_000
     max_connections: int = 25_000
     traffic: AdminMetrics = AdminMetrics()  # noqa: RUF009 - it cannot be changed
@@ -236,7 +246,11 @@ class UpstreamPort(Application):
             self._connections_refused.value += 1
             if not self._drop_handshake(_client_of(addr) if addr is not None else ""):
                 return None
-        return HTTP1ServerProtocol(self, cache=self._cache, settings=self._settings.server, deadlines=self._deadlines)
+        return self._make_server(self)
+
+    def _make_server(self, application: Application) -> HTTP1ServerProtocol:
+        settings = self._settings.server
+        return HTTP1ServerProtocol(application, cache=self._cache, settings=settings, deadlines=self._deadlines)
 
     def doStart(self) -> None:
         """Required by the interface."""
@@ -273,15 +287,24 @@ class UpstreamPort(Application):
     def request_received(self, server: HTTPServerProtocol, head: RequestHead) -> RequestHandler | None:
         peer = server.transport.getPeer()
         # A proxy may use one connection for several agents.
-        host = server.peer_host = self._settings.client_of(host_of(peer), head.headers)
+        server.peer_host = self._settings.client_of(host_of(peer), head.headers)
         if self._fleet is not None and head.path.startswith(AGENT_PATHS):
             return self._fleet(server, head)
+        self._tunnel_requested(server, head, None)
+        return None
+
+    def _tunnel_requested(self, server: HTTPServerProtocol, head: RequestHead, via: Registrar | None) -> None:
+        """:param via: the shared connection in which the request has arrived, if any."""
+        peer = server.transport.getPeer()
+        host = server.peer_host if via is None else via.host
         step = "path"
         endpoint = ""
         try:
             endpoint = endpoint_of(head)
             step = "authorization"
             identity = self.open_tunnels.verifier.verify(partial(header_value, head.headers))
+            if via is not None and (identity.joined is None or identity.subject != via.control.agent.joined_id):
+                raise RemoteProtocolError(401, "invalid token", "a shared connection serves only one agent", identity)
             step = "endpoint"
             key = EndpointKey(identity.tenant, self._permitted(endpoint, head, host, identity))
             step = "path"
@@ -297,6 +320,8 @@ class UpstreamPort(Application):
                 known = _OF_CONTROL
             else:
                 known = _OF_CONTROL - {WAIT}
+            if self._settings.shares and via is None and bool(key.endpoint) == bool(endpoint):
+                known |= {SHARED}
             agent = read_agent(head, address, identity, known)
             self._check_capacity(key, agent, is_internal=server in self._internal)
             if key.endpoint and not agent.has_rules:
@@ -306,14 +331,13 @@ class UpstreamPort(Application):
                 log_refusal("upstream", host, error.reason, error.detail, endpoint=endpoint, sender=error.sender)
             more = (b"Retry-After: 1",) if step == self._stage.value else refusal_lines(error.code)
             self._refuse(server, error_response(error.code, error.reason, error.detail, lines=more), step)
-            return None
-        upstream = self._accept(server, agent, key, lines, access, self._settings.tunnel_for(head))
+            return
+        upstream = self._accept(server, agent, key, lines, access, self._settings.tunnel_for(head), via)
         log_connection(key.endpoint or CONTROL, upstream.address, identity)
         if upstream.session is not None:
             limits = self._settings.tenants.get(key.tenant) or self._settings
             self.open_tunnels.authorized.add(upstream, key, identity, expires=limits.end_with_token)
             self.open_tunnels.managed.add(upstream, times)
-        return None
 
     def _permitted(self, endpoint: str, head: RequestHead, host: str, identity: Identity) -> str:
         """Return the endpoint of a new tunnel. An agent that wants to wait for its permission gets a control tunnel.
@@ -322,7 +346,9 @@ class UpstreamPort(Application):
         """
         if endpoint and identity.may_use(endpoint):
             return endpoint
-        has_room = identity.joined is not None and self.open_tunnels.controls_of(identity.subject) < MAX_CONTROLS
+        shared = not endpoint and self._settings.shares and SHARED in offered_by(head)
+        controls = self.open_tunnels.controls_of(identity.subject, shared=shared)
+        has_room = identity.joined is not None and controls < (MAX_SHARED if shared else MAX_CONTROLS)
         if not endpoint and not has_room and identity.joined is not None:
             raise RemoteProtocolError(429, "too many control tunnels", "", identity)
         if endpoint:
@@ -384,6 +410,7 @@ class UpstreamPort(Application):
         lines: Sequence[bytes],
         access: Sequence[bytes],
         settings: TunnelSettings,
+        via: Registrar | None,
     ) -> TunnelUpstream:
         """Send the 101 response to an agent, and register its tunnel.
 
@@ -398,17 +425,7 @@ class UpstreamPort(Application):
             settings=self._settings.pool,
             number=self.open_tunnels.take_number(),
         )
-        session = TunnelSession(
-            Role.SERVER,
-            clock=self._clock,
-            turn=self._turn,
-            timers=self._deadlines,
-            settings=settings,
-            on_stream=None,
-            on_going_away=lambda: self.open_tunnels.agent_leaves(upstream),
-            on_closed=lambda reason: self.open_tunnels.closed(upstream, server, reason),
-            on_room=upstream.open_waiting,
-        )
+        session = self._make_session(upstream, server, settings, via)
         upstream.session = session
         upstream.bandwidth = self._checks.bandwidth_of(key.tenant)
         upstream.stall_check = self._internal.get(server)
@@ -433,6 +450,41 @@ class UpstreamPort(Application):
         if leftover:
             carrier.dataReceived(leftover)
         return upstream
+
+    def _make_session(
+        self, upstream: TunnelUpstream, server: HTTPServerProtocol, settings: TunnelSettings, via: Registrar | None
+    ) -> TunnelSession:
+        """Create the session of a tunnel that has its own connection, that is a shared connection, or is inside one."""
+        make: Callable[..., TunnelSession]
+        if via is not None:
+            upstream.control = via.control
+            upstream.companions = via.control.companions
+            upstream.companions[upstream] = None
+            stream = cast(TunnelStream, server.transport)
+            make = partial(Registration, Role.SERVER, stream, on_stream=None, max_streams=settings.limits.max_streams)
+        elif SHARED in upstream.capabilities and not upstream.key.endpoint:
+            upstream.companions = {}
+            registrar = Registrar(
+                upstream, server.peer_host, make_server=self._make_server, register=self._tunnel_requested
+            )
+            # Each endpoint has its own limit on streams. Many may register at once.
+            limits = attrs.evolve(settings, limits=replace(settings.limits, max_streams=2**30, max_unaccepted=2000))
+            make = partial(
+                TunnelSession,
+                Role.SERVER,
+                settings=limits,
+                on_stream=registrar.stream_opened,
+                on_room=registrar.open_waiting,
+            )
+        else:
+            make = partial(TunnelSession, Role.SERVER, settings=settings, on_stream=None, on_room=upstream.open_waiting)
+        return make(
+            clock=self._clock,
+            turn=self._turn,
+            timers=self._deadlines,
+            on_going_away=lambda: self.open_tunnels.agent_leaves(upstream),
+            on_closed=lambda reason: self.open_tunnels.closed(upstream, server, reason),
+        )
 
     def _lines_for(self, upstream: TunnelUpstream, access: Sequence[bytes]) -> Sequence[bytes]:
         """Return the header lines that tell an agent the agreed capabilities and how clients reach its endpoint."""

@@ -107,7 +107,12 @@ class RebalancePolicy(Generic[Tunnel]):
         return self._asked.pop(tunnel, None) is not None
 
     def choose(
-        self, here: int, others: Mapping[NodeId, int], is_only: Callable[[Tunnel], bool], now: float
+        self,
+        here: int,
+        others: Mapping[NodeId, int],
+        is_only: Callable[[Tunnel], bool],
+        now: float,
+        companions_of: Callable[[Tunnel], Collection[Tunnel]] = lambda tunnel: (),
     ) -> Sequence[Tunnel]:
         """Choose the tunnels whose agents should be asked to move now. Call this every :data:`INTERVAL` seconds.
 
@@ -117,6 +122,7 @@ class RebalancePolicy(Generic[Tunnel]):
         :param here: the number of this node's tunnels.
         :param others: the number of tunnels at each other node that accepts tunnels.
         :param is_only: returns whether a tunnel is its endpoint's only tunnel in the cluster.
+        :param companions_of: returns the tunnels that move together with a tunnel, because they share its connection.
         """
         if others.keys() != self._nodes or now >= self._period_end:
             self._nodes = frozenset(others)
@@ -145,12 +151,17 @@ class RebalancePolicy(Generic[Tunnel]):
 
         # There may be thousands: look at the oldest only.
         movable = (tunnel for tunnel in self._movable if tunnel.movable)
-        chosen = nsmallest(count, islice(movable, max(64, 8 * count)), rank)
+        chosen: list[Tunnel] = []
+        for tunnel in nsmallest(count, islice(movable, max(64, 8 * count)), rank):
+            together = [each for each in companions_of(tunnel) or (tunnel,) if each in self._movable]
+            # A connection that overshoots the share by more than it is above it would only come back.
+            if len(chosen) < count and len(together) < 2 * (staying - len(chosen) - floor(self.share)):
+                chosen += together
+                for each in together:
+                    del self._movable[each]
+                    self._asked[each] = now
         self._credit -= len(chosen)
         self._attempts += len(chosen)
-        for tunnel in chosen:
-            del self._movable[tunnel]
-            self._asked[tunnel] = now
         return chosen
 
 
@@ -236,9 +247,11 @@ class Rebalancer:
         policy = self._policy
         before = policy.state
         now = self._clock.seconds()
-        for upstream in policy.choose(len(self._registry), self._others.tunnels(), self._is_only, now):
-            # A drain that was cancelled has asked all agents already.
-            self._shed.value += self._registry.move(upstream)
+        here = len(self._registry)
+        for upstream in policy.choose(here, self._others.tunnels(), self._is_only, now, lambda each: each.companions):
+            # A drain that was cancelled has asked all agents already, and a companion has asked the whole connection.
+            if self._registry.move(upstream):
+                self._shed.value += len(upstream.companions) or 1
         if policy.state is before:
             return
         if policy.state is State.MOVING:

@@ -234,7 +234,7 @@ class Registry:
         if session is None or session.going_away or not upstream.movable:
             return False
         if GO_AWAY in upstream.capabilities:
-            session.go_away()
+            upstream.ask_to_move()
         else:
             self.remove(upstream)
             upstream.close_when_unused()

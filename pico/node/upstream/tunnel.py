@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from pico.base.names import CALLERS, CLIENTS, GO_AWAY, PROTOCOLS, UDP, EndpointKey
 from pico.errors import TunnelBusy, TunnelError
@@ -22,11 +23,17 @@ from pico.wire.yamux.stream import GO_AWAY_REASONS, GoAwayCode
 StallCheck = Callable[[Callable[[], bool]], bool]
 
 
+#: The companions of all tunnels that have a connection of their own. It stays empty.
+_NO_COMPANIONS: Final[dict[TunnelUpstream, None]] = {}
+
+
 class TunnelUpstream(StreamPool):
     """One agent's tunnel for one endpoint, or a control tunnel, whose key has no endpoint and which gets no streams.
 
     :ivar capabilities: the capabilities that both the agent and this node support.
     :ivar carrier: the WebSocket under the session, which carries notices; ``None`` for Piko agents, which get none.
+    :ivar companions: the tunnels that one shared connection carries. They and its control tunnel have the same object.
+    :ivar control: the control tunnel that carries this tunnel; ``None`` if it has a connection of its own.
     :ivar end: the reason why this node has closed the tunnel; empty if it has not.
     :ivar failure: why the agent's last use of the service failed; empty if it worked, and ``None`` if that is unknown.
     :ivar left_out: whether the agent gets no requests, because it has no access rules and the endpoint is protected.
@@ -47,6 +54,8 @@ class TunnelUpstream(StreamPool):
         "agent",
         "capabilities",
         "carrier",
+        "companions",
+        "control",
         "end",
         "failure",
         "left_out",
@@ -77,6 +86,8 @@ class TunnelUpstream(StreamPool):
         self.agent = agent
         self.capabilities = agent.capabilities
         self.carrier: WebSocketTransport | None = None
+        self.companions: dict[TunnelUpstream, None] = _NO_COMPANIONS
+        self.control: TunnelUpstream | None = None
         self.end = ""
         self.failure: str | None = None
         self.left_out = False
@@ -101,6 +112,12 @@ class TunnelUpstream(StreamPool):
         """Send the agent a text message, which the agent writes to its log."""
         if self.carrier is not None:
             self.carrier.notify(text.encode())
+
+    def ask_to_move(self) -> None:
+        """Send GOAWAY, so that the agent connects to another node. A shared connection moves as a whole."""
+        for each in (self.control or self, *self.companions):
+            if each.session is not None and not each.session.going_away:
+                each.session.go_away()
 
     @property
     def has_rules(self) -> bool:
@@ -230,7 +247,7 @@ class TunnelUpstream(StreamPool):
         stream = session.open_stream()
         if session.ids_left < MIN_STREAM_IDS and not session.going_away:
             # Stream ids run out. An agent of Pico's now connects another tunnel before it closes this one.
-            session.go_away()
+            self.ask_to_move()
         return stream
 
     def refusal(self) -> FailureKind:
@@ -238,7 +255,8 @@ class TunnelUpstream(StreamPool):
         return FailureKind.OVERLOADED if available else FailureKind.UNREACHABLE
 
     def stop(self) -> None:
-        self.session = self.carrier = self.stall_check = None
+        self.companions.pop(self, None)
+        self.session = self.carrier = self.stall_check = self.control = None
         super().stop()
 
     def _awaits_response(self) -> bool:

@@ -37,6 +37,7 @@ from pico.wire.yamux.stream import (
     FIN,
     GO_AWAY,
     GO_AWAY_REASONS,
+    GROUPED,
     HEADER,
     HEADER_SIZE,
     INITIAL_WINDOW,
@@ -59,6 +60,7 @@ from pico.wire.yamux.stream import (
     Step,
     Stream,
     StreamFinished,
+    StreamGroup,
     StreamOpened,
     YamuxLimits,
     YamuxStreamReset,
@@ -132,6 +134,7 @@ class YamuxSession:
         "closed",
         "go_away_received",
         "going_away",
+        "groups",
         "pacer",
         "remote_going_away",
         "streams",
@@ -160,6 +163,8 @@ class YamuxSession:
         self.closed = False
         self.go_away_received = False
         self.going_away = False
+        #: The groups that have an owner or a stream, by ID.
+        self.groups: dict[int, StreamGroup] = {}
         self.pacer = Pacer(self._out) if pacing else None
         self.remote_going_away = False
         #: Whether new streams of the peer are reset.
@@ -225,6 +230,10 @@ class YamuxSession:
                 if self.closed:
                     return events
                 finished = flags & FIN != 0 and stream is not None
+                if flags & GROUPED and flags & SYN and kind == WINDOW:
+                    if stream is not None:
+                        self._join(stream, self.group_of(length))
+                    length = 0
             if kind == DATA:
                 if stream is not None and length:
                     if length > stream.receive_window:
@@ -237,6 +246,8 @@ class YamuxSession:
                             self._establish(stream)
                         stream.unconsumed += length
                         self.buffered += length
+                        if stream.group is not None:
+                            stream.group.received += length
                         if self.buffered > self._limits.max_buffered:
                             self._reset_largest(events)
                             if stream.state is _RESET:
@@ -284,7 +295,23 @@ class YamuxSession:
 
     # Calls
 
-    def open(self) -> Stream:
+    def group_of(self, group_id: int) -> StreamGroup:
+        """Return the group with an ID, and create it if necessary."""
+        group = self.groups.get(group_id)
+        if group is None:
+            group = self.groups[group_id] = StreamGroup(group_id)
+        return group
+
+    def release_group(self, group: StreamGroup) -> None:
+        """Forget a group if it has neither an owner nor a stream."""
+        if group.owner is None and not group.streams:
+            self.groups.pop(group.id, None)
+
+    def _join(self, stream: Stream, group: StreamGroup) -> None:
+        stream.group = group
+        group.streams[stream] = None
+
+    def open(self, group: StreamGroup | None = None) -> Stream:
         """Open a stream; data may be sent at once.
 
         :raises TunnelBusy: if the peer must accept other streams first.
@@ -305,7 +332,11 @@ class YamuxSession:
         self._next_id = stream_id + 2
         self._unacked += 1
         stream = self.streams[stream_id] = Stream(stream_id, _SYN_SENT, self._now)
-        self._out.control.append(_pack(WINDOW, SYN, stream_id, 0))
+        if group is None:
+            self._out.control.append(_pack(WINDOW, SYN, stream_id, 0))
+        else:
+            self._join(stream, group)
+            self._out.control.append(_pack(WINDOW, SYN | GROUPED, stream_id, group.id))
         return stream
 
     def accept(self, stream: Stream) -> None:
@@ -330,6 +361,8 @@ class YamuxSession:
             return
         stream.queue.append(data)
         stream.queued += len(data)
+        if stream.group is not None:
+            stream.group.sent += len(data)
         if not stream.scheduled and stream.send_window:
             stream.scheduled = True
             self._out.ready.append(stream)
@@ -543,9 +576,15 @@ class YamuxSession:
         self._unacked -= 1
 
     def _reset_largest(self, events: list[Event]) -> None:
-        """Reset the streams with the most unconsumed data until the session's total is within ``max_buffered``."""
+        """Reset the streams with the most unconsumed data, in the group that has the most, until the session's total is
+        within ``max_buffered``.
+        """
         while self.buffered > self._limits.max_buffered:
-            largest = max(chain(self.streams.values(), self._unread), key=_unconsumed)
+            by_group: dict[StreamGroup | None, list[Stream]] = {}
+            for stream in chain(self.streams.values(), self._unread):
+                by_group.setdefault(stream.group, []).append(stream)
+            fullest = max(by_group.values(), key=lambda streams: sum(map(_unconsumed, streams)))
+            largest = max(fullest, key=_unconsumed)
             self.reset(largest)
             events.append(YamuxStreamReset(largest, ResetCause.OVERFLOW))
 
@@ -579,6 +618,9 @@ class YamuxSession:
             return
         del self.streams[stream.id]
         self._growth -= stream.window - INITIAL_WINDOW
+        if stream.group is not None:
+            del stream.group.streams[stream]
+            self.release_group(stream.group)
         if stream.opening is _SYN_SENT:
             self._unacked -= 1
         elif stream.opening is _SYN_RECEIVED:

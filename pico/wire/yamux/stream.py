@@ -38,6 +38,9 @@ ACK: Final = 2
 FIN: Final = 4
 RST: Final = 8
 
+#: Pico's flag for the Window Update with a SYN, whose ``length`` then names a :class:`StreamGroup` instead of a credit.
+GROUPED: Final = 16
+
 #: The window of a new stream, in both directions (spec, "Flow Control").
 INITIAL_WINDOW: Final = 262_144
 
@@ -136,6 +139,23 @@ class Opening(enum.Enum):
     ESTABLISHED = "accepted"
 
 
+class StreamGroup:
+    """The streams of one endpoint, in a session that several endpoints share.
+
+    :ivar owner: an arbitrary object that the session's caller associates with the group.
+    :ivar received: the bytes of payload that have arrived; ``sent`` are those that were queued.
+    """
+
+    __slots__ = ("id", "owner", "received", "sent", "streams")
+
+    def __init__(self, group_id: int) -> None:
+        self.id = group_id
+        self.owner: object = None
+        self.received = 0
+        self.sent = 0
+        self.streams: dict[Stream, None] = {}
+
+
 class Stream:
     """State of one stream. Only its :class:`pico.wire.yamux.session.YamuxSession` changes it, except for ``owner``.
 
@@ -159,6 +179,7 @@ class Stream:
         "accepted_at",
         "credited_at",
         "flags",
+        "group",
         "id",
         "notify_at",
         "opening",
@@ -185,6 +206,7 @@ class Stream:
         self.receive_window = INITIAL_WINDOW
         self.unconsumed = 0
         self.flags = 0
+        self.group: StreamGroup | None = None
         self.scheduled = False
         self.notify_at = -1
         self.credited_at = now

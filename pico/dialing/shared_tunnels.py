@@ -1,0 +1,250 @@
+"""Carries the tunnels of all endpoints of a joined agent over one connection, or one for each of several nodes.
+
+The shared connections are control tunnels, which an ordinary :class:`~pico.dialing.listener.Listener` keeps connected
+while any endpoint is served. An endpoint's listener dials through a :class:`SharingDialer`, which registers the
+endpoint on a shared connection, or opens a tunnel of its own if there is none to be had.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Collection
+from math import inf
+from typing import Any, Final, cast
+
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.interfaces import IDelayedCall
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from pico.dialing.core import RefusalDelays
+from pico.dialing.dialer import Tunnel, TunnelDialer, TunnelUser
+from pico.dialing.listener import Listener
+from pico.dialing.token import RenewingToken
+from pico.net.waiters import Waiters
+from pico.tunnel.handshake import DialError
+from pico.tunnel.registration import MAX_REGISTRATIONS, Registration
+from pico.tunnel.session import TunnelSession
+from pico.wire.backoff import is_permanent
+from pico.wire.fleet import SHARED
+
+_log: Final = Logger(namespace="client")
+
+#: A connection that is lost within this many seconds counts as a failure of sharing.
+_STEADY: Final = 30.0
+
+#: After this many failures in a row, the endpoints get tunnels of their own for this many seconds.
+_MAX_FAILURES: Final = 4
+_PAUSE: Final = 3600.0
+
+
+class SharedTunnels:
+    """The shared connections of one agent. It is the dialer and the watcher of their listener."""
+
+    def __init__(self, nodes: TunnelDialer, *, connections: int, refusals: RefusalDelays, rng: random.Random) -> None:
+        """:param nodes: connects the control tunnels that offer to be shared."""
+        self.clock = nodes.clock
+        self.connections = connections
+        self._nodes = nodes
+        self._refusals = refusals
+        self._rng = rng
+        self._listener: Listener | None = None
+        #: The listeners of the endpoints that are served, or that still finish their requests.
+        self._endpoints: dict[Listener, None] = {}
+        #: Reports each attempt to connect, with its error.
+        self._attempted: Waiters[DialError | None] = Waiters()
+        self._error: DialError | None = None
+        self._failures = 0
+        self._connected_at = -inf
+        self._resuming: IDelayedCall | None = None
+
+    # For the endpoints
+
+    def add(self, endpoint: Listener) -> None:
+        self._endpoints[endpoint] = None
+        if self._resuming is None:
+            self._start()
+
+    def remove(self, endpoint: Listener) -> Deferred[None]:
+        """Forget an endpoint whose last tunnel has closed. After the last endpoint, close the shared connections."""
+        self._endpoints.pop(endpoint, None)
+        if self._endpoints:
+            return succeed(None)
+        if self._resuming is not None:
+            self._resuming.cancel()
+            self._resuming = None
+        return self._stop(0.0)
+
+    async def choose(self, used: Callable[[TunnelSession], int]) -> Tunnel | None:
+        """Return the shared connection for a new tunnel; ``None`` if the endpoint needs a connection of its own.
+
+        :param used: returns the number of the endpoint's tunnels on a connection.
+        :raises DialError: no node can be reached.
+        """
+        has_unused = any(not used(each.session) for each in self._usable())
+        is_complete = len(self._usable()) >= self.connections
+        should_wait = self._error is None or not (self._usable() or self._is_refused)
+        if self._listener is not None and not (has_unused or is_complete) and should_wait:
+            error = await self._attempted.wait()
+            if error is not None and not (self._usable() or self._is_refused):
+                raise DialError(str(error), error.status, error.retry_after)
+        usable = [each for each in self._usable() if each.session.groups < MAX_REGISTRATIONS]
+        return min(usable, key=lambda each: used(each.session), default=None)
+
+    def registration_failed(self, connection: Tunnel, error: DialError) -> None:
+        if error.status is None and connection in self._usable():
+            self._count_failure(str(error))
+
+    def node_can_share(self) -> None:
+        """Try a shared connection soon, because a node that has accepted a separate tunnel offers it."""
+        if self._listener is not None and self._is_refused:
+            self._listener.replace()
+
+    @property
+    def _is_refused(self) -> bool:
+        """Whether the latest attempt has failed in a way that says nothing about separate tunnels."""
+        error = self._error
+        return error is not None and (is_permanent(error.status) or error.status == 429)
+
+    def _usable(self) -> list[Tunnel]:
+        tunnels = self._listener.tunnels if self._listener is not None else []
+        return [each for each in tunnels if each.session.open and not each.session.peer_leaves]
+
+    # Starting and stopping
+
+    def _start(self) -> None:
+        self._resuming = None
+        if self._listener is None:
+            self._error = None
+            self._failures = 0
+            self._listener = Listener(
+                "",
+                dialer=self,
+                clock=self.clock,
+                on_stream=lambda stream: stream.abortConnection(),
+                watcher=self,
+                rng=self._rng,
+                connections=self.connections,
+                refusals=self._refusals,
+            )
+            self._listener.start()
+
+    def _stop(self, grace: float) -> Deferred[None]:
+        listener = self._listener
+        self._listener = None
+        if listener is None:
+            return succeed(None)
+        return listener.stop(grace).addCallback(lambda _: listener.close())
+
+    def _count_failure(self, reason: str) -> None:
+        self._failures += 1
+        if self._failures < _MAX_FAILURES or self._listener is None:
+            return
+        _log.warn(
+            "the shared connection keeps failing ({reason}); each service gets its own connection for an hour",
+            reason=reason,
+        )
+        self._resuming = self.clock.callLater(_PAUSE, self._start)
+        self._stop(inf)
+        self._move_endpoints()
+
+    def _move_endpoints(self) -> None:
+        """Let the tunnels that are missing, or are not where they belong, be dialled now."""
+        self._attempted.notify(None)
+        current = [each.session for each in self._usable()]
+
+        def stays(tunnel: Tunnel) -> bool:
+            session = tunnel.session
+            return session.connection in current if isinstance(session, Registration) else not current
+
+        for endpoint in list(self._endpoints):
+            endpoint.redial(stays)
+
+    # TunnelDialer and Watcher
+
+    def dial(self, endpoint: str, user: TunnelUser) -> Deferred[Tunnel]:
+        return self._nodes.dial(endpoint, user).addErrback(self._failed)
+
+    def tokens(self) -> Collection[RenewingToken]:
+        return self._nodes.tokens()
+
+    def _failed(self, failure: Failure) -> Failure:
+        error = failure.value
+        if isinstance(error, DialError):
+            self._error = error
+            # The listener has to see the failure first, because an endpoint's watcher may stop it.
+            self.clock.callLater(0, self._attempted.notify, error)
+        return failure
+
+    def connected(self, endpoint: str, tunnel: Tunnel) -> None:
+        self._error = None
+        self._connected_at = self.clock.seconds()
+        self._move_endpoints()
+
+    def refused(self, endpoint: str, reason: str) -> None:
+        _log.debug("each service gets its own connection: {reason}", reason=reason)
+
+    def lost(self, endpoint: str, reason: str, retry_in: float) -> None:
+        connected_at = self._connected_at
+        self._connected_at = -inf
+        if self.clock.seconds() < connected_at + _STEADY:
+            self._count_failure(reason)
+        elif connected_at > -inf:
+            self._failures = 0
+
+
+class SharingDialer:
+    """Connects the tunnels of one endpoint, over the shared connections if possible."""
+
+    def __init__(self, shared: SharedTunnels, separate: TunnelDialer, over: Callable[[Tunnel], TunnelDialer]) -> None:
+        """:param over: returns a dialer that registers the endpoint on a shared connection."""
+        self.clock = separate.clock
+        self._shared = shared
+        self._separate = separate
+        self._over = over
+        #: The endpoint's registrations, and the connection of each attempt that is in progress.
+        self._registrations: list[Registration] = []
+        self._attempts: list[TunnelSession] = []
+
+    def dial(self, endpoint: str, user: TunnelUser) -> Deferred[Tunnel]:
+        return Deferred.fromCoroutine(self._dial(endpoint, user))
+
+    def tokens(self) -> Collection[RenewingToken]:
+        return self._separate.tokens()
+
+    def _count_on(self, connection: TunnelSession) -> int:
+        self._registrations = [each for each in self._registrations if each.open and not each.going_away]
+        return self._attempts.count(connection) + sum(each.connection is connection for each in self._registrations)
+
+    async def _dial(self, endpoint: str, user: TunnelUser) -> Tunnel:
+        connection = await self._shared.choose(self._count_on)
+        if connection is None:
+            tunnel = await self._separate.dial(endpoint, user)
+            if SHARED in tunnel.capabilities:
+                self._shared.node_can_share()
+            return tunnel
+        self._attempts.append(connection.session)
+        try:
+            tunnel = await self._over(connection).dial(endpoint, user)
+        except DialError as error:
+            self._shared.registration_failed(connection, error)
+            raise
+        finally:
+            self._attempts.remove(connection.session)
+        self._registrations.append(cast(Registration, tunnel.session))
+        return tunnel
+
+
+class SharingListener(Listener):
+    """The listener of an endpoint, which keeps the shared connections open while it has tunnels."""
+
+    def __init__(self, shared: SharedTunnels, endpoint: str, **arguments: Any) -> None:
+        super().__init__(endpoint, **arguments)
+        self._shared = shared
+
+    def start(self) -> None:
+        self._shared.add(self)
+        super().start()
+
+    def stop(self, grace: float) -> Deferred[None]:
+        return super().stop(grace).addCallback(lambda _: self._shared.remove(self))
