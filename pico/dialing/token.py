@@ -242,8 +242,8 @@ class FleetToken(RenewingToken):
         self.refused: set[str] = set()
         self._backoff = Backoff(maximum=_STEADY)
         self._redial: IDelayedCall | None = None
-        #: The last token that the watchers know of.
-        self._told = joined.identity.token
+        #: The last token that the watchers know of, and the number of moves. A move may come with the same token.
+        self._told = joined.identity.token, joined.moves
 
     async def get(self, refused: str = "") -> str:
         """:raises pico.tunnel.handshake.DialError: see :meth:`pico.dialing.joined_agent.JoinedAgent.token`."""
@@ -323,8 +323,9 @@ class FleetToken(RenewingToken):
         finally:
             self._reading = None
             self._schedule()
-            if self.joined.identity.token != self._told:
-                self._told = self.joined.identity.token
+            latest = self.joined.identity.token, self.joined.moves
+            if latest != self._told:
+                self._told = latest
                 self._clock.callLater(0, self._notify)
             self._answered.notify(None)
 

@@ -46,7 +46,7 @@ class PlayedNode(Node):
     def __init__(self, host, clock):
         super().__init__(host, clock, wrap=lambda _: ServerFactory.forProtocol(lambda: _NodeConnection(self)))
         self.agent, self.instructions, self.is_database_up, self.held = "id", Instructions(revision=0), True, None
-        self.lacks, self.refusals, self.reports, self.notices = {b"wait"}, {}, [], []
+        self.lacks, self.refusals, self.reports, self.notices = {b"wait", b"shared"}, {}, [], []
 
     def answer_for(self, head):
         self.requests.append(head)

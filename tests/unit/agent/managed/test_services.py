@@ -51,7 +51,7 @@ class CheckInTests(ManagedTestCase):
 
     def test_idle_agent_and_reconnects_cause_no_check_in(self):
         self.instruct(DB)
-        self.start()
+        self.start(**{"connect.shared_tunnels": "false"})
         before = len(self.node.reports)
         self.tunnel("db").session.abort()
         self.net.advance(600)
@@ -168,7 +168,7 @@ class CheckInTests(ManagedTestCase):
 
 class ServiceTests(ManagedTestCase):
     def test_service_is_used_and_closed_without_disturbing_the_others(self):
-        agent = self.start(listeners="own/tcp://db:5432")
+        agent = self.start(listeners="own/tcp://db:5432", **{"connect.shared_tunnels": "false"})
         other = service("other", DB.address)
         self.instruct(DB, other)
         clients = [self.use(name, data=b"hello") for name in ("db", "other", "own")]

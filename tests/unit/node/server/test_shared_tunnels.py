@@ -1,0 +1,478 @@
+"""A joined agent carries all of its services over one connection, with complete nodes and agents."""
+
+from __future__ import annotations
+
+import random
+
+from msgspec.structs import replace
+from twisted.internet.protocol import DatagramProtocol, Protocol, ServerFactory
+
+from pico.agent.assembly import make_agent
+from pico.agent.options import Observers, Runtime
+from pico.config.agent import AgentConfig
+from pico.config.connect import Connect
+from pico.config.listener import ListenerConfig
+from pico.config.proxy import Proxy
+from pico.config.tenants import Tenant
+from pico.net.turn import Turn
+from pico.net.websocket import WebSocketTransport
+from pico.tunnel.session import TunnelSession, TunnelSettings
+from pico.wire.websocket.connection import ByteStream, Side
+from pico.wire.yamux.session import Role
+from tests.unit.node.fleet.support import DAY, FleetTestCase, json_of
+from tests.unit.node.server.support import DOWNLOAD, UPGRADE, UPSTREAM, Client, Service
+from tests.unit.node.server.test_private import DNS, LISTENERS, PASSTHROUGH, PROXY, SSH, get
+from tests.unit.node.server.test_udp import Echo
+from tests.unit.node.tokens.support import sign
+from tests.unit.wire.test_client_hello import openssl_hello
+
+FIVE = tuple(ListenerConfig(endpoint_id=f"s{number}", addr="4000") for number in range(5))
+NAMES = [each.endpoint_id for each in FIVE]
+HTTP_ONLY = Proxy(wait_for_upstream=0)
+ACME = Tenant(id="acme", domains=("*.acme.example.com",))
+
+
+class Flood(ServerFactory):
+    """An HTTP service whose responses never end, and are sent as fast as they are read."""
+
+    noisy = False
+
+    def buildProtocol(self, addr):
+        return _Flood()
+
+
+class _Flood(Protocol):
+    def dataReceived(self, data):
+        self.transport.write(b"HTTP/1.1 200 OK\r\n\r\n")
+        self.transport.registerProducer(self, True)
+        self.resumeProducing()
+
+    def resumeProducing(self):
+        self.is_paused = False
+        while not self.is_paused:
+            self.transport.write(bytes(65_536))
+
+    def pauseProducing(self):
+        self.is_paused = True
+
+    stopProducing = pauseProducing  # noqa: N815
+
+
+class SharedTestCase(FleetTestCase):
+    """The agents belong to the tenant acme. Their services listen on port 4000."""
+
+    def begin(self, names="a", tenant=ACME, proxy=HTTP_ONLY, **upstream):
+        self.net = self.make_fleet(names, proxy=proxy, tenants=(tenant,))
+        self.service = Service()
+        for name in names if upstream else ():
+            self.restart(name, **upstream)
+
+    def restart(self, name, **upstream):
+        machine = self.net.machines[name]
+        machine.config = replace(machine.config, upstream=replace(machine.config.upstream, **upstream))
+        self.net.restart(name)
+
+    def upgrade(self, name, **upstream):
+        """Replace a node's process, as a reload does."""
+        machine = self.net.machines[name]
+        machine.config = replace(machine.config, upstream=replace(machine.config.upstream, **upstream))
+        machine.replace()
+
+    def start_agent(self, name="hq", listeners=FIVE, *, nodes="a", connections=1, terms=(), targets=(), **connect):
+        host = self.net.host(f"device-{name}")
+        host.listenTCP(4000, self.service)
+        settings = Connect(
+            url=tuple(f"http://{node}:{UPSTREAM}" for node in nodes),
+            identity=str(self.net.directory / f"{name}.json"),
+            invitation=self.net.invite(name, tenant="acme", **dict(terms)),
+            **{"keepalive_interval": 0, **connect},
+        )
+        config = AgentConfig(connect=settings, listeners=listeners, connections=connections, targets=targets)
+        agent = make_agent(config, Runtime(host, host, rng=random.Random(name)), Observers(self.net.events.append))
+        agent.startService()
+        self.net.advance(3)
+        return agent
+
+    def pipes(self, name="hq"):
+        """Return the agent's ends of its open connections to the nodes."""
+        address = self.net.host(f"device-{name}").address
+        ends = [end for pipe in self.net.pipes for end in (pipe.left, pipe.right)]
+        return [end for end in ends if end.getHost().host == address and end.getPeer().port == UPSTREAM]
+
+    def nodes_of(self, name="hq"):
+        names = {self.net.host(node).address: node for node in self.net.machines}
+        return sorted(names[end.getPeer().host] for end in self.pipes(name))
+
+    def get(self, endpoint, node="a", path="/"):
+        return self.net.request(get(f"{endpoint}.acme.example.com", path=path), node=node)
+
+    def assert_served(self, names=NAMES, node="a"):
+        self.assertEqual({name: self.get(name, node).status for name in names}, dict.fromkeys(names, 200))
+
+    def assert_served_for(self, seconds, node="a"):
+        for _ in range(int(seconds * 4)):
+            self.assert_served(node=node)
+            self.net.advance(0.25)
+
+    def metric(self, name, node="a"):
+        text = self.net.api("GET", "/metrics", node=node).body.decode()
+        return sum(float(line.split()[-1]) for line in text.splitlines() if line.startswith(f"pico_upstreams_{name}"))
+
+    def tunnels(self):
+        return json_of(self.net.api("GET", "/status/upstream/tunnels"))["tunnels"]
+
+    def expose(self, endpoint, port=4000):
+        terms = {"address": f"http://127.0.0.1:{port}", "public": True}
+        response = self.net.api("PUT", f"/fleet/agents/hq/services/{endpoint}?tenant=acme", terms)
+        self.assertEqual(response.status, 200, response.body)
+        self.net.advance(2)
+
+    def close(self, endpoint):
+        self.assertEqual(self.net.api("DELETE", f"/fleet/agents/hq/services/{endpoint}?tenant=acme").status, 200)
+        self.net.advance(2)
+
+    def begin_download(self, endpoint):
+        """Return a client whose response has begun, and the service's connection."""
+        response = self.service.response
+        self.service.response = DOWNLOAD
+        client = self.get(endpoint, path=f"/download-{endpoint}")
+        self.service.response = response
+        return client, next(each for each in self.service.connections if b"-" + endpoint.encode() in each.received)
+
+    def assert_continues(self, client, connection):
+        self.net.send(connection, b"more")
+        self.assertTrue(client.received.endswith(b"more"))
+        self.assertFalse(client.lost)
+
+
+class OneConnectionTests(SharedTestCase):
+    def test_every_protocol_uses_the_one_connection(self):
+        self.begin(proxy=PROXY)
+        echo = Echo(self.net.host("device-hq"))
+        self.start_agent(listeners=LISTENERS)
+        self.assert_served(["web"])
+        self.net.request(b"over tcp", SSH, node="a")
+        self.net.request(openssl_hello(b"vault.acme.example.com", [b"h2"]), PASSTHROUGH, node="a")
+        sender = DatagramProtocol()
+        sender.noisy = False
+        self.net.host("client").listenUDP(0, sender).write(b"x", (self.net.host("a").address, DNS))
+        self.net.advance(0.1)
+        self.assertIn(b"over tcp", self.service.received)
+        self.assertIn(b"vault.acme.example.com", self.service.received)
+        self.assertEqual(len(echo.clients), 1)
+        self.assertEqual(self.nodes_of(), ["a"])
+
+    def test_metrics_and_status_count_a_tunnel_for_each_service(self):
+        self.begin()
+        self.start_agent()
+        self.get("s1")
+        self.assertEqual(self.metric("connected_upstreams"), 5)
+        self.assertEqual(self.metric("shared_connections"), 1)
+        tunnels = self.tunnels()
+        used = {each["endpoint"]: each["bytes_sent"] > 0 and each["bytes_received"] > 0 for each in tunnels}
+        self.assertEqual(used, {name: name == "s1" for name in NAMES})
+
+    def test_limits_count_services_and_a_refused_service_leaves_the_others_alone(self):
+        for settings in ({"max_tunnels": 3}, {"tenant": replace(ACME, max_tunnels=3)}):
+            self.begin(**settings)
+            self.start_agent()
+            [connection] = self.pipes()
+            self.net.advance(120)
+            self.assertEqual(sorted(self.get(name).status for name in NAMES), [200, 200, 200, 502, 502])
+            self.assertEqual(self.pipes(), [connection])
+
+    def test_each_service_has_its_own_limit_on_streams(self):
+        self.begin(max_streams=2)
+        self.start_agent()
+        self.service.response = DOWNLOAD
+        self.assertEqual([self.get(name).status for name in ("s0", "s0", "s0", "s1", "s1")], [200, 200, 503, 200, 200])
+
+    def test_two_connections_lead_to_two_nodes_and_each_carries_all_services(self):
+        self.begin("ab")
+        self.start_agent(nodes="ab", connections=2)
+        self.assertEqual(self.nodes_of(), ["a", "b"])
+        self.assertEqual([self.metric("connected_upstreams", node) for node in "ab"], [5, 5])
+        self.net.machines["b"].crash()
+        self.assert_served_for(5)
+        self.net.machines["b"].start()
+        self.net.advance(90)
+        self.assertEqual(self.nodes_of(), ["a", "b"])
+        self.assertEqual([self.metric("connected_upstreams", node) for node in "ab"], [5, 5])
+
+    def test_service_that_asks_for_more_connections_than_the_agent_gets_its_own(self):
+        self.begin("ab")
+        self.start_agent(listeners=(replace(FIVE[0], connections=2), *FIVE[1:]), nodes="ab")
+        self.assertEqual(len(self.pipes()), 3)
+        self.assert_served()
+
+    def test_lost_connection_is_replaced_by_one(self):
+        self.begin()
+        self.start_agent()
+        self.net.advance(40)
+        self.pipes()[0].abortConnection()
+        self.net.advance(1)
+        self.assertEqual(self.nodes_of(), ["a"])
+        self.assert_served()
+
+    def test_stopping_agent_finishes_its_requests_and_then_closes_the_connection(self):
+        self.begin()
+        agent = self.start_agent()
+        client, connection = self.begin_download("s0")
+        stopped = agent.stopService()
+        self.net.advance(2)
+        self.assertEqual(self.get("s1").status, 502)
+        self.assert_continues(client, connection)
+        client.transport.abortConnection()
+        self.net.advance(2)
+        self.successResultOf(stopped)
+        self.assertEqual(self.pipes(), [])
+        self.assertEqual(self.metric("shared_connections"), 0)
+
+    def test_new_tokens_keep_the_connection_and_all_its_tunnels(self):
+        self.begin()
+        self.start_agent()
+        for _ in range(60):
+            self.net.skip(DAY / 2)
+        self.assertEqual(sorted(each["id"] for each in self.tunnels()), [2, 3, 4, 5, 6])
+        self.assert_served()
+
+    def test_removed_agent_loses_all_services(self):
+        self.begin()
+        self.start_agent()
+        client, _ = self.begin_download("s0")
+        self.net.api("DELETE", "/fleet/agents/hq?tenant=acme")
+        self.net.advance(3)
+        self.assertTrue(client.lost)
+        self.assertEqual(self.pipes(), [])
+        self.assertEqual({self.get(name).status for name in NAMES}, {502})
+
+
+class IsolationTests(SharedTestCase):
+    def setUp(self):
+        self.begin()
+
+    def test_exposing_and_closing_a_service_disturbs_no_other(self):
+        self.start_agent(listeners=(), targets=("127.0.0.1",))
+        self.expose("s0")
+        [before] = self.pipes()
+        kept = self.begin_download("s0")
+        self.expose("s1")
+        closed, _ = self.begin_download("s1")
+        self.close("s1")
+        self.assertTrue(closed.lost)
+        self.assertEqual(self.get("s1").status, 502)
+        self.assert_continues(*kept)
+        self.assertEqual(self.pipes(), [before])
+
+    def test_agent_without_services_still_gets_instructions(self):
+        self.start_agent(listeners=(), targets=("127.0.0.1",))
+        for _ in range(2):
+            self.expose("s0")
+            self.assert_served(["s0"])
+            self.close("s0")
+            self.assertEqual(self.nodes_of(), ["a"])
+
+    def test_withdrawn_permission_ends_one_service_until_it_is_granted_again(self):
+        self.start_agent(terms={"endpoints": NAMES})
+        [before] = self.pipes()
+        kept = self.begin_download("s0")
+        ended, _ = self.begin_download("s4")
+        self.net.api("PATCH", "/fleet/agents/hq?tenant=acme", {"endpoints": NAMES[:4]})
+        self.net.advance(10)
+        self.assertTrue(ended.lost)
+        self.assertEqual(self.get("s4").status, 502)
+        self.assertEqual(self.pipes(), [before])
+        self.net.api("PATCH", "/fleet/agents/hq?tenant=acme", {"endpoints": NAMES})
+        self.net.advance(5)
+        self.assert_served()
+        self.assert_continues(*kept)
+
+    def test_service_that_is_down_fails_alone(self):
+        self.start_agent(listeners=(*FIVE, ListenerConfig(endpoint_id="down", addr="4999")))
+        self.assertEqual(self.get("down").status, 502)
+        self.assert_served()
+
+    def test_clients_that_do_not_read_cannot_get_the_streams_of_another_service_reset(self):
+        self.restart("a", max_buffered=2**20)
+        self.net.host("device-hq").listenTCP(4001, Flood())
+        floods = [ListenerConfig(endpoint_id=name, addr="4001") for name in ("crowded", "quiet")]
+        self.start_agent(listeners=(*FIVE, *floods))
+
+        def stall(endpoint):
+            client = self.net.client(node="a")
+            client.transport.pauseProducing()
+            self.net.send(client, get(f"{endpoint}.acme.example.com"))
+            self.net.advance(0.1)
+
+        stall("quiet")
+        for _ in range(12):
+            stall("crowded")
+        self.assert_served()
+        tunnels = self.tunnels()
+        streams = {each["endpoint"]: each["streams"] for each in tunnels}
+        self.assertEqual(streams["quiet"], 1)
+        self.assertLess(streams["crowded"], 12)
+
+
+class MovingTests(SharedTestCase):
+    def test_connection_moves_as_a_whole_when_its_node_drains(self):
+        self.begin("ab")
+        self.start_agent(nodes="ab")
+        [first] = self.nodes_of()
+        [other] = set("ab") - {first}
+        client, connection = self.begin_download("s0")
+        self.assertEqual(self.net.api("POST", "/drain", node=first).status, 200)
+        self.assert_served_for(4, other)
+        self.assertEqual(self.metric("connected_upstreams", other), 5)
+        self.assert_continues(client, connection)
+        client.transport.abortConnection()
+        self.net.advance(2)
+        self.assertEqual(self.nodes_of(), [other])
+
+    def test_rebalancing_moves_whole_connections(self):
+        self.begin("ab")
+        rebalance = replace(self.net.machines["a"].config.upstream.rebalance, threshold=0.1, min_conns=1, shed_rate=0.2)
+        self.restart("a", rebalance=rebalance)
+        self.net.machines["b"].crash()
+        names = [f"agent{number}" for number in range(8)]
+        for name in names:
+            self.start_agent(name, nodes="ab")
+        self.net.machines["b"].start()
+        self.assert_served_for(15)
+        self.net.advance(60)
+        self.assertEqual([self.metric("connected_upstreams", node) for node in "ab"], [20, 20])
+        self.assertEqual([len(self.pipes(name)) for name in names], [1] * 8)
+
+
+class FallbackTests(SharedTestCase):
+    def test_setting_of_the_agent_turns_sharing_off(self):
+        self.begin()
+        self.start_agent(shared_tunnels=False)
+        self.assertEqual(len(self.pipes()), 5)
+        self.assert_served()
+
+    def test_agent_changes_over_in_both_directions_without_a_failed_request(self):
+        self.begin(shared_tunnels=False)
+        self.start_agent()
+        self.assertEqual(len(self.pipes()), 5)
+        self.net.skip(DAY)
+        for shares, connections in ((True, 1), (False, 5), (True, 1)):
+            self.upgrade("a", shared_tunnels=shares)
+            self.assert_served_for(8)
+            self.assertEqual(len(self.pipes()), connections)
+
+    def cut_connections(self, times, after):
+        for _ in range(times):
+            self.net.advance(after)
+            self.net.abort_connections("device-hq")
+        self.net.advance(16)
+
+    def test_connection_that_keeps_failing_gives_way_to_separate_tunnels_for_an_hour(self):
+        self.begin()
+        self.start_agent()
+        self.cut_connections(4, after=8)
+        self.assertEqual(len(self.pipes()), 5)
+        [warning] = [each for each in self.log.messages("client") if "keeps failing" in each]
+        self.assertIn("each service gets its own connection for an hour", warning)
+        self.net.advance(3575)
+        self.assertEqual(len(self.pipes()), 5)
+        self.assert_served_for(20)
+        self.assertEqual(len(self.pipes()), 1)
+
+    def test_connection_that_fails_now_and_then_stays_shared(self):
+        self.begin()
+        self.start_agent()
+        for _ in range(3):
+            self.cut_connections(2, after=8)
+            self.cut_connections(1, after=30)
+        self.assertEqual(len(self.pipes()), 1)
+
+    def test_node_that_is_down_for_long_does_not_end_the_sharing(self):
+        self.begin()
+        self.start_agent()
+        self.net.machines["a"].crash()
+        self.net.advance(600)
+        self.net.machines["a"].start()
+        self.net.advance(20)
+        self.assertEqual(len(self.pipes()), 1)
+        self.assert_served()
+
+
+class GuardTests(SharedTestCase):
+    """Requests that Pico's agent does not send."""
+
+    def setUp(self):
+        self.begin()
+        self.token = self.net.member("hq", tenant="acme", endpoints=["s0"])[1]
+
+    def request_for(self, endpoint, token, *lines):
+        lines = "".join(f"{each}\r\n" for each in (f"Authorization: Bearer {token}", *lines, ""))
+        return (UPGRADE % endpoint.encode())[:-2] + lines.encode()
+
+    def share(self, token):
+        return self.net.request(self.request_for("", token, "x-pico-capabilities: shared"), UPSTREAM, node="a")
+
+    def open_session(self):
+        client = self.share(self.token)
+        self.assertIn(b"x-pico-capabilities: shared", client.head)
+        session = TunnelSession(
+            Role.CLIENT,
+            clock=self.net.clock,
+            turn=Turn(self.net.clock),
+            settings=TunnelSettings(keepalive_interval=0),
+            on_stream=None,
+            on_going_away=list,
+            on_closed=repr,
+        )
+        carrier = WebSocketTransport(session, ByteStream(Side.CLIENT, masks=random.randbytes))
+        client.dataReceived = carrier.dataReceived
+        carrier.makeConnection(client.transport)
+        return session
+
+    def send(self, session, request):
+        client = Client()
+        session.open_stream().attach(client)
+        self.net.send(client, request)
+        self.net.advance(0.01)
+        return client
+
+    def test_only_a_joined_agent_can_share(self):
+        self.assert_refused(self.share(self.plain_token()), 400, "not joined")
+
+    def plain_token(self):
+        return sign({"sub": "hq", "pico": {"tenant": "acme", "endpoints": ["*"]}}).decode()
+
+    def test_each_registration_needs_a_token_of_the_same_agent_that_permits_its_endpoint(self):
+        other = self.net.member("other", tenant="acme")[1]
+        session = self.open_session()
+        requests = [("s0", other), ("s0", self.plain_token()), ("s0", "wrong"), ("s1", self.token), ("s0", self.token)]
+        statuses = [self.send(session, self.request_for(*each)).status for each in requests]
+        self.assertEqual(statuses, [401, 401, 401, 401, 101])
+
+    def test_stream_reaches_neither_the_routes_of_the_fleet_nor_another_shared_connection(self):
+        session = self.open_session()
+        challenge = self.send(session, b"POST /pico/v1/fleet/challenge HTTP/1.1\r\nHost: h\r\n\r\n")
+        nested = self.send(session, self.request_for("", self.token, "x-pico-capabilities: shared"))
+        self.assertEqual(challenge.status, 404)
+        self.assertNotIn(b"shared", nested.head)
+
+    def test_registration_cannot_change_the_address_of_the_agent(self):
+        machine = self.net.machines["a"]
+        machine.config = replace(machine.config, proxy=replace(PROXY, trusted_proxies=("0.0.0.0/0",)))
+        self.net.restart()
+        session = self.open_session()
+        self.send(session, self.request_for("s0", self.token, "X-Forwarded-For: 192.0.2.1"))
+        [tunnel] = self.tunnels()
+        self.assertEqual(tunnel["agent_addr"].partition(":")[0], self.net.host("client").address)
+
+    def test_connections_of_one_agent_are_limited(self):
+        self.assertEqual([self.share(self.token).status for _ in range(17)], [101] * 16 + [429])
+
+    def test_streams_of_one_connection_are_limited(self):
+        session = self.open_session()
+        clients = [Client() for _ in range(2001)]
+        for client in clients:
+            session.open_stream().attach(client)
+            self.net.send(client, b"G")
+        self.net.advance(0.01)
+        self.assertEqual([bool(each.lost) for each in clients], [False] * 2000 + [True])
