@@ -29,6 +29,7 @@ from dev.benchmark.managed import measure_managed
 from dev.benchmark.programs import Bench, start_inspected, start_tls
 from dev.benchmark.round_trips import measure_round_trips
 from dev.benchmark.scale import measure_cluster, measure_idle, measure_overload, measure_sizes
+from dev.benchmark.services import measure_neighbours, measure_services
 from dev.benchmark.streams import measure_passthrough, measure_tcp, start_streams
 from pico.errors import PicoError
 from pico.tools.bench.comparison import (
@@ -143,6 +144,8 @@ MEASUREMENTS = {
     "history": measure_history,
     "managed": measure_managed,
     "instructions": measure_instructions,
+    "services": measure_services,
+    "services-lines": measure_neighbours,
     "lines": measure_lines,
     "gateway": measure_round_trips,
     "fleet": measure_fleet,
@@ -153,7 +156,7 @@ MEASUREMENTS = {
 }
 
 #: The measurements that start their own programs. Alone, they run for three rounds instead of five.
-_SLOW = {"lines", "clients", "gateway", *(name for name in MEASUREMENTS if name.startswith("fleet"))}
+_SLOW = {"lines", "services-lines", "clients", "gateway", *(name for name in MEASUREMENTS if name.startswith("fleet"))}
 
 
 # Main program

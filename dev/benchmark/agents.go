@@ -9,6 +9,9 @@
 // If PING is set to a duration, the agents also send pings after that much silence, as Pico's own agents do. If TOKENS
 // names a file, each of its lines has the endpoint and the token of one agent.
 //
+// If SERVICES is a number, each agent has that many endpoints, whose names end with -0, -1 and so on. They share one
+// connection if SHARED is set, and otherwise each has its own.
+//
 // If DATABASE and SECRET are set to the parts of an invitation, the agents first join the fleet, print a line, and wait
 // for a line of input. Each of them then gets a new token before it opens its tunnel.
 package main
@@ -45,6 +48,12 @@ var connected, failed atomic.Int64
 var settings = &tls.Config{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519}}
 
 var pingAfter, _ = time.ParseDuration(os.Getenv("PING"))
+
+// The types of yamux frames, and their flags.
+const (
+	dataFrame, windowFrame, pingFrame = 0, 1, 2
+	syn, ack                          = 1, 2
+)
 
 // dial connects from one of many addresses. Once half of an address's ports are in use for one destination, which is
 // about 14,000, Linux searches all of those ports for each further connection.
@@ -104,67 +113,137 @@ func join(address string, keys []ed25519.PrivateKey) {
 	joining.Wait()
 }
 
-// tunnel keeps one tunnel open for as long as it lasts, and returns whether it was accepted.
-func tunnel(address, endpoint, lines string) bool {
+// tunnel keeps one connection open for as long as it lasts, and returns whether it was accepted. Several endpoints
+// share the connection.
+func tunnel(address string, endpoints []string, lines string) bool {
 	conn, err := dial(address)
 	if err != nil {
 		return false
 	}
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(timeout))
-	fmt.Fprintf(conn, request, endpoint, lines)
+	if len(endpoints) == 1 {
+		fmt.Fprintf(conn, request, endpoints[0], lines)
+	} else {
+		fmt.Fprintf(conn, request, "", lines+"x-pico-capabilities: shared\r\n")
+	}
 	in := bufio.NewReaderSize(conn, 512)
 	if response, err := http.ReadResponse(in, nil); err != nil || response.StatusCode != 101 {
 		return false
 	}
 	conn.SetDeadline(time.Time{})
-	connected.Add(1)
-	defer connected.Add(-1)
-	answerPings(in, conn)
+	var tunnels int64
+	accepted := func() {
+		tunnels++
+		connected.Add(1)
+	}
+	if len(endpoints) == 1 {
+		accepted()
+	} else {
+		register(conn, endpoints, lines)
+	}
+	stayIdle(&messages{in: in, out: conn}, conn, accepted)
+	connected.Add(-tunnels)
 	return true
 }
 
-// answerPings answers the pings of WebSocket and of yamux, which is all that a node sends to an idle agent.
-func answerPings(in io.Reader, out net.Conn) {
+// register requests a tunnel for each endpoint, in a stream of its own.
+func register(out net.Conn, endpoints []string, lines string) {
+	var frames []byte
+	for number, endpoint := range endpoints {
+		stream, text := uint32(2*number+1), fmt.Sprintf(request, endpoint, lines)
+		frames = append(frames, frame(windowFrame, syn, stream, 0)...)
+		frames = append(frames, frame(dataFrame, 0, stream, uint32(len(text)))...)
+		frames = append(frames, text...)
+	}
+	send(out, 2, frames)
+}
+
+// frame returns the header of a yamux frame.
+func frame(kind, flags byte, stream, length uint32) []byte {
+	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32([]byte{0, kind, 0, flags}, stream), length)
+}
+
+// send writes a WebSocket frame of up to 64 KiB, whose mask is zero.
+func send(out net.Conn, opcode byte, data []byte) {
+	head := []byte{0x80 | opcode, 0x80 | byte(len(data))}
+	if len(data) > 125 {
+		head = binary.BigEndian.AppendUint16([]byte{0x80 | opcode, 0x80 | 126}, uint16(len(data)))
+	}
+	out.Write(append(append(head, 0, 0, 0, 0), data...))
+}
+
+// messages reads the content of WebSocket messages, and answers the WebSocket's pings.
+type messages struct {
+	in     io.Reader
+	out    net.Conn
+	unread []byte
+}
+
+func (m *messages) Read(into []byte) (int, error) {
+	for len(m.unread) == 0 {
+		head := make([]byte, 4)
+		if _, err := io.ReadFull(m.in, head[:2]); err != nil {
+			return 0, err
+		}
+		size := int(head[1])
+		if size == 126 {
+			io.ReadFull(m.in, head[2:])
+			size = int(binary.BigEndian.Uint16(head[2:]))
+		}
+		data := make([]byte, size)
+		if _, err := io.ReadFull(m.in, data); err != nil {
+			return 0, err
+		}
+		if head[0]&15 == 9 {
+			send(m.out, 10, data)
+		} else {
+			m.unread = data
+		}
+	}
+	count := copy(into, m.unread)
+	m.unread = m.unread[count:]
+	return count, nil
+}
+
+// stayIdle answers the pings of yamux until the connection ends, and reports each registration that the node accepts.
+func stayIdle(in io.Reader, out net.Conn, accepted func()) {
 	var silence *time.Timer
 	if pingAfter > 0 {
-		silence = time.AfterFunc(pingAfter, func() { out.Write([]byte{0x82, 0x80 | 12, 0, 0, 0, 0, 0, 2, 0, 1, 17: 1}) })
+		silence = time.AfterFunc(pingAfter, func() { send(out, 2, frame(pingFrame, syn, 0, 1)) })
 		defer silence.Stop()
 	}
-	for head := make([]byte, 2); ; {
-		if _, err := io.ReadFull(in, head); err != nil || head[1] > 125 {
+	for head := make([]byte, 12); ; {
+		if _, err := io.ReadFull(in, head); err != nil {
 			return
 		}
 		if silence != nil {
 			silence.Reset(pingAfter)
 		}
-		data := make([]byte, head[1])
-		if _, err := io.ReadFull(in, data); err != nil {
-			return
+		length := binary.BigEndian.Uint32(head[8:])
+		if head[1] == pingFrame && head[3] == syn {
+			send(out, 2, frame(pingFrame, ack, 0, length))
 		}
-		if head[0]&15 == 9 {
-			out.Write(append([]byte{0x8a, 0x80 | head[1], 0, 0, 0, 0}, data...))
-			continue
-		}
-		for ; len(data) >= 12; data = data[12:] {
-			if data[1] == 2 && binary.BigEndian.Uint16(data[2:]) == 1 {
-				binary.BigEndian.PutUint16(data[2:], 2)
-				out.Write(append([]byte{0x82, 0x80 | 12, 0, 0, 0, 0}, data[:12]...))
+		if head[1] == dataFrame {
+			data := make([]byte, length)
+			io.ReadFull(in, data)
+			if bytes.HasPrefix(data, []byte("HTTP/1.1 101")) {
+				accepted()
 			}
 		}
 	}
 }
 
-func agent(endpoint, lines string, key ed25519.PrivateKey, addresses []string) {
+func agent(endpoints []string, lines string, key ed25519.PrivateKey, addresses []string) {
 	address, hasLost := addresses[0], false
 	for wait := time.Second; ; {
 		time.Sleep(time.Duration(rand.Int63n(int64(wait))))
 		if key != nil {
 			if granted := prove(address, "token", "", key); granted.Token != "" {
-				key, endpoint, lines = nil, granted.Name, "Authorization: Bearer "+granted.Token+"\r\n"
+				key, endpoints, lines = nil, []string{granted.Name}, "Authorization: Bearer "+granted.Token+"\r\n"
 			}
 		}
-		if key != nil || !tunnel(address, endpoint, lines) {
+		if key != nil || !tunnel(address, endpoints, lines) {
 			failed.Add(1)
 			wait = min(2*wait, 15*time.Second)
 		} else {
@@ -190,12 +269,27 @@ func main() {
 	}
 	tokens, _ := os.ReadFile(os.Getenv("TOKENS"))
 	words := strings.Fields(string(tokens))
+	services, _ := strconv.Atoi(os.Getenv("SERVICES"))
+	count *= int64(max(services, 1))
 	for number, key := range keys {
 		endpoint, lines := fmt.Sprintf("%s-%d", os.Args[1], number), ""
 		if len(words) > 0 {
 			endpoint, lines = words[2*number], "Authorization: Bearer "+words[2*number+1]+"\r\n"
 		}
-		go agent(endpoint, lines, key, os.Args[3:])
+		var endpoints []string
+		for service := 0; service < services; service++ {
+			endpoints = append(endpoints, fmt.Sprintf("%s-%d", endpoint, service))
+		}
+		if services == 0 {
+			endpoints = []string{endpoint}
+		}
+		if os.Getenv("SHARED") != "" {
+			go agent(endpoints, lines, key, os.Args[3:])
+			continue
+		}
+		for _, each := range endpoints {
+			go agent([]string{each}, lines, key, os.Args[3:])
+		}
 	}
 	for {
 		start := time.Now()

@@ -71,11 +71,11 @@ Commands = tuple[Sequence[str], Sequence[str]]
 def measure_lines(bench: Bench) -> None:
     if os.geteuid() != 0:
         raise SkipTest("emulating slow lines needs root")
-    site = _make_site(bench.testbed.directory / "site")
+    site = make_site(bench.testbed.directory / "site")
     for name, (line, scenarios) in LINES.items():
         for column, tunnel in bench.in_turn(_routes(bench, site, line).items()):
             try:
-                figures = _visit(bench, site, line, scenarios, tunnel)
+                figures = visit_through(bench, site, line, scenarios, tunnel)
             except subprocess.CalledProcessError:
                 if not column.startswith(("Piko", "frp")):
                     raise
@@ -124,7 +124,7 @@ def _frp(folder: Path, site: Path, protocol: str, *, compress: bool) -> Commands
     return [str(folder / "frps"), "-c", "frps.toml"], [str(folder / "frpc"), "-c", "frpc.toml"]
 
 
-def _visit(
+def visit_through(
     bench: Bench, site: Path, line: Line, scenarios: Sequence[str], tunnel: Callable[[], Commands] | None
 ) -> dict[str, float]:
     """Start a line, the service and a tunnel, and return the visitor's figures."""
@@ -147,7 +147,7 @@ def _visit(
                 program.kill()
 
 
-def _make_site(site: Path) -> Path:
+def make_site(site: Path) -> Path:
     """Write the service's files. The scripts are pieces of Python's standard library, which compress like source."""
     if not site.exists():
         site.mkdir()

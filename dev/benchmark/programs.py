@@ -27,6 +27,7 @@ class Bench(programs.Bench):
     :ivar streams: routes to services that do not speak HTTP, by service.
     :ivar embedded: routes to an application in `pico run`, and to the same behind an agent, by build.
     :ivar inspected: routes over an agent without and with its inspector, by build.
+    :ivar joined: routes over agents that have joined a fleet.
     :ivar clients: the gateways and SSH clients, once they have been started.
     :ivar frp: the folder that contains frps and frpc, if slow lines are compared with frp.
     :ivar agents: the number of agents in the large cluster, if the user has chosen it.
@@ -41,6 +42,7 @@ class Bench(programs.Bench):
     embedded: dict[str, tuple[MeasuredRoute, MeasuredRoute]] = attrs.field(factory=dict)
     inspected: dict[str, tuple[MeasuredRoute, MeasuredRoute]] = attrs.field(factory=dict)
     access: dict[str, tuple[MeasuredRoute, MeasuredRoute]] = attrs.field(factory=dict)
+    joined: list[MeasuredRoute] = attrs.field(factory=list)
     clients: Clients | None = None
     frp: Path | None = None
     agents: int | None = None

@@ -20,7 +20,7 @@ from typing import cast
 from urllib.request import urlopen
 
 import jwt
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from dev.benchmark.fleet import Add, Visitor, adder, next_report, prepare, start_agents, start_fleet_node, visit
 from dev.benchmark.history import make_record
@@ -91,13 +91,16 @@ def measure_idle(bench: Bench) -> None:
 
 
 def measure_sizes(bench: Bench) -> None:
-    """Measure what three nodes need for smaller fleets."""
+    """Measure what three nodes need for agents that have five services each, and that ping as Pico's do."""
     sizes, seconds = ((30,), 1) if bench.seconds == QUICK[0] else ((1_000, 10_000), 15)
-    for name, program in _builds(bench)[:1]:
+    for name, program in _builds(bench):
+        settings = subprocess.check_output([program, "server", "--help-all"], text=True)
+        shared = "yes" if "upstream.shared-tunnels" in settings else ""
         for agents in sizes:
             with ExitStack() as stack:
-                cluster = _Cluster(bench, stack, program, partial(adder(bench, name), f"{agents:,} joined agents"))
-                cluster.fill(3, math.ceil(agents / 3))
+                add = partial(adder(bench, name), f"{agents:,} agents with five services")
+                cluster = _Cluster(bench, stack, program, add)
+                cluster.fill(3, math.ceil(agents / 3), SERVICES="5", SHARED=shared, PING="5s")
                 cluster.idle(seconds)
 
 
@@ -138,7 +141,8 @@ class _Cluster:
         token = jwt.encode({"piko": {"endpoints": [name]}}, _SECRET)
         self.nodes.append(start_fleet_node(self._bench, self._stack, [self._program], name, *flags, token=token))
 
-    def fill(self, count: int, each: int) -> None:
+    def fill(self, count: int, each: int, **variables: str) -> None:
+        """:param variables: for the load generator."""
         lines = self._record_agents(count * each)
         for _ in range(count):
             self.add_node()
@@ -150,7 +154,7 @@ class _Cluster:
                 # The last node will be killed, and its agents then move to the node that has joined.
                 spare = [f"@{tokens}.next"] if node is self.nodes[-1] else []
                 self._agents.append(
-                    start_agents(self._bench, self._stack, "", each, [node], *spare, TOKENS=str(tokens))
+                    start_agents(self._bench, self._stack, "", each, [node], *spare, TOKENS=str(tokens), **variables)
                 )
                 next_report(self._agents[-1])
 
@@ -160,6 +164,7 @@ class _Cluster:
         facts = Facts(time.time)
         assert address is not None
         records = [make_record(number, 1000, time.time()) for number in range(count)]
+        records = [replace(each, endpoints=[f"{each.name}*"]) for each in records]
         connection = make_connection(address, time.time)
         with connection.transaction(Mode.CHANGE, create=True) as transaction:
             transaction.insert("agents", ", ".join(TABLES["agents"]), [[*map(to_column, astuple(r))] for r in records])

@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from http.client import HTTPConnection, HTTPException
 from statistics import median
 from threading import Event
@@ -53,6 +54,15 @@ class Visitor:
             time.sleep(_SETTLE)
             small = self._small_requests()
         return {"small request beside downloads, ms": small, "page, s": page, "one download, Mbit/s": rate}
+
+    def neighbours(self) -> dict[str, float]:
+        figures = {}
+        for name, host in (("its own service's", "app.example.com"), ("another service's", "other.example.com")):
+            with self._transfers(partial(self._download, host=host), TRANSFERS):
+                time.sleep(_SETTLE)
+                figures[f"small request beside {name} downloads, ms"] = self._small_requests()
+            time.sleep(_SETTLE)
+        return figures
 
     def uploads(self) -> dict[str, float]:
         time.sleep(_SETTLE)
@@ -143,8 +153,8 @@ class Visitor:
         for connection in connections:
             connection.close()
 
-    def _download(self, connection: HTTPConnection, number: int, stop: Event) -> None:
-        connection.request("GET", "/large", headers=_HEADERS)
+    def _download(self, connection: HTTPConnection, number: int, stop: Event, host: str = _HEADERS["Host"]) -> None:
+        connection.request("GET", "/large", headers={**_HEADERS, "Host": host})
         with connection.getresponse() as response:
             while not stop.is_set() and (data := response.read1(1 << 20)):
                 self._downloaded[number] += len(data)

@@ -55,7 +55,7 @@ class _Flood(Protocol):
     def pauseProducing(self):
         self.is_paused = True
 
-    stopProducing = pauseProducing  # noqa: N815
+    stopProducing = pauseProducing
 
 
 class SharedTestCase(FleetTestCase):
