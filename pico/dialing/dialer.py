@@ -35,7 +35,7 @@ from pico.net.deadlines import Deadlines
 from pico.net.turn import Turn
 from pico.net.websocket import WebSocketTransport
 from pico.tunnel.handshake import TUNNEL_PATH, Accepted, DialError, ProxyAddress, keepalive_lines, shown
-from pico.tunnel.registration import Registration
+from pico.tunnel.registration import Registration, settings_for_sharing
 from pico.tunnel.session import TunnelSession, TunnelSettings
 from pico.tunnel.stream import TunnelStream
 from pico.wire.check_in import (
@@ -380,10 +380,14 @@ class Dialer:
 
         waits = WAIT in accepted.capabilities
         url = self.url.text
-        make_session: Callable[..., TunnelSession] = partial(TunnelSession, Role.CLIENT, settings=self._settings.tunnel)
+        settings = self._settings.tunnel
+        if SHARED in accepted.capabilities and not endpoint:
+            settings = settings_for_sharing(settings, Role.CLIENT)
+        make_session: Callable[..., TunnelSession] = partial(TunnelSession, Role.CLIENT, settings=settings)
         if isinstance(self._client, _RegisteringClient):
             url = self._client.connection.url
-            make_session = partial(Registration, Role.CLIENT, cast(TunnelStream, self._client.stream))
+            request = cast(TunnelStream, self._client.stream)
+            make_session = partial(Registration, Role.CLIENT, request, max_streams=settings.limits.max_streams)
         session = make_session(
             clock=self.clock,
             turn=self._turn,

@@ -2,11 +2,17 @@
 
 The shared connections are control tunnels, which an ordinary :class:`~pico.dialing.listener.Listener` keeps connected
 while any endpoint is served. An endpoint's listener dials through a :class:`SharingDialer`, which registers the
-endpoint on a shared connection, or opens a tunnel of its own if there is none to be had.
+endpoint on a shared connection, or else opens a separate tunnel. Separate tunnels are used in three cases:
+
+- The nodes refuse a shared connection, for example because they are too old.
+- Attempts to connect keep failing, but a separate tunnel works. Only one endpoint tries that after each failure, so
+  that nodes which return from an outage do not get a handshake for each endpoint.
+- Shared connections are established, but keep breaking. Sharing then pauses for an hour.
 """
 
 from __future__ import annotations
 
+import enum
 import random
 from collections.abc import Callable, Collection
 from math import inf
@@ -37,6 +43,18 @@ _STEADY: Final = 30.0
 _MAX_FAILURES: Final = 4
 _PAUSE: Final = 3600.0
 
+#: The statuses of an attempt at a node that does not share connections.
+_TOO_OLD: Final = (404, 501)
+
+
+class _Separate(enum.Enum):
+    """What is known about separate tunnels since the last shared connection was established."""
+
+    UNTRIED = "no endpoint has a reason to try one"
+    WORTH_TRYING = "the next endpoint should try one"
+    WORKING = "one has connected"
+    REPORTED = "one has connected, and the log says why the endpoints do not share"
+
 
 class SharedTunnels:
     """The shared connections of one agent. It is the dialer and the watcher of their listener."""
@@ -54,7 +72,10 @@ class SharedTunnels:
         #: Reports each attempt to connect, with its error.
         self._attempted: Waiters[DialError | None] = Waiters()
         self._error: DialError | None = None
+        #: The attempts to connect that have failed in a row, and the connections that have broken early in a row.
+        self._failed_attempts = 0
         self._failures = 0
+        self._separate = _Separate.UNTRIED
         self._connected_at = -inf
         self._resuming: IDelayedCall | None = None
 
@@ -86,7 +107,9 @@ class SharedTunnels:
         should_wait = self._error is None or not (self._usable() or self._is_refused)
         if self._listener is not None and not (has_unused or is_complete) and should_wait:
             error = await self._attempted.wait()
-            if error is not None and not (self._usable() or self._is_refused):
+            if error is not None and self._separate is _Separate.WORTH_TRYING and not self._usable():
+                self._separate = _Separate.UNTRIED
+            elif error is not None and not (self._usable() or self._is_refused):
                 raise DialError(str(error), error.status, error.retry_after)
         usable = [each for each in self._usable() if each.session.groups < MAX_REGISTRATIONS]
         return min(usable, key=lambda each: used(each.session), default=None)
@@ -95,16 +118,23 @@ class SharedTunnels:
         if error.status is None and connection in self._usable():
             self._count_failure(str(error))
 
-    def node_can_share(self) -> None:
-        """Try a shared connection soon, because a node that has accepted a separate tunnel offers it."""
-        if self._listener is not None and self._is_refused:
+    def separate_connected(self, tunnel: Tunnel) -> None:
+        """Note that a separate tunnel works, and try a shared connection soon if the tunnel's node offers that."""
+        if self._listener is None or self._usable():
+            return
+        if self._separate is not _Separate.REPORTED:
+            self._separate = _Separate.WORKING
+        if SHARED in tunnel.capabilities:
             self._listener.replace()
 
     @property
     def _is_refused(self) -> bool:
         """Whether the latest attempt has failed in a way that says nothing about separate tunnels."""
         error = self._error
-        return error is not None and (is_permanent(error.status) or error.status == 429)
+        if error is None:
+            return False
+        separate_works = self._separate in (_Separate.WORKING, _Separate.REPORTED)
+        return separate_works or is_permanent(error.status) or error.status == 429
 
     def _usable(self) -> list[Tunnel]:
         tunnels = self._listener.tunnels if self._listener is not None else []
@@ -172,17 +202,29 @@ class SharedTunnels:
         error = failure.value
         if isinstance(error, DialError):
             self._error = error
+            self._count_failed_attempt(error)
             # The listener has to see the failure first, because an endpoint's watcher may stop it.
             self.clock.callLater(0, self._attempted.notify, error)
         return failure
 
+    def _count_failed_attempt(self, error: DialError) -> None:
+        self._failed_attempts += 1
+        if self._separate is _Separate.WORKING:
+            self._separate = _Separate.REPORTED
+            log = _log.info if error.status in _TOO_OLD else _log.warn
+            log("each service gets its own connection, because a shared one fails: {reason}", reason=str(error))
+        elif self._separate is _Separate.UNTRIED and self._failed_attempts >= _MAX_FAILURES:
+            self._separate = _Separate.WORTH_TRYING
+
     def connected(self, endpoint: str, tunnel: Tunnel) -> None:
         self._error = None
+        self._failed_attempts = 0
+        self._separate = _Separate.UNTRIED
         self._connected_at = self.clock.seconds()
         self._move_endpoints()
 
     def refused(self, endpoint: str, reason: str) -> None:
-        _log.debug("each service gets its own connection: {reason}", reason=reason)
+        """Do nothing, because the endpoints report their own refusals."""
 
     def lost(self, endpoint: str, reason: str, retry_in: float) -> None:
         connected_at = self._connected_at
@@ -220,8 +262,7 @@ class SharingDialer:
         connection = await self._shared.choose(self._count_on)
         if connection is None:
             tunnel = await self._separate.dial(endpoint, user)
-            if SHARED in tunnel.capabilities:
-                self._shared.node_can_share()
+            self._shared.separate_connected(tunnel)
             return tunnel
         self._attempts.append(connection.session)
         try:

@@ -8,8 +8,10 @@ streams on the shared connection itself, tagged with the ID of the registration'
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Final, cast
 
+import attrs
 from twisted.internet.error import ConnectionLost
 from twisted.internet.interfaces import IProtocol, IReactorTime
 from twisted.python.failure import Failure
@@ -26,8 +28,16 @@ from pico.wire.yamux.stream import State
 #: The maximum number of registrations on one connection. Further endpoints get tunnels of their own.
 MAX_REGISTRATIONS: Final = 1000
 
-#: The shared connection has the pings. Closing waits for no more than a slow line needs.
+#: A registration sends no pings, because the shared connection does. The timeout only limits how long closing may take.
 _SETTINGS: Final = TunnelSettings(keepalive_interval=0.0, keepalive_timeout=30.0)
+
+
+def settings_for_sharing(settings: TunnelSettings, role: Role) -> TunnelSettings:
+    """Return the settings of a shared connection, on which each endpoint has the limits on streams for itself."""
+    limits = replace(settings.limits, max_streams=2**30, max_unaccepted=10 * MAX_REGISTRATIONS)
+    if role is Role.CLIENT:
+        limits = replace(limits, max_unacked=MAX_REGISTRATIONS)
+    return attrs.evolve(settings, limits=limits)
 
 
 class Registration(TunnelSession):
@@ -48,11 +58,11 @@ class Registration(TunnelSession):
         on_stream: Callable[[TunnelStream], None] | None,
         on_going_away: Callable[[], None],
         on_closed: Callable[[Failure], None],
+        max_streams: int,
         timers: Deadlines | None = None,
-        max_streams: int = 0,
     ) -> None:
         """:param stream: the stream of the shared connection in which the tunnel was requested.
-        :param max_streams: the limit for :meth:`open_stream`.
+        :param max_streams: the maximum number of the endpoint's streams.
         """
         super().__init__(
             role,
@@ -80,7 +90,7 @@ class Registration(TunnelSession):
 
     def _stream_opened(self, stream: TunnelStream) -> None:
         """Serve or refuse a stream that the node has opened for this registration."""
-        if self._accept is None or self._refuses or not self.open:
+        if self._accept is None or self._refuses or not self.open or self.streams > self._max_streams:
             stream.abortConnection()
             return
         stream.session = self

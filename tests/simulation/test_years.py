@@ -33,6 +33,7 @@ class Years:
 
     def __init__(self, fleet: Fleet, seed: int) -> None:
         self.fleet, self.rng, self.counts = fleet, random.Random(seed), Counter()
+        self._starts = Counter()
         self.running = {name: self.power_on(name, fleet.invite(name, endpoints=[f"{name}*"])) for name in NAMES}
         self.exposed: set[str] = set()
         self._unheard: set[str] = set()
@@ -68,7 +69,11 @@ class Years:
             self.fleet.advance(40)
 
     def power_on(self, name: str, invitation: str = ""):
-        return self.fleet.power_on(name, invitation, targets=("localhost",) if name == "shop" else (), seconds=4)
+        """Start an agent. After one start in three, its services do not share a connection."""
+        targets = ("localhost",) if name == "shop" else ()
+        shares = self._starts[name] % 3 != 1
+        self._starts[name] += 1
+        return self.fleet.power_on(name, invitation, targets=targets, seconds=4, shares=shares)
 
     def change(self, endpoint: str) -> None:
         """Expose a service of "shop", or close it if it is exposed."""

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
+import sys
 
-from tests.system.processes import ROOT
-from tests.system.service_states import NEW, ROWS, ServiceStatesTestCase
+from tests.system.crowd import Crowd
+from tests.system.load import RATE
+from tests.system.processes import ROOT, eventually, free_port
+from tests.system.service_states import NEW, ROWS, Row, ServiceStatesTestCase
 
 COMMITS = {"0.3.0": "ebf4ce0d", "0.4.0": "35d4b511"}
 
@@ -25,6 +29,26 @@ class FormerLauncherTests(ServiceStatesTestCase):
 
     def test_0_4_0_updates_and_goes_back_with_a_service_in_each_state(self):
         self.update_and_go_back("0.4.0", self.source_of("0.4.0"))
+
+    def test_five_busy_services_lose_no_request_when_their_connections_merge_and_part_again(self):
+        ports = {"": free_port(), "-ws": free_port()}
+        command = [sys.executable, "-m", "tests.system.lean_service", "service", *map(str, ports.values())]
+        self.testbed.start("service", command).wait_for_log("listening on")
+        busy = [f"busy-{number}" for number in range(5)]
+        rows = [Row(name + suffix, f"http://127.0.0.1:{port}") for name in busy for suffix, port in ports.items()]
+        rows += [row for row in ROWS if row.name in ("http-works", "own-works")]
+        self.start(rows, "0.4.0", self.source_of("0.4.0"))
+        crowd = Crowd(self.node.proxy, endpoints=busy, rate=RATE)
+
+        def update_and_go_back():
+            for path, version, shared in (("", NEW, 1), ("/back", "0.4.0", 0)):
+                self.call("POST", f"/fleet/rollouts{path}", version=NEW, **({} if path else {"settle": 5}))
+                self.assert_updated_to(version)
+                eventually(lambda n=shared: self.node.metrics()["pico_upstreams_shared_connections"] == n, "sharing")
+
+        asyncio.run(crowd.run(lambda: asyncio.to_thread(update_and_go_back), 100))
+        print(crowd.summary("an update from 0.4.0, and back"))
+        self.assertEqual([failure.what for failure in crowd.failures], [])
 
     def test_release_that_cannot_resolve_names_is_blamed(self):
         rows = [row._replace(is_used=False) for row in ROWS if row.name == "tcp-works"]

@@ -26,6 +26,7 @@ from tests.system.test_forward import exchange
 from tests.system.test_mishaps import MishapTestCase
 from tests.system.test_replace import ParentTestCase, children
 from tests.system.test_revocation import RevocationCase
+from tests.system.test_shared_tunnels import FIVE, SharingTestCase
 from tests.system.test_ssh_connect import ALL_CUSTOMERS, NamedEcho, ssh, through_ssh
 from tests.unit.node.fleet.support import Device
 from tests.unit.node.server.test_udp import UPGRADE
@@ -259,6 +260,16 @@ class FleetTests(FleetTestCase):
     def usage(self) -> list[int]:
         rows = self.listed("usage", "usage")
         return [sum(each[column] for each in rows) for column in ("requests", "connections")]
+
+
+class SharedTunnelsTests(SharingTestCase):
+    def test_busy_agent_begins_to_share_when_a_cluster_of_0_4_0_is_upgraded(self) -> None:
+        installed = {name: Installation(self.testbed.directory / f"venv-{name}", LAST_WITH_MEMFD) for name in "abc"}
+        self.start_cluster({name: each.pico for name, each in installed.items()})
+        self.join("one", *FIVE)
+        self.wait_for(shared=0, tunnels=10)
+        self.restart_all(FIVE, lambda name: installed[name].install(CURRENT))
+        self.wait_for(shared=1, tunnels=10)
 
 
 class InPlaceTests(RollingTestCase):

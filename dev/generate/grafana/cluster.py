@@ -149,6 +149,7 @@ _LOAD = (
         "Tunnels",
         "Uneven after a restart, unless upstream.rebalance is enabled. Agents connect to different nodes if possible.",
         ('pico_upstreams_connected_upstreams{instance=~"$node"}', "{{instance}}"),
+        ('pico_upstreams_shared_connections{instance=~"$node"}', "{{instance}} connections that agents share"),
     ),
     lines(
         "Requests forwarded to other nodes",

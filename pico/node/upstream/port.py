@@ -10,7 +10,6 @@ import enum
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
 from functools import partial
 from ipaddress import IPv6Address
 from math import inf
@@ -65,7 +64,7 @@ from pico.node.upstream.rebalancer import Rebalancer
 from pico.node.upstream.registry import Registry
 from pico.node.upstream.shared_tunnels import Registrar
 from pico.node.upstream.tunnel import StallCheck, TunnelUpstream
-from pico.tunnel.registration import Registration
+from pico.tunnel.registration import Registration, settings_for_sharing
 from pico.tunnel.session import TunnelSession, TunnelSettings
 from pico.tunnel.stream import TunnelStream
 from pico.tunnel.stream_pool import StreamPoolSettings
@@ -467,12 +466,11 @@ class UpstreamPort(Application):
             registrar = Registrar(
                 upstream, server.peer_host, make_server=self._make_server, register=self._tunnel_requested
             )
-            # Each endpoint has its own limit on streams. Many may register at once.
-            limits = attrs.evolve(settings, limits=replace(settings.limits, max_streams=2**30, max_unaccepted=2000))
+
             make = partial(
                 TunnelSession,
                 Role.SERVER,
-                settings=limits,
+                settings=settings_for_sharing(settings, Role.SERVER),
                 on_stream=registrar.stream_opened,
                 on_room=registrar.open_waiting,
             )

@@ -324,17 +324,19 @@ class YamuxSession:
             raise TunnelError("the other end of the tunnel takes no new streams")
         if self._next_id >= limits.last_stream_id:
             raise TunnelError("the tunnel has used up its stream ids")
-        if self._unacked >= limits.max_unacked:
+        unacked = self._unacked if group is None else group.unacked
+        if unacked >= limits.max_unacked:
             raise TunnelBusy("too many streams wait for the other end of the tunnel to accept them")
         if len(self.streams) >= limits.max_streams:
             raise TunnelError("the tunnel has too many streams")
         stream_id = self._next_id
         self._next_id = stream_id + 2
-        self._unacked += 1
         stream = self.streams[stream_id] = Stream(stream_id, _SYN_SENT, self._now)
         if group is None:
+            self._unacked += 1
             self._out.control.append(_pack(WINDOW, SYN, stream_id, 0))
         else:
+            group.unacked += 1
             self._join(stream, group)
             self._out.control.append(_pack(WINDOW, SYN | GROUPED, stream_id, group.id))
         return stream
@@ -573,7 +575,14 @@ class YamuxSession:
 
     def _establish(self, stream: Stream) -> None:
         stream.opening = _ESTABLISHED
-        self._unacked -= 1
+        self._count_answer(stream)
+
+    def _count_answer(self, stream: Stream) -> None:
+        """Note that a stream of ours no longer waits for the peer to accept it."""
+        if stream.group is None:
+            self._unacked -= 1
+        else:
+            stream.group.unacked -= 1
 
     def _reset_largest(self, events: list[Event]) -> None:
         """Reset the streams with the most unconsumed data, in the group that has the most, until the session's total is
@@ -622,7 +631,7 @@ class YamuxSession:
             del stream.group.streams[stream]
             self.release_group(stream.group)
         if stream.opening is _SYN_SENT:
-            self._unacked -= 1
+            self._count_answer(stream)
         elif stream.opening is _SYN_RECEIVED:
             self._unaccepted -= 1
         if stream.unconsumed:

@@ -71,7 +71,8 @@ class YamuxLimits:
     :ivar max_growth: how far the windows of all open streams may grow together, in bytes.
     :ivar max_streams: open streams, in both directions.
     :ivar max_unaccepted: streams opened by the peer and not accepted yet; more are reset.
-    :ivar max_unacked: streams opened by us that the peer has not accepted yet; more are not opened.
+    :ivar max_unacked: streams opened by us that the peer has not accepted yet; more are not opened. Each
+        :class:`StreamGroup` has this limit for itself.
     :ivar max_buffered: bytes received and not consumed, over all streams; beyond, the stream that holds most is reset.
     :ivar max_frame: payload bytes of a Data frame that we send, which is one turn of a stream.
     :ivar last_stream_id: no stream is opened from this id on.
@@ -143,10 +144,12 @@ class StreamGroup:
     """The streams of one endpoint, in a session that several endpoints share.
 
     :ivar owner: an arbitrary object that the session's caller associates with the group.
-    :ivar received: the bytes of payload that have arrived; ``sent`` are those that were queued.
+    :ivar received: the bytes of payload that have arrived.
+    :ivar sent: the bytes of payload that were queued for sending.
+    :ivar unacked: the number of streams that we have opened, and that the peer has not accepted yet.
     """
 
-    __slots__ = ("id", "owner", "received", "sent", "streams")
+    __slots__ = ("id", "owner", "received", "sent", "streams", "unacked")
 
     def __init__(self, group_id: int) -> None:
         self.id = group_id
@@ -154,6 +157,7 @@ class StreamGroup:
         self.received = 0
         self.sent = 0
         self.streams: dict[Stream, None] = {}
+        self.unacked = 0
 
 
 class Stream:

@@ -165,6 +165,7 @@ class Fleet(Network):
         seconds: float = 2,
         targets: tuple[str, ...] = (),
         nodes: str = "",
+        shares: bool = True,
     ) -> AgentService:
         """Start a complete agent for the endpoint ``name``, with the identity that this name had before.
 
@@ -179,6 +180,7 @@ class Fleet(Network):
             identity=str(self.directory / f"{name}.json"),
             invitation=invitation,
             keepalive_interval=0,
+            shared_tunnels=shares,
         )
         listeners = () if targets else (ListenerConfig(endpoint_id=name, addr="4000"),)
         config = AgentConfig(connect=connect, listeners=listeners, targets=targets)

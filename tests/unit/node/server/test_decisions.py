@@ -13,6 +13,7 @@ from itertools import count, product
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec.structs import replace
 from twisted.internet.protocol import DatagramProtocol
 
 from pico.config.access import AccessRule, EndpointRules
@@ -187,7 +188,9 @@ def parse(table, *columns):
     return {(entry, column): cells[names.index(column)] for entry, *cells in rows for column in columns}
 
 
-class DecisionTests(PrivateTestCase):
+class DecisionTestCase(PrivateTestCase):
+    listeners = LISTENERS
+
     def settings(self, protection):
         """Return the settings of the nodes for a protection, or for several that are joined by plus signs."""
         kinds = protection.split("+")
@@ -227,7 +230,7 @@ class DecisionTests(PrivateTestCase):
         settings["ssh"], self.desks = SSHServer(bind_addr=f":{SSH_SERVER}"), count()
         self.net, self.service = self.make_fleet("ab", tenants=tenants, **settings), Slow()
         self.provider = Provider(self.net)
-        self.start_agent("hq", self.service, LISTENERS, private="private" in protection)
+        self.start_agent("hq", self.service, self.listeners, private="private" in protection)
         self.session = self.log_in() if "login" in protection else "unknown"
 
     def log_in(self):
@@ -337,6 +340,10 @@ class DecisionTests(PrivateTestCase):
         action()
         return [each["reason"] for each in self.log.events if each.get("event") == "refused"]
 
+
+class DecisionTests(DecisionTestCase):
+    """All services of the agent share one connection."""
+
     def test_each_refusal_of_a_private_endpoint_is_in_the_audit_log_once(self):
         for protection in (each for each in TABLES if "private" in each):
             self.start(protection)
@@ -399,8 +406,15 @@ class DecisionTests(PrivateTestCase):
             self.assert_cells(self.outcomes({"none": self.lines(kind)}), parse(TABLES[kind], "none"))
 
 
+class MixedDecisionTests(DecisionTestCase):
+    """The services for HTTP and UDP ask for more connections than the agent has, and so get their own."""
+
+    listeners = tuple(replace(each, connections=2) if each.protocol in ("http", "udp") else each for each in LISTENERS)
+
+
 def add_test(name, check, protection):
-    setattr(DecisionTests, name.format(protection.replace("+", "_and_")), lambda self: check(self, protection))
+    for kind in (DecisionTests, MixedDecisionTests):
+        setattr(kind, name.format(protection.replace("+", "_and_")), lambda self: check(self, protection))
 
 
 for each in TABLES:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import random
+from collections import Counter
 
 from msgspec.structs import replace
 from twisted.internet.protocol import DatagramProtocol, Protocol, ServerFactory
+from twisted.protocols.policies import ProtocolWrapper, WrappingFactory
 
 from pico.agent.assembly import make_agent
 from pico.agent.options import Observers, Runtime
@@ -56,6 +58,20 @@ class _Flood(Protocol):
         self.is_paused = True
 
     stopProducing = pauseProducing
+
+
+class Firewall(WrappingFactory):
+    """Resets the connections that ask for a tunnel without an endpoint."""
+
+    noisy = False
+    is_strict = True
+
+    class protocol(ProtocolWrapper):  # noqa: N801 - Twisted's name
+        def dataReceived(self, data):
+            if self.factory.is_strict and b"/upstream/ " in data:
+                self.transport.abortConnection()
+            else:
+                super().dataReceived(data)
 
 
 class SharedTestCase(FleetTestCase):
@@ -205,6 +221,14 @@ class OneConnectionTests(SharedTestCase):
         self.assertEqual(len(self.pipes()), 3)
         self.assert_served()
 
+    def test_hundreds_of_services_register_at_once(self):
+        self.begin()
+        self.start_agent(
+            listeners=tuple(ListenerConfig(endpoint_id=f"s{number}", addr="4000") for number in range(300))
+        )
+        self.assertEqual(self.metric("connected_upstreams"), 300)
+        self.assertEqual(self.nodes_of(), ["a"])
+
     def test_lost_connection_is_replaced_by_one(self):
         self.begin()
         self.start_agent()
@@ -291,6 +315,19 @@ class IsolationTests(SharedTestCase):
         self.start_agent(listeners=(*FIVE, ListenerConfig(endpoint_id="down", addr="4999")))
         self.assertEqual(self.get("down").status, 502)
         self.assert_served()
+
+    def test_burst_of_clients_at_one_service_does_not_queue_the_clients_of_another(self):
+        self.restart("a", max_pending=1)
+        self.start_agent()
+        clients = [(name, self.net.client(node="a")) for name in ["s0"] * 300 + ["s1", "s2"] * 100]
+        [connection] = self.pipes()
+        connection.pauseProducing()
+        for name, client in clients:
+            self.net.send(client, get(f"{name}.acme.example.com"))
+        connection.resumeProducing()
+        self.net.advance(1)
+        served = Counter(name for name, client in clients if client.status == 200)
+        self.assertEqual(served, {"s0": 257, "s1": 100, "s2": 100})
 
     def test_clients_that_do_not_read_cannot_get_the_streams_of_another_service_reset(self):
         self.restart("a", max_buffered=2**20)
@@ -385,6 +422,19 @@ class FallbackTests(SharedTestCase):
         for _ in range(3):
             self.cut_connections(2, after=8)
             self.cut_connections(1, after=30)
+        self.assertEqual(len(self.pipes()), 1)
+
+    def test_agent_uses_separate_tunnels_while_a_filter_resets_only_the_shared_connection(self):
+        self.begin()
+        port = self.net.host("a").ports[UPSTREAM]
+        port.factory = firewall = Firewall(port.factory)
+        self.start_agent()
+        self.net.advance(60)
+        self.assertEqual(len(self.pipes()), 5)
+        [warning] = [each for each in self.log.messages("client") if "a shared one fails" in each]
+        self.assertIn("warn: each service gets its own connection", warning)
+        firewall.is_strict = False
+        self.assert_served_for(20)
         self.assertEqual(len(self.pipes()), 1)
 
     def test_node_that_is_down_for_long_does_not_end_the_sharing(self):
