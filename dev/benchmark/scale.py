@@ -92,11 +92,14 @@ def measure_idle(bench: Bench) -> None:
 
 def measure_sizes(bench: Bench) -> None:
     """Measure what three nodes need for agents that have five services each, and that ping as Pico's do."""
-    sizes, seconds = ((30,), 1) if bench.seconds == QUICK[0] else ((1_000, 10_000), 15)
+    sizes, seconds = ((30,), 1) if bench.seconds == QUICK[0] else ((1_000, 5_000, 10_000), 15)
     for name, program in _builds(bench):
         settings = subprocess.check_output([program, "server", "--help-all"], text=True)
         shared = "yes" if "upstream.shared-tunnels" in settings else ""
         for agents in sizes:
+            connections = agents if shared else 5 * agents
+            if connections > _AGENTS_PER_CPU * len(os.sched_getaffinity(0)):
+                continue
             with ExitStack() as stack:
                 add = partial(adder(bench, name), f"{agents:,} agents with five services")
                 cluster = _Cluster(bench, stack, program, add)

@@ -33,8 +33,17 @@ _SETTINGS: Final = TunnelSettings(keepalive_interval=0.0, keepalive_timeout=30.0
 
 
 def settings_for_sharing(settings: TunnelSettings, role: Role) -> TunnelSettings:
-    """Return the settings of a shared connection, on which each endpoint has the limits on streams for itself."""
-    limits = replace(settings.limits, max_streams=2**30, max_unaccepted=10 * MAX_REGISTRATIONS)
+    """Return the settings of a shared connection.
+
+    Each endpoint has the limits on streams for itself. The queue is half as long as usual, because one endpoint's
+    downloads now delay the responses of all others.
+    """
+    limits = replace(
+        settings.limits,
+        max_streams=2**30,
+        max_unaccepted=10 * MAX_REGISTRATIONS,
+        max_queue_seconds=settings.limits.max_queue_seconds / 2,
+    )
     if role is Role.CLIENT:
         limits = replace(limits, max_unacked=MAX_REGISTRATIONS)
     return attrs.evolve(settings, limits=limits)

@@ -20,7 +20,7 @@ from __future__ import annotations
 from math import inf
 from typing import Final
 
-from pico.wire.yamux.path import PathEstimate
+from pico.wire.yamux.path import QUEUE_SECONDS, PathEstimate
 from pico.wire.yamux.pings import FIRST_PACER_PING, GO_AWAY_PING
 from pico.wire.yamux.stream import HEADER, HEADER_SIZE, PING, SYN, Outbound, Stream
 
@@ -92,7 +92,7 @@ class Pacer:
         "resume_at",
     )
 
-    def __init__(self, out: Outbound) -> None:
+    def __init__(self, out: Outbound, queue_seconds: float = QUEUE_SECONDS) -> None:
         self._out = out
         self._max_frame = out.max_frame
         # Offsets in the sent bytes: the end, the last ping, and the last ping that was answered.
@@ -110,7 +110,7 @@ class Pacer:
         #: How many more bytes could be sent at once at the time ``_burst_at``.
         self._burst = 0.0
         self._burst_at = 0.0
-        self.path = PathEstimate()
+        self.path = PathEstimate(queue_seconds)
         self.resume_at = inf
 
     @property

@@ -18,7 +18,7 @@ from __future__ import annotations
 from math import inf
 from typing import Final
 
-#: Seconds of data that may wait in the kernel and on the line.
+#: Seconds of data that may wait in the kernel and on the line, by default.
 QUEUE_SECONDS: Final = 0.05
 
 #: The smallest window while the rate is still unknown, in bytes.
@@ -54,6 +54,7 @@ class PathEstimate:
         "_late_samples",
         "_least_delay",
         "_probed_at",
+        "_queue_seconds",
         "_sample_at",
         "_sample_delay",
         "_sample_offset",
@@ -65,7 +66,8 @@ class PathEstimate:
         "window",
     )
 
-    def __init__(self) -> None:
+    def __init__(self, queue_seconds: float = QUEUE_SECONDS) -> None:
+        self._queue_seconds = queue_seconds
         self._flat_samples = 0
         self._last_pong_at = -inf
         self._late_samples = 0
@@ -86,7 +88,7 @@ class PathEstimate:
     @property
     def window_seconds(self) -> float:
         """How long the path takes to carry one window. Longer paths vary more, so they get a tenth extra."""
-        return self.delay * 1.1 + QUEUE_SECONDS
+        return self.delay * 1.1 + self._queue_seconds
 
     def delivered(self, offset: int, sent_at: float, now: float, *, probe: bool) -> None:
         """Update the estimates from a pong.
@@ -97,7 +99,7 @@ class PathEstimate:
         """
         delay = max(0.0, now - sent_at)
         self._update_delay(delay, now, probe)
-        if probe or sent_at > self._last_pong_at + QUEUE_SECONDS / 2:
+        if probe or sent_at > self._last_pong_at + self._queue_seconds / 2:
             self._start_sample(offset, sent_at, now)  # the line has been idle since the last pong
         else:
             self._continue_sample(offset, sent_at, now)
@@ -150,7 +152,7 @@ class PathEstimate:
 
     def _continue_sample(self, offset: int, sent_at: float, now: float) -> None:
         self._sample_delay = min(self._sample_delay, now - sent_at)
-        queued = self._sample_delay > self.delay + QUEUE_SECONDS / 2
+        queued = self._sample_delay > self.delay + self._queue_seconds / 2
         starting = self._flat_samples < _STARTUP_SAMPLES
         if now - self._sample_at < max(0.001 if starting and not queued else _SAMPLE_SECONDS, self.delay):
             return

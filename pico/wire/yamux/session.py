@@ -165,7 +165,7 @@ class YamuxSession:
         self.going_away = False
         #: The groups that have an owner or a stream, by ID.
         self.groups: dict[int, StreamGroup] = {}
-        self.pacer = Pacer(self._out) if pacing else None
+        self.pacer = Pacer(self._out, limits.max_queue_seconds) if pacing else None
         self.remote_going_away = False
         #: Whether new streams of the peer are reset.
         self._refuses = False

@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from pico.wire.events import Failed, Value
+from pico.wire.yamux.path import QUEUE_SECONDS
 
 #: Version and type, flags, stream id, length.
 HEADER: Final = struct.Struct("!HHII")
@@ -78,6 +79,7 @@ class YamuxLimits:
     :ivar last_stream_id: no stream is opened from this id on.
     :ivar max_pings_per_second: pings of the peer.
     :ivar max_control: frames queued in response to the peer (pongs, resets, credit) while it does not read.
+    :ivar max_queue_seconds: how much data a paced session lets wait in the kernel and on the line.
     """
 
     max_window: int = 4 * 1024 * 1024
@@ -90,6 +92,7 @@ class YamuxLimits:
     max_pings_per_second: int = 100
     max_control: int = 65_536
     max_growth: int = 2**60
+    max_queue_seconds: float = QUEUE_SECONDS
 
 
 DEFAULT_LIMITS: Final = YamuxLimits()
