@@ -122,10 +122,12 @@ func tunnel(address string, endpoints []string, lines string) bool {
 	}
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(timeout))
-	if len(endpoints) == 1 {
-		fmt.Fprintf(conn, request, endpoints[0], lines)
-	} else {
+	if len(endpoints) > 1 {
 		fmt.Fprintf(conn, request, "", lines+"x-pico-capabilities: shared\r\n")
+	} else if pingAfter > 0 {
+		fmt.Fprintf(conn, request, endpoints[0], lines+"x-pico-capabilities: go-away\r\n")
+	} else {
+		fmt.Fprintf(conn, request, endpoints[0], lines)
 	}
 	in := bufio.NewReaderSize(conn, 512)
 	if response, err := http.ReadResponse(in, nil); err != nil || response.StatusCode != 101 {

@@ -84,6 +84,7 @@ class TunnelSettings:
     :ivar keepalive_interval: ping the peer after this much silence; 0 disables.
     :ivar keepalive_timeout: close the session if a ping is unanswered for this long. It also limits how long closing
         may take.
+    :ivar early_ping: see ``early`` of :class:`~pico.wire.keepalive.KeepAlive`.
     :ivar close_timeout: reset a stream if the peer does not end it after ``loseConnection``; 0 disables.
     :ivar open_timeout: reset a stream if the peer does not accept it; 0 disables.
     :ivar pacing: whether to limit the data in flight; see :mod:`pico.wire.yamux.pacer`.
@@ -97,6 +98,7 @@ class TunnelSettings:
     limits: YamuxLimits = DEFAULT_LIMITS
     pacing: bool = False
     bbr: bool = False
+    early_ping: float = 0.0
 
 
 class Phase(enum.Enum):
@@ -181,7 +183,7 @@ class TunnelSession(StreamHost):
         #: When to abort the carrier if it has not closed.
         self._close_deadline = inf
         self._core = YamuxSession(role, settings.limits, pacing=settings.pacing)
-        self._keepalive = KeepAlive(interval, settings.keepalive_timeout)
+        self._keepalive = KeepAlive(interval, settings.keepalive_timeout, settings.early_ping)
         self._on_closed = on_closed
         self._on_going_away = on_going_away
         self._on_room = on_room

@@ -13,6 +13,9 @@ _LATE: Final = 1.0
 _ROUND_TRIPS: Final = 6
 MAX_EXTRA: Final = 60.0
 
+#: An early ping may be this many seconds earlier still, so that the time of a pong does not postpone the next ping.
+_EARLY_SLACK: Final = 0.5
+
 
 class Action(enum.Enum):
     """The action that the owner of a :class:`KeepAlive` must take when its timer fires."""
@@ -32,12 +35,16 @@ class KeepAlive:
     The peer is then pinged once more.
     """
 
-    __slots__ = ("_extra", "_heard", "_interval", "_pinged", "_timeout")
+    __slots__ = ("_early", "_extra", "_heard", "_interval", "_pinged", "_pinged_early", "_timeout")
 
-    def __init__(self, interval: float = 30.0, timeout: float = 10.0) -> None:
+    def __init__(self, interval: float = 30.0, timeout: float = 10.0, early: float = 0.0) -> None:
         """:param interval: the seconds of silence before a ping. With 0, only :meth:`probe` causes pings.
         :param timeout: the seconds to wait for the response to a ping.
+        :param early: the seconds of silence before an additional ping, which starts no timeout and only keeps the peer
+            from sending its own ping; 0 for none.
         """
+        self._early = early
+        self._pinged_early = 0.0
         self._interval = interval
         self._timeout = timeout
         self._heard = 0.0
@@ -86,12 +93,24 @@ class KeepAlive:
         """When to call :meth:`handle_timer`."""
         if self._pinged is not None:
             return self._pinged + self._timeout + self._extra
-        return self._heard + self._interval if self._interval > 0 else None
+        if self._interval <= 0:
+            return None
+        deadline = self._heard + self._interval
+        if self._early:
+            return min(deadline, max(self._heard, self._pinged_early) + self._early)
+        return deadline
 
     def handle_timer(self, now: float) -> Action:
         """Return the action that is due. Calling this method before the deadline is harmless."""
         deadline = self.next_deadline()
-        if deadline is None or now < deadline:
+        if deadline is None:
+            return Action.NONE
+        if self._early and self._pinged is None and now < self._heard + self._interval:
+            if now < max(self._heard, self._pinged_early) + self._early - _EARLY_SLACK:
+                return Action.NONE
+            self._pinged_early = now
+            return Action.PING
+        if now < deadline:
             return Action.NONE
         if self._pinged is not None and now < deadline + min(self._timeout, _LATE):
             return Action.DEAD

@@ -64,6 +64,7 @@ from pico.node.upstream.rebalancer import Rebalancer
 from pico.node.upstream.registry import Registry
 from pico.node.upstream.shared_tunnels import Registrar
 from pico.node.upstream.tunnel import StallCheck, TunnelUpstream
+from pico.tunnel.handshake import KEEPALIVE_HEADER, USUAL_KEEPALIVE
 from pico.tunnel.registration import Registration, settings_for_sharing
 from pico.tunnel.session import TunnelSession, TunnelSettings
 from pico.tunnel.stream import TunnelStream
@@ -87,6 +88,10 @@ MAX_CONTROLS = 4
 
 #: The maximum number of one agent's shared connections at a node. Two versions have theirs during an update.
 MAX_SHARED = 16
+
+#: The node pings Pico's agents just before they would ping it. Its own pings leave in batches, and their responses
+#: arrive in batches, which costs less than being woken by each agent.
+_EARLY_PING = USUAL_KEEPALIVE - 0.25
 
 #: The minimum seconds between two warnings that the node is full.
 _WARNING_INTERVAL = 60.0
@@ -139,9 +144,11 @@ class UpstreamPortSettings:
         """Return the settings of the tunnel that an agent requests."""
         usual = self.tunnel.keepalive_interval
         interval = keepalive_for(head, usual, self.max_keepalive_interval)
-        if interval == usual:
-            return self.tunnel
-        return attrs.evolve(self.tunnel, keepalive_interval=interval)
+        if interval != usual:
+            return attrs.evolve(self.tunnel, keepalive_interval=interval)
+        if usual > USUAL_KEEPALIVE and offered_by(head) and not header_value(head.headers, KEEPALIVE_HEADER):
+            return attrs.evolve(self.tunnel, early_ping=_EARLY_PING)
+        return self.tunnel
 
 
 class _Stage(enum.Enum):

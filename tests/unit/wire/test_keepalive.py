@@ -26,6 +26,23 @@ class KeepAliveTests(SynchronousTestCase):
             self.assertIs(self.keepalive.handle_timer(now), action)
         self.assertTrue(self.keepalive.ping_sent)
 
+    def test_early_pings_do_not_change_when_a_silent_peer_is_dead(self) -> None:
+        keepalive = KeepAlive(10, 8, early=4)
+        keepalive.received(0)
+        actions = []
+        for _ in range(4):
+            now = keepalive.next_deadline()
+            actions.append((now, keepalive.handle_timer(now)))
+        self.assertEqual(actions, [(4, Action.PING), (8, Action.PING), (10, Action.PING), (18, Action.DEAD)])
+
+    def test_pong_does_not_postpone_the_next_early_ping_but_later_data_does(self) -> None:
+        for heard, action in ((4.3, Action.PING), (4.6, Action.NONE)):
+            keepalive = KeepAlive(10, 8, early=4)
+            keepalive.received(0)
+            keepalive.handle_timer(4)
+            keepalive.received(heard)
+            self.assertIs(keepalive.handle_timer(8), action)
+
     def test_any_byte_postpones_the_ping(self) -> None:
         self.keepalive.received(20)
         self.assertEqual(self.keepalive.next_deadline(), 50)
