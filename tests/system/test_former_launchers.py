@@ -7,9 +7,10 @@ import subprocess
 import sys
 
 from tests.system.crowd import Crowd
+from tests.system.http_client import fetch
 from tests.system.load import RATE
 from tests.system.processes import ROOT, eventually, free_port
-from tests.system.service_states import NEW, ROWS, Row, ServiceStatesTestCase
+from tests.system.service_states import HEADERS, NEW, ROWS, Row, ServiceStatesTestCase
 
 COMMITS = {"0.3.0": "ebf4ce0d", "0.4.0": "35d4b511"}
 
@@ -40,11 +41,17 @@ class FormerLauncherTests(ServiceStatesTestCase):
         self.start(rows, "0.4.0", self.source_of("0.4.0"))
         crowd = Crowd(self.node.proxy, endpoints=busy, rate=RATE)
 
+        def metrics():
+            return fetch(self.node.admin, "/metrics", endpoint=None, headers=list(HEADERS.items())).body.decode()
+
         def update_and_go_back():
-            for path, version, shared in (("", NEW, 1), ("/back", "0.4.0", 0)):
+            for path, version, shared in (
+                ("", NEW, "shared_connections 1"),
+                ("/back", "0.4.0", "shared_connections 0"),
+            ):
                 self.call("POST", f"/fleet/rollouts{path}", version=NEW, **({} if path else {"settle": 5}))
                 self.assert_updated_to(version)
-                eventually(lambda n=shared: self.node.metrics()["pico_upstreams_shared_connections"] == n, "sharing")
+                eventually(lambda shared=shared: shared in metrics(), shared)
 
         asyncio.run(crowd.run(lambda: asyncio.to_thread(update_and_go_back), 100))
         print(crowd.summary("an update from 0.4.0, and back"))
