@@ -62,7 +62,7 @@ def measure_overload(bench: Bench) -> None:
 def _overload(bench: Bench, stack: ExitStack, node: Node, agents: int, add: Add) -> None:
     def is_filled() -> bool:
         time.sleep(1)
-        return "is full" in cast(Program, node.program).log or _metric(node, "connected_upstreams") > agents
+        return "is full" in cast(Program, node.program).log or metric_of(node, "connected_upstreams") > agents
 
     began = time.perf_counter()
     with visit(node, "old") as visitor, visit(node, "") as probe:
@@ -71,8 +71,8 @@ def _overload(bench: Bench, stack: ExitStack, node: Node, agents: int, add: Add)
         eventually(is_filled, "the node to fill", timeout=300)
         add("time until the node is full or has all, s", time.perf_counter() - began)
         time.sleep(2 if bench.seconds == QUICK[0] else 20)
-    add("tunnels", _metric(node, "connected_upstreams"))
-    add("connections shed", _metric(node, "connections_shed_total"))
+    add("tunnels", metric_of(node, "connected_upstreams"))
+    add("connections shed", metric_of(node, "connections_shed_total"))
     add("longest wait of /ready on a new connection, ms", max(probe.waits) * 1000)
     add("longest wait of a request, ms", max(visitor.waits) * 1000)
     add("failed requests", visitor.failed + probe.failed)
@@ -245,7 +245,7 @@ def _load(nodes: Sequence[Node], seconds: float) -> float:
     return (sum(cpu_seconds(node.program) for node in nodes) - before) / seconds * 100
 
 
-def _metric(node: Node, name: str) -> float:
+def metric_of(node: Node, name: str) -> float:
     with urlopen(f"http://127.0.0.1:{node.admin}/metrics", timeout=60) as response:
         found = re.search(rf"^pico_\w*{name} (\S+)", response.read().decode(), re.MULTILINE)
     return float(found[1]) if found else 0.0

@@ -13,8 +13,11 @@ from unittest import SkipTest
 from dev.benchmark.lines import LINES, Commands, make_site, visit_through
 from dev.benchmark.link import CLOUD
 from dev.benchmark.programs import Bench
+from dev.benchmark.scale import metric_of
 from pico.tools.bench.comparison import measure_load, measure_transfers
+from pico.tools.bench.processes import resident_bytes
 from pico.tools.bench.programs import MeasuredRoute, Node, start_agent, start_node
+from tests.system.processes import eventually
 
 _SECRET = "a secret for the benchmark, which protects nothing"
 
@@ -28,6 +31,22 @@ def measure_services(bench: Bench) -> None:
     for connections in (1, 50):
         measure_load(bench, bench.joined, connections, "joined agent: ")
     measure_transfers(bench, bench.joined, "joined agent: ")
+    for name, program in bench.builds.items():
+        bench.add("joined agent: the node's memory for each of 500 services, KiB", name, _memory(bench, program, 500))
+
+
+def _memory(bench: Bench, program: str, services: int) -> float:
+    node, _, identity = _join(bench, program)
+    first = start_agent(bench, program, node, identity)
+    before = resident_bytes(node.program)
+    endpoints = ",".join(f"s{number}/{bench.origin}" for number in range(services))
+    command = [program, "agent", f"--endpoints={endpoints}", identity]
+    agent = bench.testbed.start("agent", command, cwd=bench.testbed.directory)
+    eventually(lambda: metric_of(node, "connected_upstreams") > services + 1, "the services", interval=0.5)
+    growth = resident_bytes(node.program) - before
+    for each in (agent, first, node.program):
+        each.kill()
+    return growth / 1024 / services
 
 
 def measure_neighbours(bench: Bench) -> None:

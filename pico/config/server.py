@@ -79,7 +79,9 @@ class Upstream(msgspec.Struct, frozen=True, kw_only=True):
     ] = True
     bbr: Annotated[Bool, "Use BBR congestion control for tunnels if the system allows it (Linux)."] = True
     shared_tunnels: Annotated[
-        Bool, "Let an agent that has joined the fleet carry the tunnels of all its services over one connection."
+        Bool,
+        "Let an agent that has joined the fleet carry the tunnels of all its services over one connection. A change "
+        "reaches an agent when it reconnects, or up to 15 minutes after sharing is turned on.",
     ] = True
     max_tunnels: Annotated[
         Count, "Maximum number of tunnels. Further agents get status 503 and try again.", Traits(least=1)

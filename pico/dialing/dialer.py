@@ -21,7 +21,7 @@ from twisted.python.failure import Failure
 
 from pico.base.names import NO_REQUESTS, REPLICA_HEADER, STANDBY, STANDBY_SUFFIX, STICKY, UDP
 from pico.base.renamed import accept_former_attributes, accept_proxy_port
-from pico.config.addresses import NodeURL
+from pico.config.addresses import NodeURL, parse_node_url
 from pico.config.connect import Connect
 from pico.dialing.core import SLOW_NODE_TIMEOUT, NoticeFilter
 from pico.dialing.joined_agent import JoinedAgent, JoinLog
@@ -127,9 +127,14 @@ class LocalNode:
     on_notice: Callable[[str, str], None]
 
 
+def log_name(endpoint: str) -> str:
+    """Return how the log names the tunnels of an endpoint. A control tunnel has no endpoint."""
+    return endpoint or "(control)"
+
+
 def _log_notice(endpoint: str, notice: str) -> None:
     log = _log.warn if notice.startswith(NO_REQUESTS) else _log.info
-    log("{endpoint}: the node says: {notice}", endpoint=endpoint, notice=notice)
+    log("{endpoint}: the node says: {notice}", endpoint=log_name(endpoint), notice=notice)
 
 
 class TunnelDialer(TypingProtocol):
@@ -150,11 +155,20 @@ class RoundRobinDialer:
     If a node refuses a tunnel or does not respond within :data:`ATTEMPT_DELAY`, the next node is tried.
     """
 
-    def __init__(self, dialers: Sequence[TunnelDialer], first: int = 0, *, clock: IReactorTime | None = None) -> None:
+    def __init__(
+        self,
+        dialers: Sequence[TunnelDialer],
+        first: int = 0,
+        *,
+        clock: IReactorTime | None = None,
+        on_error: Callable[[DialError], None] | None = None,
+    ) -> None:
         """:param first: index of the dialer to begin with.
         :param clock: the clock for timeouts; by default, the clock of the first dialer.
+        :param on_error: gets the error of each dialer at once, while others may still succeed.
         """
         self._dialers = dialers
+        self._on_error = on_error
         self.clock: IReactorTime = clock or dialers[0].clock
         self._next = first % len(dialers)
 
@@ -176,12 +190,14 @@ class RoundRobinDialer:
 
         def failed(error: Failure) -> Failure:
             errors.append(error)
+            if self._on_error is not None and isinstance(error.value, DialError):
+                self._on_error(error.value)
             return error
 
         def connected(tunnel: Tunnel) -> Tunnel:
             for error in errors:
                 if error.check(DialError):
-                    _log.info("{endpoint}: {reason}", endpoint=endpoint, reason=error.getErrorMessage())
+                    _log.info("{endpoint}: {reason}", endpoint=log_name(endpoint), reason=error.getErrorMessage())
             return tunnel
 
         won = Race(dial, self._dialers, self.clock, delay=ATTEMPT_DELAY, slow_timeout=SLOW_NODE_TIMEOUT).won
@@ -199,7 +215,8 @@ class _RegisteringClient(NodeClient):
 
     def __init__(self, client: NodeClient, connection: Tunnel) -> None:
         # No proxy stands between the ends of a stream, so the path has no prefix.
-        settings = attrs.evolve(client.settings, url=attrs.evolve(client.settings.url, path="", query=""))
+        url = attrs.evolve(parse_node_url(connection.url), path="", query="")
+        settings = attrs.evolve(client.settings, url=url)
         super().__init__(settings, reactor=client._reactor, clock=client._clock, random_bytes=client._random_bytes)
         self.connection = connection
         self.stream: TunnelStream | None = None
@@ -354,7 +371,7 @@ class Dialer:
             raise DialError(_NOT_PERMITTED, 401)
         if SHARED in offered - tunnel.capabilities and not endpoint:
             tunnel.session.close()
-            raise DialError("this node does not share connections", 501)
+            raise DialError(f"{tunnel.url} does not share connections", 501)
         if STANDBY in offered - tunnel.capabilities:
             tunnel.session.close()
             raise DialError(_NO_STANDBY, 501)

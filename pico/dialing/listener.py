@@ -25,7 +25,7 @@ from pico.dialing.core import (
     TunnelPlan,
     TunnelState,
 )
-from pico.dialing.dialer import Tunnel, TunnelDialer
+from pico.dialing.dialer import Tunnel, TunnelDialer, log_name
 from pico.dialing.token import FleetToken
 from pico.net.waiters import Waiters
 from pico.tunnel.drain import SessionDrain
@@ -274,7 +274,7 @@ class ReconnectingTunnel:
         if placement is Placement.SHARED:
             _log.info(
                 "{endpoint}: node {node} has another tunnel; looking for another node",
-                endpoint=self._listener.endpoint,
+                endpoint=log_name(self._listener.endpoint),
                 node=tunnel.node,
             )
         former = self._link
@@ -300,7 +300,7 @@ class ReconnectingTunnel:
         if serving is not Serving.NOTHING:
             # It may stay like this for weeks, if there is only one node.
             level = LogLevel.debug if serving is Serving.TUNNEL else LogLevel.info
-            endpoint = self._listener.endpoint
+            endpoint = log_name(self._listener.endpoint)
             _log.emit(level, "{endpoint}: no other node yet: {reason}", endpoint=endpoint, reason=str(error))
         if is_permanent(error.status):
             self._listener._refused(str(error))
@@ -322,7 +322,7 @@ class ReconnectingTunnel:
         if link is self._link:
             self._plan.node_leaves(*self._now())
             self._follow_plan()
-            _log.info("{endpoint}: the node is draining", endpoint=self._listener.endpoint)
+            _log.info("{endpoint}: the node is draining", endpoint=log_name(self._listener.endpoint))
 
     def _closed(self, link: _Link, reason: Failure) -> None:
         if link is not self._link:

@@ -4,7 +4,8 @@ The shared connections are control tunnels, which an ordinary :class:`~pico.dial
 while any endpoint is served. An endpoint's listener dials through a :class:`SharingDialer`, which registers the
 endpoint on a shared connection, or else opens a separate tunnel. Separate tunnels are used in three cases:
 
-- The nodes refuse a shared connection, for example because they are too old.
+- The nodes refuse a shared connection, for example because they are too old. If only some of them are, an endpoint with
+  several tunnels uses separate ones to reach as many nodes as before.
 - Attempts to connect keep failing, but a separate tunnel works. Only one endpoint tries that after each failure, so
   that nodes which return from an outage do not get a handshake for each endpoint.
 - Shared connections are established, but keep breaking. Sharing then pauses for an hour.
@@ -14,7 +15,7 @@ from __future__ import annotations
 
 import enum
 import random
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from math import inf
 from typing import Any, Final, cast
 
@@ -24,7 +25,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from pico.dialing.core import RefusalDelays
-from pico.dialing.dialer import Tunnel, TunnelDialer, TunnelUser
+from pico.dialing.dialer import RoundRobinDialer, Tunnel, TunnelDialer, TunnelUser
 from pico.dialing.listener import Listener
 from pico.dialing.token import RenewingToken
 from pico.net.waiters import Waiters
@@ -59,11 +60,17 @@ class _Separate(enum.Enum):
 class SharedTunnels:
     """The shared connections of one agent. It is the dialer and the watcher of their listener."""
 
-    def __init__(self, nodes: TunnelDialer, *, connections: int, refusals: RefusalDelays, rng: random.Random) -> None:
-        """:param nodes: connects the control tunnels that offer to be shared."""
-        self.clock = nodes.clock
+    def __init__(
+        self, nodes: Sequence[TunnelDialer], *, connections: int, refusals: RefusalDelays, rng: random.Random
+    ) -> None:
+        """:param nodes: connect the control tunnels that offer to be shared."""
+        self.clock = nodes[0].clock
         self.connections = connections
-        self._nodes = nodes
+        #: How many shared connections have been established so far.
+        self.established = 0
+        self._nodes = RoundRobinDialer(nodes, rng.randrange(len(nodes)), on_error=self._node_failed)
+        #: Whether a node has refused to share since enough other nodes last did.
+        self._has_old_node = False
         self._refusals = refusals
         self._rng = rng
         self._listener: Listener | None = None
@@ -112,14 +119,22 @@ class SharedTunnels:
             elif error is not None and not (self._usable() or self._is_refused):
                 raise DialError(str(error), error.status, error.retry_after)
         usable = [each for each in self._usable() if each.session.groups < MAX_REGISTRATIONS]
+        reached = {each.node for each in usable if used(each.session)}
+        if self._has_old_node and all(each.node in reached for each in usable):
+            return None  # The endpoint is looking for a further node, which may be an old one.
         return min(usable, key=lambda each: used(each.session), default=None)
 
     def registration_failed(self, connection: Tunnel, error: DialError) -> None:
         if error.status is None and connection in self._usable():
             self._count_failure(str(error))
 
-    def separate_connected(self, tunnel: Tunnel) -> None:
-        """Note that a separate tunnel works, and try a shared connection soon if the tunnel's node offers that."""
+    def separate_connected(self, tunnel: Tunnel, established: int) -> None:
+        """Note that a separate tunnel works, and try a shared connection soon if the tunnel's node offers that.
+
+        :param established: the value of :attr:`established` when the attempt began.
+        """
+        if established != self.established:
+            self.clock.callLater(0, self._move_endpoints)
         if self._listener is None or self._usable():
             return
         if self._separate is not _Separate.REPORTED:
@@ -134,7 +149,7 @@ class SharedTunnels:
         if error is None:
             return False
         separate_works = self._separate in (_Separate.WORKING, _Separate.REPORTED)
-        return separate_works or is_permanent(error.status) or error.status == 429
+        return self._has_old_node or separate_works or is_permanent(error.status) or error.status == 429
 
     def _usable(self) -> list[Tunnel]:
         tunnels = self._listener.tunnels if self._listener is not None else []
@@ -182,10 +197,12 @@ class SharedTunnels:
         """Let the tunnels that are missing, or are not where they belong, be dialled now."""
         self._attempted.notify(None)
         current = [each.session for each in self._usable()]
+        nodes = {each.node for each in self._usable()}
 
         def stays(tunnel: Tunnel) -> bool:
-            session = tunnel.session
-            return session.connection in current if isinstance(session, Registration) else not current
+            if isinstance(tunnel.session, Registration):
+                return tunnel.session.connection in current
+            return tunnel.node not in nodes and len(nodes) < self.connections
 
         for endpoint in list(self._endpoints):
             endpoint.redial(stays)
@@ -197,6 +214,13 @@ class SharedTunnels:
 
     def tokens(self) -> Collection[RenewingToken]:
         return self._nodes.tokens()
+
+    def _node_failed(self, error: DialError) -> None:
+        """Let the endpoints use an old node at once, because the attempt at another node may take long to fail."""
+        if error.status in _TOO_OLD:
+            self._has_old_node = True
+            self._error = error
+            self.clock.callLater(0, self._attempted.notify, error)
 
     def _failed(self, failure: Failure) -> Failure:
         error = failure.value
@@ -211,12 +235,23 @@ class SharedTunnels:
         self._failed_attempts += 1
         if self._separate is _Separate.WORKING:
             self._separate = _Separate.REPORTED
-            log = _log.info if error.status in _TOO_OLD else _log.warn
-            log("each service gets its own connection, because a shared one fails: {reason}", reason=str(error))
+            if self._has_old_node:
+                _log.info(
+                    "each service gets its own connection, because a node is too old to share one, or is set not to"
+                )
+            else:
+                _log.warn(
+                    "each service gets its own connection, because a shared one fails: {reason}", reason=str(error)
+                )
         elif self._separate is _Separate.UNTRIED and self._failed_attempts >= _MAX_FAILURES:
             self._separate = _Separate.WORTH_TRYING
 
     def connected(self, endpoint: str, tunnel: Tunnel) -> None:
+        if self._separate is _Separate.REPORTED:
+            _log.info("the services share a connection again")
+        if len({each.node for each in self._usable()}) >= self.connections:
+            self._has_old_node = False
+        self.established += 1
         self._error = None
         self._failed_attempts = 0
         self._separate = _Separate.UNTRIED
@@ -261,8 +296,9 @@ class SharingDialer:
     async def _dial(self, endpoint: str, user: TunnelUser) -> Tunnel:
         connection = await self._shared.choose(self._count_on)
         if connection is None:
+            established = self._shared.established
             tunnel = await self._separate.dial(endpoint, user)
-            self._shared.separate_connected(tunnel)
+            self._shared.separate_connected(tunnel, established)
             return tunnel
         self._attempts.append(connection.session)
         try:

@@ -196,7 +196,7 @@ class EndpointFactory:
             return None
         nodes = [each.for_sharing() for each in self._dialers_for(ListenerConfig(endpoint_id="", addr=""))]
         return SharedTunnels(
-            RoundRobinDialer(nodes, clock=runtime.clock, first=runtime.rng.randrange(len(nodes))),
+            nodes,
             connections=self._config.connections,
             refusals=refusal_delays(connect.keepalive_interval, joined=True),
             rng=runtime.rng,

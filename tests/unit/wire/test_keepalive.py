@@ -35,6 +35,12 @@ class KeepAliveTests(SynchronousTestCase):
             actions.append((now, keepalive.handle_timer(now)))
         self.assertEqual(actions, [(4, Action.PING), (8, Action.PING), (10, Action.PING), (18, Action.DEAD)])
 
+    def test_early_pings_do_not_extend_the_deadline_of_a_probe(self) -> None:
+        keepalive = KeepAlive(10, 2, early=4)
+        keepalive.received(0)
+        keepalive.probe(1)
+        self.assertIs(keepalive.handle_timer(3), Action.DEAD)
+
     def test_pong_does_not_postpone_the_next_early_ping_but_later_data_does(self) -> None:
         for heard, action in ((4.3, Action.PING), (4.6, Action.NONE)):
             keepalive = KeepAlive(10, 8, early=4)

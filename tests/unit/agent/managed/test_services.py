@@ -181,6 +181,14 @@ class ServiceTests(ManagedTestCase):
         self.assertIn("info: the operator ada has asked for db -> tcp://10.0.0.3:5432, for clients with a token", log)
         self.assertIn("info: the operator bob has closed db -> tcp://10.0.0.3:5432", log)
 
+    def test_services_get_their_own_tunnels_at_a_node_that_offers_sharing_but_resets_all_registrations(self):
+        self.node.lacks.remove(b"shared")
+        self.instruct(DB)
+        self.start()
+        self.net.advance(10)
+        self.assertEqual(self.endpoints, ["db"])
+        self.assertIn("the shared connection keeps failing", "".join(self.log.messages("client")))
+
     def test_change_ends_the_connections_unless_only_the_operator_differs(self):
         self.instruct(DB)
         self.start()

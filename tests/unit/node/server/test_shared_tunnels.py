@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
+from itertools import pairwise
 
 from msgspec.structs import replace
 from twisted.internet.protocol import DatagramProtocol, Protocol, ServerFactory
@@ -61,14 +62,23 @@ class _Flood(Protocol):
 
 
 class Firewall(WrappingFactory):
-    """Resets the connections that ask for a tunnel without an endpoint."""
+    """Resets the connections whose request contains ``forbidden``: by default, a tunnel's path without an endpoint.
+
+    :ivar resets: the first line of each such request.
+    """
 
     noisy = False
-    is_strict = True
+    forbidden = b"/upstream/ "
+
+    def __init__(self, port):
+        super().__init__(port.factory)
+        port.factory = self
+        self.resets = []
 
     class protocol(ProtocolWrapper):  # noqa: N801 - Twisted's name
         def dataReceived(self, data):
-            if self.factory.is_strict and b"/upstream/ " in data:
+            if self.factory.forbidden in data:
+                self.factory.resets.append(data.partition(b"\r")[0])
                 self.transport.abortConnection()
             else:
                 super().dataReceived(data)
@@ -167,6 +177,8 @@ class OneConnectionTests(SharedTestCase):
         echo = Echo(self.net.host("device-hq"))
         self.start_agent(listeners=LISTENERS)
         self.assert_served(["web"])
+        self.net.request(b"first", SSH, node="a").transport.abortConnection()
+        self.net.advance(1)
         self.net.request(b"over tcp", SSH, node="a")
         self.net.request(openssl_hello(b"vault.acme.example.com", [b"h2"]), PASSTHROUGH, node="a")
         sender = DatagramProtocol()
@@ -259,6 +271,22 @@ class OneConnectionTests(SharedTestCase):
             self.net.skip(DAY / 2)
         self.assertEqual(sorted(each["id"] for each in self.tunnels()), [2, 3, 4, 5, 6])
         self.assert_served()
+
+    def test_node_pings_an_idle_agent_first_and_still_gives_it_the_whole_time_to_respond(self):
+        self.begin(keepalive_interval=10)
+        self.start_agent(keepalive_interval=5)
+        [connection] = self.pipes()
+        self.net.advance(10)
+        writes = []
+        write = connection.write
+        connection.write = lambda data: (writes.append(self.net.clock.seconds()), write(data))
+        self.net.advance(20)
+        self.assertEqual({round(later - earlier, 1) for earlier, later in pairwise(writes)} - {0}, {4.8})
+        self.net.cut(self.net.host("a"), self.net.host("device-hq"))
+        self.net.advance(writes[-1] + 17 - self.net.clock.seconds())
+        self.assertEqual(self.metric("connected_upstreams"), 5)
+        self.net.advance(2)
+        self.assertEqual(self.metric("connected_upstreams"), 0)
 
     def test_removed_agent_loses_all_services(self):
         self.begin()
@@ -398,6 +426,28 @@ class FallbackTests(SharedTestCase):
             self.assert_served_for(8)
             self.assertEqual(len(self.pipes()), connections)
 
+    def begin_mixed(self, connections):
+        self.begin("ab")
+        self.restart("a", shared_tunnels=False)
+        self.start_agent(nodes="ab", connections=connections, keepalive_interval=5)
+        self.net.advance(20)
+
+    def test_agent_uses_the_old_node_at_once_when_the_node_that_shares_falls_silent(self):
+        self.begin_mixed(connections=1)
+        self.assertEqual(self.nodes_of(), ["b"])
+        self.net.cut(self.net.host("b"), self.net.host("device-hq"))
+        self.net.advance(15)
+        self.assertEqual(self.metric("connected_upstreams"), 5)
+
+    def test_two_connections_reach_both_nodes_of_a_mixed_cluster_and_merge_after_its_upgrade(self):
+        self.begin_mixed(connections=2)
+        self.assertEqual([self.metric("connected_upstreams", node) for node in "ab"], [5, 5])
+        self.upgrade("a", shared_tunnels=True)
+        self.net.advance(150)
+        self.assertEqual(self.nodes_of(), ["a", "b"])
+        self.assertEqual([self.metric("connected_upstreams", node) for node in "ab"], [5, 5])
+        self.assertEqual([each for each in self.log.messages("client") if each.startswith("info: :")], [])
+
     def cut_connections(self, times, after):
         for _ in range(times):
             self.net.advance(after)
@@ -426,16 +476,33 @@ class FallbackTests(SharedTestCase):
 
     def test_agent_uses_separate_tunnels_while_a_filter_resets_only_the_shared_connection(self):
         self.begin()
-        port = self.net.host("a").ports[UPSTREAM]
-        port.factory = firewall = Firewall(port.factory)
+        firewall = Firewall(self.net.host("a").ports[UPSTREAM])
         self.start_agent()
         self.net.advance(60)
         self.assertEqual(len(self.pipes()), 5)
         [warning] = [each for each in self.log.messages("client") if "a shared one fails" in each]
         self.assertIn("warn: each service gets its own connection", warning)
-        firewall.is_strict = False
+        firewall.forbidden = b"nothing"
         self.assert_served_for(20)
         self.assertEqual(len(self.pipes()), 1)
+
+    def test_during_an_outage_only_one_service_tries_a_separate_tunnel_after_each_attempt(self):
+        self.begin()
+        firewall = Firewall(self.net.host("a").ports[UPSTREAM])
+        firewall.forbidden = b"/upstream/"
+        self.start_agent()
+        self.net.advance(300)
+        shared = sum(b"/upstream/ " in each for each in firewall.resets)
+        self.assertIn(len(firewall.resets) - shared, range(1, shared))
+
+    def test_agent_that_stops_during_a_pause_does_not_connect_afterwards(self):
+        self.begin()
+        agent = self.start_agent()
+        self.cut_connections(4, after=8)
+        agent.stopService()
+        self.net.advance(3)
+        self.net.skip(3600)
+        self.assertEqual(self.pipes(), [])
 
     def test_node_that_is_down_for_long_does_not_end_the_sharing(self):
         self.begin()
@@ -459,11 +526,11 @@ class GuardTests(SharedTestCase):
         lines = "".join(f"{each}\r\n" for each in (f"Authorization: Bearer {token}", *lines, ""))
         return (UPGRADE % endpoint.encode())[:-2] + lines.encode()
 
-    def share(self, token):
-        return self.net.request(self.request_for("", token, "x-pico-capabilities: shared"), UPSTREAM, node="a")
+    def share(self, token, endpoint=""):
+        return self.net.request(self.request_for(endpoint, token, "x-pico-capabilities: shared"), UPSTREAM, node="a")
 
-    def open_session(self):
-        client = self.share(self.token)
+    def open_session(self, endpoint=""):
+        client = self.share(self.token, endpoint)
         self.assertIn(b"x-pico-capabilities: shared", client.head)
         session = TunnelSession(
             Role.CLIENT,
@@ -505,6 +572,11 @@ class GuardTests(SharedTestCase):
         nested = self.send(session, self.request_for("", self.token, "x-pico-capabilities: shared"))
         self.assertEqual(challenge.status, 404)
         self.assertNotIn(b"shared", nested.head)
+
+    def test_tunnel_of_an_endpoint_takes_no_registrations(self):
+        client = self.send(self.open_session("s0"), self.request_for("s0", self.token))
+        self.assertEqual(client.received, b"")
+        self.assertTrue(client.lost)
 
     def test_registration_cannot_change_the_address_of_the_agent(self):
         machine = self.net.machines["a"]
