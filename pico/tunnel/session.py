@@ -112,6 +112,7 @@ class Phase(enum.Enum):
 
 
 _OPEN: Final[Phase] = Phase.OPEN
+_NO_CAPABILITIES: Final[frozenset[str]] = frozenset()
 
 
 def _ignore(reason: Failure | None = None) -> None:
@@ -200,7 +201,7 @@ class TunnelSession(StreamHost):
         self._wanted = False
         self._bytes_received = 0
         self._bytes_sent = 0
-        self.capabilities = frozenset()
+        self.capabilities = _NO_CAPABILITIES
         self.flush_due = False
         self.full: list[TunnelStream] = []
         self.on_broken = None

@@ -41,6 +41,13 @@ class TenNodesTests(SynchronousTestCase):
         cluster.run(240)
         self.assert_settled(cluster)
 
+    @seeded(0, 1, 2)
+    def test_shared_connections_are_spread_alone_and_among_separate_tunnels(self, seed: int) -> None:
+        for services in ((5,), (1, 1, 1, 2, 20)):
+            cluster = SimulatedCluster(SETTINGS, [222] * 9 + [1], seed, services)
+            cluster.run(120)
+            self.assert_settled(cluster)
+
     def test_nothing_moves_within_the_threshold(self) -> None:
         for counts in ([1000] * 10, [1050, 950] * 5, [1000] * 9 + [901]):
             self.assert_settled(SimulatedCluster(SETTINGS, counts, 1), moves=0)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import enum
 from abc import ABCMeta, abstractmethod
-from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
@@ -416,7 +415,8 @@ class Pool:
         :param idle_timeout: seconds after which they are closed.
         """
         self._clock = deadlines.clock
-        self._idle: deque[HTTPClientProtocol] = deque()
+        #: The oldest first. An empty deque would cost each idle tunnel 760 bytes.
+        self._idle: list[HTTPClientProtocol] = []
         self._idle_timeout = idle_timeout
         self._private: dict[HTTPClientProtocol, None] = {}
         self._size = size
@@ -468,7 +468,7 @@ class Pool:
         """
         if not self._idle:
             return False
-        self._idle.popleft().close()
+        self._idle.pop(0).close()
         return True
 
     def drop_any(self) -> bool:
@@ -483,7 +483,7 @@ class Pool:
     def drop_before(self, time: float) -> None:
         """Close the connections that became idle at or before ``time``."""
         while self._idle and self._idle[0].idle_since <= time:
-            self._idle.popleft().close()
+            self._idle.pop(0).close()
 
     def clear(self) -> None:
         """Close all idle connections."""

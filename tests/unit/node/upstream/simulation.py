@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from heapq import heappop, heappush
+from itertools import cycle, islice
 from random import Random
 
 import attrs
@@ -22,12 +23,15 @@ GOSSIP_DELAY = 3
 
 @attrs.define(eq=False)
 class Tunnel:
-    """:ivar moves: how often its agent was asked to move."""
+    """:ivar moves: how often its agent was asked to move.
+    :ivar companions: all tunnels of its connection.
+    """
 
     node: Node
     in_flight: int = 0
     movable: bool = True
     moves: int = 0
+    companions: Sequence[Tunnel] = ()
 
 
 @attrs.define(eq=False)
@@ -47,8 +51,10 @@ class Node:
 class SimulatedCluster:
     """:ivar moves: how often agents were asked to move."""
 
-    def __init__(self, settings: Rebalance, counts: Sequence[int], seed: int) -> None:
-        """:param counts: tunnels of each node."""
+    def __init__(self, settings: Rebalance, counts: Sequence[int], seed: int, services: Sequence[int] = (1,)) -> None:
+        """:param counts: connections of each node.
+        :param services: how many tunnels the connections carry, in turn.
+        """
         self._settings = settings
         self._random = Random(seed)
         self._events: list[tuple[float, int, Callable[[], None]]] = []
@@ -59,8 +65,8 @@ class SimulatedCluster:
         self.tunnels: set[Tunnel] = set()
         for count in counts:
             node = self.add(count)
-            for _ in range(count):
-                self._connected(Tunnel(node), -1000.0)
+            for size in islice(cycle(services), count):
+                self._connected([Tunnel(node) for _ in range(size)], -1000.0)
         self._publish()
 
     @property
@@ -107,7 +113,7 @@ class SimulatedCluster:
         if node not in self.nodes:
             return
         others = {each.id: each.published[0] for each in self.nodes if each is not node}
-        for tunnel in node.policy.choose(node.count, others, lambda _: False, self._now):
+        for tunnel in node.policy.choose(node.count, others, lambda _: False, self._now, lambda each: each.companions):
             self.moves += 1
             tunnel.moves += 1
             # Agents spread their reconnects over half a second.
@@ -115,21 +121,25 @@ class SimulatedCluster:
         self._later(INTERVAL, partial(self._rebalance, node))
 
     def _connect_later(self, tunnel: Tunnel, delay: float = 0.0) -> None:
-        self._later(delay + 0.02 + self._random.random() * 0.5, partial(self._connect, tunnel))
+        if tunnel is tunnel.companions[0]:
+            self._later(delay + 0.02 + self._random.random() * 0.5, partial(self._connect, tunnel))
 
     def _connect(self, tunnel: Tunnel) -> None:
         node = self._random.choice(self.nodes)
         if not node.accepts:
             self._connect_later(tunnel, 1.0)
             return
-        self.tunnels.remove(tunnel)
-        self._connected(Tunnel(node, moves=tunnel.moves), self._now)
-        self._later(OVERLAP, partial(self._disconnect, tunnel))
+        self._connected([Tunnel(node, moves=each.moves) for each in tunnel.companions], self._now)
+        for each in tunnel.companions:
+            self.tunnels.remove(each)
+            self._later(OVERLAP, partial(self._disconnect, each))
 
-    def _connected(self, tunnel: Tunnel, now: float) -> None:
-        self.tunnels.add(tunnel)
-        tunnel.node.count += 1
-        tunnel.node.policy.add(tunnel, now)
+    def _connected(self, tunnels: Sequence[Tunnel], now: float) -> None:
+        for tunnel in tunnels:
+            tunnel.companions = tunnels
+            self.tunnels.add(tunnel)
+            tunnel.node.count += 1
+            tunnel.node.policy.add(tunnel, now)
 
     def _disconnect(self, tunnel: Tunnel) -> None:
         tunnel.node.count -= 1
