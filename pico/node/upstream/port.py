@@ -312,7 +312,8 @@ class UpstreamPort(Application):
             if via is not None and (identity.joined is None or identity.subject != via.control.agent.joined_id):
                 raise RemoteProtocolError(401, "invalid token", "a shared connection serves only one agent", identity)
             step = "endpoint"
-            key = EndpointKey(identity.tenant, self._permitted(endpoint, head, host, identity))
+            may_share = self._settings.shares and via is None
+            key = EndpointKey(identity.tenant, self._permitted(endpoint, head, host, identity, may_share=may_share))
             step = "path"
             access = self._checks.access_lines(key) if key.endpoint else ()
             times = self.open_tunnels.managed.admit(head, key, identity.subject)
@@ -326,7 +327,7 @@ class UpstreamPort(Application):
                 known = _OF_CONTROL
             else:
                 known = _OF_CONTROL - {WAIT}
-            if self._settings.shares and via is None and bool(key.endpoint) == bool(endpoint):
+            if may_share and bool(key.endpoint) == bool(endpoint):
                 known |= {SHARED}
             agent = read_agent(head, address, identity, known)
             self._check_capacity(key, agent, is_internal=server in self._internal)
@@ -345,14 +346,14 @@ class UpstreamPort(Application):
             self.open_tunnels.authorized.add(upstream, key, identity, expires=limits.end_with_token)
             self.open_tunnels.managed.add(upstream, times)
 
-    def _permitted(self, endpoint: str, head: RequestHead, host: str, identity: Identity) -> str:
+    def _permitted(self, endpoint: str, head: RequestHead, host: str, identity: Identity, *, may_share: bool) -> str:
         """Return the endpoint of a new tunnel. An agent that wants to wait for its permission gets a control tunnel.
 
         :raises RemoteProtocolError: the token does not permit the tunnel.
         """
         if endpoint and identity.may_use(endpoint):
             return endpoint
-        shared = not endpoint and self._settings.shares and SHARED in offered_by(head)
+        shared = not endpoint and may_share and SHARED in offered_by(head)
         controls = self.open_tunnels.controls_of(identity.subject, shared=shared)
         has_room = identity.joined is not None and controls < (MAX_SHARED if shared else MAX_CONTROLS)
         if not endpoint and not has_room and identity.joined is not None:

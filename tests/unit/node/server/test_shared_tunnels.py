@@ -590,6 +590,11 @@ class GuardTests(SharedTestCase):
     def test_connections_of_one_agent_are_limited(self):
         self.assertEqual([self.share(self.token).status for _ in range(17)], [101] * 16 + [429])
 
+    def test_control_tunnels_inside_a_connection_have_the_usual_limit(self):
+        session = self.open_session()
+        request = self.request_for("", self.token, "x-pico-capabilities: shared")
+        self.assertEqual([self.send(session, request).status for _ in range(5)], [101] * 4 + [429])
+
     def test_streams_of_one_connection_are_limited(self):
         session = self.open_session()
         clients = [Client() for _ in range(2001)]
