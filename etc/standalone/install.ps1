@@ -5,7 +5,7 @@
 # The address is that of a directory with the archives and SHA256SUMS of a release. An administrator installs into
 # Program Files, which a service needs. Other users install into their own folder.
 #
-# The line from "pico fleet invite" adds an invitation, the checksum of release.json, and the arguments for curl and for
+# The install command adds an invitation, the checksum of release.json, and the arguments for curl and for
 # the agent. The script then creates or repairs the installation for that fleet, in Program Files\pico-fleets, and starts
 # its service.
 param(
@@ -41,7 +41,7 @@ function Save-FromNode($Name) {
         Invoke-Program { curl.exe @Curl --speed-time 120 --continue-at - --output (Join-Path $scratch $Name) "$Address/$Name" }
         if ($LASTEXITCODE -eq 0) { return }
     }
-    throw "cannot download $Address/$Name, so nothing was changed; paste the line again"
+    throw "cannot download $Address/$Name, so nothing was changed; run the command again"
 }
 
 function Get-Checksum($Path) { (Get-FileHash -LiteralPath $Path -Algorithm SHA256).Hash }
@@ -66,7 +66,7 @@ function Repair-Runtime($Good, $Installed) {
 }
 
 if ($Invitation) {
-    if (-not $Directory -and -not (Test-Administrator)) { throw 'paste the line into a PowerShell that runs as administrator' }
+    if (-not $Directory -and -not (Test-Administrator)) { throw 'paste the command into a PowerShell that runs as administrator' }
 } elseif ($Address -notmatch '^https://.') {
     throw "give the HTTPS address of the release's directory, as in: install.ps1 https://example.com/pico"
 }
@@ -84,7 +84,7 @@ try {
         $manifest = Join-Path $scratch 'release.json'
         if ((Get-Checksum $manifest) -ne $Checksum -or
             (Get-Checksum (Join-Path $scratch $archive)) -ne (Get-Content -LiteralPath $manifest -Raw | ConvertFrom-Json).files.$archive.sha256) {
-            throw 'the download does not have the checksum in the line, so nothing was changed; ask for a new line'
+            throw 'the download has the wrong checksum, so nothing was changed; ask for a new install command'
         }
     } else {
         Save-Download 'SHA256SUMS'
@@ -98,7 +98,7 @@ try {
 
     if ($Invitation) {
         $Directory = Invoke-Program { $Invitation | & (Join-Path $scratch 'pico/pico.exe') service prepare @Agent }
-        if ($LASTEXITCODE -ne 0) { throw 'nothing was installed; correct the problem above, and paste the line again' }
+        if ($LASTEXITCODE -ne 0) { throw 'nothing was installed; correct the problem above, and run the command again' }
     }
 
     $runtime = Get-ChildItem -LiteralPath (Join-Path $scratch 'pico') -Filter 'runtime-*'

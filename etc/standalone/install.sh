@@ -7,7 +7,7 @@
 # The address or the local folder has the archives and SHA256SUMS of a release. Root installs into /usr/local, and
 # other users into ~/.local. A second argument names another directory.
 #
-# The line from "pico fleet invite" runs this script in a directory with the files "headers" and perhaps "ca.pem", and
+# The install command runs this script in a directory with the files "headers" and perhaps "ca.pem", and
 # with the invitation on standard input. The script then creates or repairs the installation for that fleet, in
 # /opt/pico-fleets or ~/.local/lib/pico-fleets, and starts its service:
 #
@@ -40,7 +40,7 @@ download_from_node() {
         if [ "$status" = 429 ] && [ $((waits = waits + 1)) -lt 40 ]; then
             sleep 15
         elif [ $((failures = failures + 1)) -ge 5 ]; then
-            fail "cannot download $address/$name, so nothing was changed; paste the line again"
+            fail "cannot download $address/$name, so nothing was changed; run the command again"
         fi
     done
 }
@@ -73,7 +73,7 @@ fetch_program() {
         download_from_node release.json
         download_from_node "$archive"
         { [ "$(checksum_of release.json)" = "$pinned" ] && grep -qF "\"$(checksum_of "$archive")\"" "$scratch/release.json"; } ||
-            fail "the download does not have the checksum in the line, so nothing was changed; ask for a new line"
+            fail "the download has the wrong checksum, so nothing was changed; ask for a new install command"
     else
         download SHA256SUMS
         download "$archive"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import IO, TYPE_CHECKING, Any, TypeVar
 
@@ -185,8 +185,10 @@ class Group(BaseCommand, click.Group):
     command_class = Command
     group_class: type[click.Group] | type[type] | None = type
 
-    def __init__(self, *args: object, **attrs: object) -> None:
+    def __init__(self, *args: object, jobs: Mapping[str, Collection[str]] | None = None, **attrs: object) -> None:
+        """:param jobs: the headings under which the help lists the commands, each with their names."""
         super().__init__(*args, **attrs)  # type: ignore[arg-type]  # passed on to click
+        self._jobs = jobs
         # click's default depends on its version.
         self.subcommand_metavar = f"{'[COMMAND]' if self.invoke_without_command else 'COMMAND'} [ARGS]..."
 
@@ -197,6 +199,25 @@ class Group(BaseCommand, click.Group):
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return [name for name in super().list_commands(ctx) if not self.commands[name].hidden]
+
+    def summary_of(self, ctx: click.Context, name: str) -> str:
+        """Return the whole first sentence of a command's help, which click would cut off at the end of the line."""
+        command = self.get_command(ctx, name)
+        return command.get_short_help_str(limit=1000) if command is not None else ""
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        listed = self.list_commands(ctx)
+        width = max(map(len, listed), default=0)
+        # Scripts find the commands below this heading, with this indentation.
+        with formatter.section("Commands"):
+            for number, (heading, names) in enumerate((self._jobs or {"": listed}).items()):
+                if number:
+                    formatter.write("\n")
+                if heading:
+                    formatter.write(f" {heading}\n")
+                formatter.write_dl(
+                    [(name.ljust(width), self.summary_of(ctx, name)) for name in names if name in listed]
+                )
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]

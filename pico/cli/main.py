@@ -33,22 +33,24 @@ if TYPE_CHECKING:
 
 #: The commands by the heading under which the help lists them. Each is imported when it is used, for a fast start.
 _GROUPS = {
-    "Expose and reach services": {
-        "agent": "Expose local services through a node.",
-        "run": "Run a Python web application on an endpoint.",
-        "join": "Join a fleet with an invitation.",
+    "Run a fleet of agents in your customers' networks": {
+        "fleet": "Invite agents, expose their services, and update them.",
+        "forward": "Reach the services behind agents from this machine.",
+        "token": "Create keys and tokens, and explain why a token is refused.",
         "login": "Save the address and token of a node.",
         "logout": "Remove a saved token.",
+        "join": "Join a fleet with an invitation.",
+    },
+    "Give a service a public address": {
+        "agent": "Expose local services through a node.",
+        "run": "Run a Python web application on an endpoint.",
         "requests": "Show the latest requests of a running agent.",
         "replay": "Send requests to the service again.",
         "link": "Create or revoke links that open an endpoint without its password.",
         "access": "Test access rules, and answer visitors' access requests.",
-        "forward": "Reach TCP services behind agents through ports of this machine.",
     },
     "Run a node": {
         "server": "Run a node.",
-        "token": "Create keys and tokens, and explain why a token is refused.",
-        "fleet": "Invite, list and remove the agents of a fleet.",
         "backup": "Write everything that rebuilds a node into one file.",
         "restore": "Unpack a backup on an empty machine or volume.",
         "cluster": "Let a single server grow into a cluster.",
@@ -66,7 +68,7 @@ _GROUPS = {
         "doctor": "Diagnose problems with a node or agent.",
     },
     "Tools and help": {
-        "demo": "Run a small cluster to try things out.",
+        "demo": "Run a small cluster with a fleet, to try things out.",
         "bench": "Generate load for a node.",
         "completion": "Print a shell completion script.",
         "help": "Explain a command.",
@@ -127,13 +129,8 @@ class Root(Group):
         command = getattr(import_module(f"pico.cli.{_MODULES[cmd_name]}"), cmd_name)
         return command if isinstance(command, click.Command) else None
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        width = max(map(len, _COMMANDS))
-        # Scripts find the commands below this heading, with this indentation.
-        with formatter.section("Commands"):
-            for number, (heading, commands) in enumerate(_GROUPS.items()):
-                formatter.write(f"{chr(10) if number else ''} {heading}\n")
-                formatter.write_dl([(name.ljust(width), text) for name, text in commands.items() if name in _COMMANDS])
+    def summary_of(self, ctx: click.Context, name: str) -> str:
+        return _COMMANDS[name]
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         from click.shell_completion import CompletionItem
@@ -144,19 +141,21 @@ class Root(Group):
 
 @click.group(
     cls=Root,
+    jobs=_GROUPS,
     invoke_without_command=True,
     context_settings={"help_option_names": HELP_FLAGS, "max_content_width": WIDTH},
 )
 @click.option("--version", "shows_version", is_flag=True, help="Show the version.")
 @click.option("--verbose", is_flag=True, help="With --version, also show the versions of the libraries.")
 def pico(shows_version: bool, verbose: bool) -> None:
-    """A self-hosted tunnelling reverse proxy.
+    """Reach the services in your customers' networks, or give any service a public address.
 
     "pico COMMAND --help" and "pico help COMMAND" explain a command.
 
     \b
-    Example:
-      pico server &
+    Examples:
+      pico demo
+      pico fleet invite acme/headquarters --endpoint "*" --private
       pico agent http 3000
     """
     ctx = click.get_current_context()

@@ -67,7 +67,7 @@ class Connect(NodeConnection, frozen=True, kw_only=True):
     shared_tunnels: Annotated[
         Bool,
         "Carry all services of an agent that has joined a fleet over one connection. On a line that loses packets, "
-        "one service's downloads then delay the others.",
+        "one service's downloads then delay the others: with 1 % loss, a small request takes 75 instead of 51 ms.",
     ] = True
     pacing: Annotated[
         Bool,

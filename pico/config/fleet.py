@@ -58,7 +58,7 @@ class FleetSettings(msgspec.Struct, frozen=True, kw_only=True):
     update_keys: Annotated[
         tuple[str, ...],
         Kind.UPDATE_KEYS,
-        "Public keys that sign your releases. The console proposes them for each line that installs an agent, and "
+        "Public keys that sign your releases. The console proposes them for each install command, and "
         "pico fleet invite adds them with --default-update-keys.",
     ] = ()
     release_bandwidth: Annotated[

@@ -141,7 +141,7 @@ class FleetInstallation:
             return msgspec.json.decode(path.read_bytes(), type=FleetRecord)
         except (OSError, ValueError, RecursionError) as error:
             reason = error.strerror if isinstance(error, OSError) else "it is damaged"
-            raise PicoError(f"cannot read {path}: {reason}; to repair it, paste the line again") from None
+            raise PicoError(f"cannot read {path}: {reason}; to repair it, run the install command again") from None
 
     def environment(self, network: Mapping[str, str]) -> dict[str, str]:
         """Return the agent's variables, given those that name proxies and CAs."""
@@ -153,7 +153,7 @@ class FleetInstallation:
         if not (self.is_system and is_root()):
             return None
         if (entry := find_account(self.service)) is None:
-            raise PicoError(f"the account {self.service} is missing; to repair it, paste the line again")
+            raise PicoError(f"the account {self.service} is missing; to repair it, run the install command again")
         return entry.uid, entry.gid
 
     def as_account(self, network: Mapping[str, str]) -> dict[str, Any]:
@@ -357,6 +357,8 @@ def status_lines(status: OwnerStatus) -> list[str]:
         parts = [f"{word}: {service.endpoint} \N{RIGHTWARDS ARROW} {address}"]
         if service.public:
             parts.append("public")
+        if service.expires:
+            parts.append(f"until {local_time(service.expires)}")
         if service.by:
             parts.append(f"asked by {service.by}")
         if each.problem and not is_waiting:

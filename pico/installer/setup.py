@@ -65,7 +65,7 @@ _SHARED_COMMAND: Final = """\
 #!/bin/sh
 # Written by the line that installs Pico's agent. The program of any installation can manage all of them.
 for pico in {parent}/*/pico; do [ -x "${{pico%/*}}/python" ] && {variable}=1 exec "$pico" "$@"; done
-echo "pico: the program is damaged; to repair it, paste the line again" >&2
+echo "pico: the program is damaged; to repair it, run the install command again" >&2
 exit 1
 """
 
@@ -138,9 +138,11 @@ def keeps_settings(folder: Path, text: str, warn: Warn) -> bool:
     try:
         kept = read_settings(folder)[1]
     except ConfigError as error:
-        raise PicoError(f"{error}\ncorrect that file, or delete it to start with the line's limits") from None
-    if kept != parse_settings(text, "the line"):
-        warn(f"your limits in {folder / AGENT_FILE} are kept, instead of those in the line")
+        raise PicoError(
+            f"{error}\ncorrect that file, or delete it to start with the install command's limits"
+        ) from None
+    if kept != parse_settings(text, "the install command"):
+        warn(f"your limits in {folder / AGENT_FILE} are kept, instead of those in the install command")
     return True
 
 
@@ -152,7 +154,7 @@ def _join(words: list[str], options: Mapping[str, Any], invitation: InvitationTe
     done = run_pico(words, options, invitation.format())
     lines = [plain(each.removeprefix("pico: ")) for each in done.stderr.splitlines()]
     if done.returncode:
-        text = "; ".join(lines).replace("add --replace", "add --replace to the flags at the end of the line")
+        text = "; ".join(lines).replace("add --replace", "add --replace to the flags at the end of the install command")
         raise (_Refused if re.search(r"fleet: 4(?!08|29)\d\d", text) else PicoError)(f"nothing was changed: {text}")
     for line in lines:
         warn(line)
@@ -176,7 +178,7 @@ def _settings_text(config: AgentConfig, flags: Mapping[str, str]) -> str:
         section[name] = value
     settings |= {"targets": [*config.targets], "update_key": [*config.update_key]}
     text = _HEADER + yaml.safe_dump(settings, sort_keys=False, width=1000)
-    parse_settings(text, "the line")
+    parse_settings(text, "the install command")
     return text
 
 

@@ -263,8 +263,12 @@ class UpdateReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     problem: Text = ""
 
 
+#: The longest time for which a target can be allowed, in seconds. Its end is reported for as long again.
+MAX_TARGET_DURATION: Final = 30 * 86_400
+
+
 class TimedTarget(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A target that the agent's owner has allowed for a limited time.
+    """A target that the customer has allowed for a limited time.
 
     :ivar end: the planned end, in seconds since the epoch on the agent's clock.
     :ivar ended: a key of :data:`ENDINGS`; empty while the target is allowed.

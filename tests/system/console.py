@@ -77,7 +77,7 @@ class Journey:
         page.get_by_label("First service").fill("api")
         page.get_by_label("Its address").fill(f"http://127.0.0.1:{self._first.port}")
         self._check("form")
-        self._press("Create the line")
+        self._press("Create the invitation")
         expect(page.locator("pre mark")).to_contain_text("--target 127.0.0.1")
         self._check("invited")
         joined = pico("join", re.findall(r"pico1_[\w-]+", page.inner_text("pre"))[0], self._identity)

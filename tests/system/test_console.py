@@ -97,10 +97,10 @@ class ConsoleTests(SystemTestCase):
         press(page.get_by_role("button", name="Windows"))
         expect(page.locator("mark")).to_have_text(f"'--target','localhost','--update-key','{self.key}'")
         visitor.context.grant_permissions(["clipboard-read"])
-        press(page.get_by_role("button", name="Copy the line"))
+        press(page.get_by_role("button", name="Copy the command"))
         self.assertEqual(page.evaluate("navigator.clipboard.readText()"), page.text_content("pre"))
         page.reload()
-        expect(page.locator("main")).to_contain_text("The line cannot be shown again")
+        expect(page.locator("main")).to_contain_text("The install command cannot be shown again")
         press(page.get_by_role("button", name="Withdraw the invitation"))
         expect(page.locator("h1")).to_have_text("acme/hq is no longer invited")
 

@@ -37,7 +37,7 @@ class DemoTests(SystemTestCase):
         self.assertEqual(open_service(page, "warehouse").title(), "Pico sample service")
         page.get_by_role("link", name="Invite another").click()
         page.get_by_label("Agent's name").fill("store")
-        page.get_by_role("button", name="Create the line").click()
+        page.get_by_role("button", name="Create the invitation").click()
         self.assertIn("pico join pico1_", page.inner_text("pre"))
         visitor.expect("at http://warehouse.acme.localhost")  # The gateway has refused the first request.
         visitor.context.close()

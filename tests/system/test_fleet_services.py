@@ -35,7 +35,7 @@ class ServiceTests(FleetTestCase):
         agent.wait_for_log(r"the operator \S+ has asked for db")
         refused = self.command("fleet", "expose", "acme/hq", "files", "tcp://10.0.9.9:445", node="b")
         self.assertIn("pico: acme/hq does not allow 10.0.9.9:445. It allows 127.0.0.1. ", refused.stderr)
-        self.assertIn("opens once the agent's owner restarts it with --target 10.0.9.9:445 too", refused.stderr)
+        self.assertIn("opens once the customer restarts the agent with --target 10.0.9.9:445 too", refused.stderr)
         self.assertEqual(self.fleet("unexpose", "acme/hq", "files"), "files is closed\n")
         dead = self.at(free_port())
         self.assertIn(f"cannot reach {dead}: connection refused", self.fleet("expose", "acme/hq", "dead", dead))

@@ -25,7 +25,7 @@ from pico import __version__
 from pico.agent.check_in import CheckIn
 from pico.agent.managed.limits import make_targets
 from pico.agent.managed.services import ManagedServices
-from pico.agent.managed.timed import MAX_DURATION, Approval, Approvals, Moment, Progress, advance
+from pico.agent.managed.timed import Approval, Approvals, Moment, Progress, advance
 from pico.base.state_files import is_missing, json_file
 from pico.config.agent import AgentConfig
 from pico.config.directories import AGENT_FILE
@@ -36,7 +36,7 @@ from pico.dialing.identity import reason_of
 from pico.dialing.settings import MAX_CONFIG, read_secret, read_text
 from pico.errors import ConfigError, PicoError
 from pico.net.waiters import background
-from pico.wire.check_in import ENDINGS, Instructions, Report, ServiceReport, TimedTarget
+from pico.wire.check_in import ENDINGS, MAX_TARGET_DURATION, Instructions, Report, ServiceReport, TimedTarget
 
 _log: Final = Logger(namespace="client")
 
@@ -138,7 +138,7 @@ class OwnerLink:
         pass
 
     def add_to(self, report: Report) -> Report:
-        oldest = self._time_of_day() - MAX_DURATION  # Nodes forget an event, and would then record it again.
+        oldest = self._time_of_day() - MAX_TARGET_DURATION  # Nodes forget an event, and would then record it again.
         timed = tuple(each.timed for each in self._records.values() if each.timed.end > oldest)
         return replace(report, timed_targets=timed, takes_requests=True)
 
@@ -204,7 +204,7 @@ class OwnerLink:
             if each.ended:
                 text = f"the timed target {each.target} has ended, because {ENDINGS.get(each.ended, each.ended)}"
             else:
-                text = f"the administrator has allowed {each.target} until {format_time(each.end)}"
+                text = f"the customer has allowed {each.target} until {format_time(each.end)}"
             _log.info("{text}", text=text, log_always=True)
             self._check_in.changed()
         return bool(changed)

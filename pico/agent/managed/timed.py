@@ -19,9 +19,6 @@ from msgspec.structs import replace
 
 from pico.wire.check_in import CLOCK_CHANGED, EXPIRED, MAX_TIMED_TARGETS, WITHDRAWN, Text, TimedTarget
 
-#: The longest time for which a target can be allowed, in seconds. Its end is reported for as long again.
-MAX_DURATION: Final = 30 * 86_400
-
 #: Seconds by which the two clocks may disagree, as they do after a leap second.
 _TOLERANCE: Final = 2.0
 

@@ -32,6 +32,7 @@ from pico.node.fleet.model import (
     SIMILAR_TENANT,
     Agent,
     CreatedInvitation,
+    InstallLines,
     Invitation,
     PublicSettings,
     Removal,
@@ -42,15 +43,24 @@ from pico.runtime.terminal import printable
 _DAY = 86_400
 
 
-@click.group("fleet", cls=Group)
+_JOBS = {
+    "Add and remove agents": ["invite", "invitations", "withdraw", "change", "remove", "erase"],
+    "Open services": ["expose", "unexpose", "check", "replicas"],
+    "Watch the fleet": ["console", "list", "show", "events", "connections", "usage", "notify"],
+    "Update agents": ["publish", "update", "updates"],
+    "After restoring a backup": ["unknown", "adopt"],
+}
+
+
+@click.group("fleet", cls=Group, jobs=_JOBS)
 def fleet() -> None:
-    """Invite, list and remove agents that join once and then renew their tokens on their own.
+    """Manage the agents in your customers' networks. Each customer is a tenant.
 
     A change needs access to the node's state directory, or a token with the right fleet.
 
     \b
-    Example:
-      pico fleet invite headquarters --tenant acme --endpoint "*"
+    Examples:
+      pico fleet invite acme/headquarters --endpoint "*" --private
       pico fleet remove acme/headquarters
     """
 
@@ -153,24 +163,23 @@ _agent_argument = argument("agent", explanation="The agent, as NAME or TENANT/NA
     "targets",
     metavar="HOST|NETWORK",
     multiple=True,
-    help="What the agent may reach, for the line that installs it; the flag can be repeated. [default: localhost]",
+    help="What the agent may reach, for the install command; the flag can be repeated. [default: localhost, or the "
+    "targets of the agent that is replaced]",
 )
 @option(
     "--update-key",
     "update_keys",
     metavar="KEY",
     multiple=True,
-    help="Public SSH key that signs releases, for the line that installs the agent; the flag can be repeated.",
+    help="Public SSH key that signs releases, for the install command; the flag can be repeated.",
 )
-@option(
-    "--default-update-keys", is_flag=True, common=False, help="Also put the node's fleet.update_keys into that line."
-)
+@option("--default-update-keys", is_flag=True, common=False, help="Also use the keys in the node's fleet.update_keys.")
 @option(
     "--release",
     metavar="VERSION",
     default="",
     common=False,
-    help="Published version that the line installs. [default: the node's version]",
+    help="Published version for the install command. [default: the node's version]",
 )
 @option(
     "--url",
@@ -206,7 +215,7 @@ def invite(
     """Create an invitation, with which a machine joins the fleet.
 
     The invitation is shown only once. Anyone who has it can join, so send it as you would send a password. If the node
-    has releases, you also get one line for Linux and one for Windows that install the agent and start its service.
+    has releases, you also get an install command for Linux and one for Windows, which set up the agent as a service.
 
     \b
     Examples:
@@ -243,21 +252,28 @@ def invite(
     where = "the other machine" if uses == 1 else f"each of up to {uses} machines"
     days, rest = divmod(int(expires), _DAY)
     within = f"{days} days" if days > 1 and not rest else format_duration(expires)
-    click.echo(f"On {where}, run this within {within}:\n  pico join {printable(made.invitation)}\n")
-    if (lines := made.install) is not None:
-        for shell, line in (
-            ("bash, zsh or sh on Linux", lines.linux),
-            ("an administrator's PowerShell", lines.windows),
-        ):
-            if line:
-                click.echo(printable(f"Or, to install Pico {lines.release} as a service, paste this into {shell}:"))
-                click.echo(f"  {printable(line)}\n")
-    elif private or services:
-        click.echo(
-            "Then start the agent there, with the addresses that you may reach:\n  pico agent managed --target …\n"
-        )
+    if made.install is not None:
+        click.echo(f"On {where}, run one of these commands within {within}.\n")
+        _show_install_commands(made.install)
+        click.echo(f"If the machine has Pico already:\n  pico join {printable(made.invitation)}\n")
+    else:
+        click.echo(f"On {where}, run this within {within}:\n  pico join {printable(made.invitation)}\n")
+        if private or services:
+            click.echo(
+                "Then start the agent there, with the addresses that you may reach:\n  pico agent managed --target …\n"
+            )
     click.echo(printable(f"The agent connects to {made.url}, and may serve {_scope(made)}."))
     click.echo(printable(made.explanation))
+
+
+def _show_install_commands(install: InstallLines) -> None:
+    for shell, command in (
+        ("bash, zsh or sh on Linux", install.linux),
+        ("PowerShell as administrator", install.windows),
+    ):
+        if command:
+            click.echo(printable(f"To install Pico {install.release} as a service, in {shell}:"))
+            click.echo(f"  {printable(command)}\n")
 
 
 def _invite(url: AdminURL, request: Mapping[str, object]) -> CreatedInvitation:

@@ -124,7 +124,8 @@ def show(agent: str, tenant: str, url: AdminURL, output: str) -> None:
     may_serve = ", ".join(found.endpoints)
     if found.ports:
         may_serve += ", also on public ports"
-    targets = ", ".join(found.targets)
+    ends = {target: f" (until {format_time(end)})" for target, end in found.timed_targets.items()}
+    targets = ", ".join(each + ends.get(each, "") for each in found.targets)
     if not targets and found.managed:
         targets = "none"
     elif not targets and found.since is not None:

@@ -103,7 +103,7 @@ def _describe(version: str, folder: str, status: ReleaseStatus, changed: bool) -
     where = "at the address in fleet.releases" if status.is_remote else f"in {Path(status.directory, version)}"
     yield f"Pico {version} is {'now' if changed else 'already'} published {where}."
     flag = "" if version == status.node_version else f" --release {version}"
-    yield f"'pico fleet invite{flag}' prints a line that installs it."
+    yield f"'pico fleet invite{flag}' prints a command that installs it."
     if status.signed_by:
         yield f"It is signed by {' and '.join(status.signed_by)}, so 'pico fleet update {version}' can roll it out."
     else:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 import sys
+import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -27,7 +28,7 @@ from pico.errors import PicoError
 from pico.node.fleet.model import SHARED_NAME, ServiceOutcome, ServiceOutcomes, ServiceStatus, full_name
 from pico.node.fleet.sentences import describe_terms, duration
 from pico.runtime.terminal import is_terminal, printable
-from pico.wire.check_in import MAX_SERVICES_BYTES, CheckResult, Diagnosis
+from pico.wire.check_in import MAX_SERVICES_BYTES, MAX_TARGET_DURATION, CheckResult, Diagnosis
 from pico.wire.throughput import format_round_trip
 
 #: The number of agents in one request, which leaves room for long names.
@@ -146,7 +147,7 @@ def expose(
     url: AdminURL,
     output: str,
 ) -> None:
-    """Have a managed agent expose a service within the targets that its owner allows.
+    """Have a managed agent expose a service within the targets that the customer allows.
 
     Only clients with a token can reach the service, unless it is public. A token needs the right expose.
 
@@ -338,10 +339,19 @@ def _how_to_allow(outcome: ServiceOutcome, service: ServiceStatus) -> str:
     address = parse_service(service.address.removeprefix("tcp://").removeprefix("udp://"))
     target = shlex.quote(str(Address(address.host, address.port)))
     if outcome.installed:
-        step = f"runs 'sudo pico service allow {target}'"
+        step = f"runs 'sudo pico service allow {target}{_time_limit(service)}'"
     else:
-        step = f"restarts it with --target {target} too"
-    return f"The service opens once the agent's owner {step}."
+        step = f"restarts the agent with --target {target} too"
+    return f"The service opens once the customer {step}."
+
+
+def _time_limit(service: ServiceStatus) -> str:
+    """Return the flag that allows a target for as many hours as the service is requested; empty for no limit."""
+    if service.expires is None:
+        return ""
+    # This machine's clock may be a little behind the node's.
+    hours = max(1, ceil((service.expires.timestamp() - time.time() - 60) / 3600))
+    return f" --for {hours}h" if hours * 3600 <= MAX_TARGET_DURATION else ""
 
 
 def _sentence(outcome: ServiceOutcome, endpoint: str) -> str:

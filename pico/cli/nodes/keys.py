@@ -178,7 +178,7 @@ def retire(since: datetime | None, yes: bool, node: NodeSetup) -> None:
 def _explain(found: Retirement, own: Secrets, since: datetime | None) -> None:
     lists = {
         "tokens from before the rotation, of which this node has seen": found.tokens,
-        "the lines that install an agent, of the open invitations": found.lines,
+        "the install commands of the open invitations": found.lines,
         "the invitations that were made with an Idempotency-Key": found.withdrawn_invitations,
     }
     click.echo("these stop working:")

@@ -136,7 +136,7 @@ class _StatusGroup(SettingsCommand, _Group):
     group_class = _Group
 
     def __init__(self, *args: object, **kwargs: object) -> None:
-        super().__init__(*args, **kwargs)
+        super().__init__(*args, jobs=None, **kwargs)
         self.params += connection_options()
 
 

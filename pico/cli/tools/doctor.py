@@ -41,7 +41,7 @@ class _Doctor(SettingsCommand, Group):
     """
 
     def __init__(self, *args: object, **kwargs: object) -> None:
-        super().__init__(*args, **kwargs)
+        super().__init__(*args, jobs=None, **kwargs)
         self.params[:0] = options_of(FILE_LEAVES)
 
 

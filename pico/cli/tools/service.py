@@ -117,7 +117,9 @@ def install(arguments: Sequence[str], file: str, user: str) -> None:
     plan = make_plan(command, caller, manager, own)
     is_joined = command.identity or plan.passed_identity or former
     if "targets" in command.flags and not is_joined and service_fleet.installations_meant():
-        raise PicoError("this machine's agent was installed with one line; change its targets with: pico service allow")
+        raise PicoError(
+            "this machine's agent came from an install command; change its targets with: pico service allow"
+        )
     text = install_service(plan, manager)
     click.echo(f"wrote {manager.directory / plan.unit}:\n")
     click.echo("".join(f"  {line}".rstrip() + "\n" for line in text.splitlines()))
@@ -288,8 +290,8 @@ def _one_to_change(program: str | None) -> tuple[str, Manager]:
 def status(program: str | None, output: str) -> None:
     """Show whether the installed services run. The exit status is 1 if a service is not running.
 
-    For an agent that the line from pico fleet invite has installed, the command also shows what is allowed, what is
-    open, and which requests wait for you. The exit status is then also 1 if the agent is not connected.
+    For an agent from a fleet's install command, this also shows what is allowed, what is open, and which requests wait
+    for you. The exit status is then also 1 if the agent is not connected.
 
     \b
     Example:
@@ -362,7 +364,7 @@ def logs(program: str | None, follow: bool, lines: int) -> None:
 def restart(program: str | None) -> None:
     """Restart a service, to apply the changes that pico reload cannot apply.
 
-    Requests in progress can finish, but an agent that was installed with one line waits only two seconds for them.
+    Requests in progress can finish, but an agent from an install command waits only two seconds for them.
 
     \b
     Example:
@@ -386,8 +388,8 @@ def restart(program: str | None) -> None:
 def uninstall(program: str | None) -> None:
     """Stop a service and remove it. An agent's connections end within seconds.
 
-    After pico service install, the configuration, the saved login and the state stay. An agent that the line from pico
-    fleet invite has installed is removed completely, with its program, identity, limits and account.
+    After pico service install, the configuration, the saved login and the state stay. An agent from a fleet's
+    install command is removed completely, with its program, identity, limits and account.
 
     \b
     Example:
@@ -398,7 +400,7 @@ def uninstall(program: str | None) -> None:
 
         remove(chosen, lambda text: warn([text]))
         click.echo(
-            f"removed {chosen.service} with its identity and its limits; to install it again, ask for a new line"
+            f"removed {chosen.service} with its identity and its limits; to return, ask for a new install command"
         )
         return
     if sys.platform == "win32":

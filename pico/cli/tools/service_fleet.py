@@ -1,4 +1,4 @@
-"""The commands of ``pico service`` for the installations that the line from ``pico fleet invite`` creates."""
+"""The commands of ``pico service`` for the installations that a fleet's install command creates."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ _target = argument(
 def _to_change(words: str) -> FleetInstallation:
     if (installation := choose(words)) is None:
         raise PicoError(
-            "no agent was installed here with the line from 'pico fleet invite'; for another service, or one from "
+            "no agent was installed here with the command from 'pico fleet invite'; for another service, or one from "
             "version 0.3.0, name all targets: pico service install agent managed --target ..."
         )
     return installation
@@ -124,20 +124,20 @@ def _allowed(status: OwnerStatus) -> list[str]:
 def allow(target: str, duration: str | None) -> None:
     """Let your fleet's operator reach one more target. Other connections stay open.
 
-    The command applies to an agent that was installed with the line from pico fleet invite.
+    The command applies to an agent that was installed with the command from pico fleet invite.
 
     \b
     Examples:
       sudo pico service allow 10.0.5.0/24:5432
       sudo pico service allow 10.0.5.2:22 --for 2h
     """
-    from pico.agent.managed.timed import MAX_DURATION
     from pico.installer.fleets import local_time
+    from pico.wire.check_in import MAX_TARGET_DURATION
 
     try:
         seconds = 0.0 if duration is None else parse_duration(duration)
-        if duration is not None and not 1 <= seconds <= MAX_DURATION:
-            raise ValueError(f"{duration!r} must be from 1s to {MAX_DURATION // 86_400}d, as in 2h")
+        if duration is not None and not 1 <= seconds <= MAX_TARGET_DURATION:
+            raise ValueError(f"{duration!r} must be from 1s to {MAX_TARGET_DURATION // 86_400}d, as in 2h")
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--for") from None
     if doubt := doubt_target(target):
@@ -187,7 +187,7 @@ def prepare(replace: bool, **values: object) -> None:
 
     flags = settings_in(values)
     if unusable := flags.keys() - ({leaf.dotted for leaf in keys_of(AgentConfig).leaves} - {"ttl", "start_timeout"}):
-        raise click.UsageError(f"a line cannot set {', '.join(sorted(unusable))}; remove that flag")
+        raise click.UsageError(f"an install command cannot set {', '.join(sorted(unusable))}; remove that flag")
     try:
         invitation = InvitationText.parse(sys.stdin.buffer.read(4 * MAX_SIZE).decode("ascii", "ignore"))
     except ValueError as error:
@@ -253,7 +253,7 @@ def _restart_shared_service(folder: str) -> None:
 
 @click.command("run", cls=Command)
 def run() -> None:
-    """Run the agent that the line has installed, with its account and settings, on a machine without systemd.
+    """Run the agent that the install command has set up, with its account and settings, on a machine without systemd.
 
     \b
     Example:

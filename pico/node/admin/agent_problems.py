@@ -69,6 +69,9 @@ def _failing(transaction: Transaction) -> list[Problem]:
     for agent, tenant, name, _ in rows:
         problems = {each.endpoint: each.problem for each in open_tunnels(transaction, agent) if each.problem}
         link = "Check it on the agent's page", f"{AGENTS}?{urlencode({'id': agent})}"
+        if not problems:
+            what = f"a service of agent {full_name(tenant, name)} was down when it was last used"
+            found.append(Problem(what, "check it", urgent=False, link=link))
         for endpoint, problem in sorted(problems.items())[:_NAMED]:
             what = f"the service {endpoint} of agent {full_name(tenant, name)} is down: {problem}"
             found.append(Problem(what, "start it", urgent=False, link=link, down=full_name(tenant, endpoint)))

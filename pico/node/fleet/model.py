@@ -130,7 +130,7 @@ class EventData(msgspec.Struct, omit_defaults=True):
     by: Annotated[str, msgspec.Meta(description="The subject of the operator who has made the change.")] | None = None
     version: Annotated[str, msgspec.Meta(description="The version of an update or a rollout.")] | None = None
     rollout: int | None = None
-    target: Annotated[str, msgspec.Meta(description="What the agent's owner has allowed for a time.")] | None = None
+    target: Annotated[str, msgspec.Meta(description="What the customer has allowed for a time.")] | None = None
     reason: Annotated[str, msgspec.Meta(description="Why it has ended: expired, withdrawn or clock.")] | None = None
 
 
@@ -351,8 +351,10 @@ class ServiceStatus(msgspec.Struct, kw_only=True):
 
 
 Installed = Annotated[
-    bool, msgspec.Meta(description="Whether the line has installed the agent, so that it has `pico service allow`.")
+    bool, msgspec.Meta(description="Whether the install command was used, so that there is `pico service allow`.")
 ]
+
+TimedTargets = Annotated[dict[str, Time], msgspec.Meta(description="Those of `targets` that end, each with its end.")]
 
 
 class ServiceList(msgspec.Struct, kw_only=True):
@@ -360,9 +362,10 @@ class ServiceList(msgspec.Struct, kw_only=True):
 
     online: bool
     managed: Annotated[bool, msgspec.Meta(description="Also true for an agent that has never connected.")]
-    targets: Annotated[list[str], msgspec.Meta(description="The addresses that the agent's owner allows.")]
+    targets: Annotated[list[str], msgspec.Meta(description="The addresses that the customer allows.")]
     services: list[ServiceStatus]
     installed: Installed = False
+    timed_targets: TimedTargets = {}
 
 
 #: The maximum number of agents that one request changes.
@@ -583,12 +586,15 @@ Reach = Literal["everyone", "token", "rules", "nobody"]
 
 
 class InstallRequest(Arguments, frozen=True):
-    """What the lines that install the agent say. The customer can read and change the targets and the keys."""
+    """What the install commands say. The customer can read and change the targets and the keys."""
 
     release: Annotated[str, msgspec.Meta(max_length=40, description="The version; by default, the node's.")] = ""
     targets: Annotated[
         list[str],
-        msgspec.Meta(max_length=MAX_TARGETS, description="The values of `--target`; by default, `localhost`."),
+        msgspec.Meta(
+            max_length=MAX_TARGETS,
+            description="The values of `--target`; by default, `localhost` or those of the replaced agent.",
+        ),
     ] = []
     update_keys: Annotated[
         list[str], msgspec.Meta(max_length=MAX_UPDATE_KEYS, description="The public SSH keys for `--update-key`.")
@@ -596,7 +602,7 @@ class InstallRequest(Arguments, frozen=True):
 
 
 class InstallLines(msgspec.Struct):
-    """Lines that install the program, join, and start the service. They contain the invitation."""
+    """The commands that install the program, join, and start the service. They contain the invitation."""
 
     release: str
     linux: Annotated[str | None, msgspec.Meta(description="For a shell; `null` if the release has no such program.")]
@@ -756,9 +762,7 @@ class ListedAgent(AgentFields, kw_only=True):
     failing: Annotated[list[str], msgspec.Meta(description="Up to ten endpoints whose service is failing.")] = []
     dials: Annotated[str, msgspec.Meta(description="The address at which the agent last got a token.")] = ""
     update: AgentUpdate | None = None
-    refused: Annotated[
-        list[str], msgspec.Meta(description="The managed services that wait for the agent's owner.")
-    ] = []
+    refused: Annotated[list[str], msgspec.Meta(description="The managed services that wait for the customer.")] = []
     shared: Annotated[
         list[str], msgspec.Meta(description="The endpoints that other agents have too, without being replicas.")
     ] = []
@@ -803,6 +807,7 @@ class AgentDetails(ListedAgent, kw_only=True):
         False
     )
     targets: list[str] = []
+    timed_targets: TimedTargets = {}
     services: list[ServiceStatus] = []
     installed: Installed = False
     hostnames: Annotated[
@@ -907,7 +912,8 @@ class Erasure(msgspec.Struct, kw_only=True):
 
 # The fleet as a whole
 
-#: The number of agents that a summary shows for each kind of problem.
+#: A summary shows all agents with problems up to the first number, and otherwise the second for each kind of problem.
+FEW_PROBLEMS: Final = 25
 SHOWN_PROBLEMS: Final = 4
 
 
@@ -927,9 +933,11 @@ class FleetSummary(msgspec.Struct, kw_only=True):
     invited: Annotated[int, msgspec.Meta(description="The open invitations.")]
     shared: int = 0
     attention: Annotated[
-        int, msgspec.Meta(description="Those that have gone offline, fail, refuse, share a name or were copied.")
+        int, msgspec.Meta(description="Those that are offline, fail, refuse, share a name or were copied.")
     ]
-    problems: Annotated[list[ListedAgent], msgspec.Meta(description=f"Up to {SHOWN_PROBLEMS} of them for each reason.")]
+    problems: Annotated[
+        list[ListedAgent], msgspec.Meta(description=f"Beyond {FEW_PROBLEMS}, only {SHOWN_PROBLEMS} for each reason.")
+    ]
 
 
 class PublicSettings(msgspec.Struct, kw_only=True):
@@ -939,7 +947,7 @@ class PublicSettings(msgspec.Struct, kw_only=True):
     update_keys: list[str]
     ssh: Annotated[str, msgspec.Meta(description="The host and port of the nodes' SSH server; empty if unknown.")]
     release_keys: Annotated[
-        list[str], msgspec.Meta(description="The keys that have signed the published release that lines install.")
+        list[str], msgspec.Meta(description="The keys that have signed the release of the install commands.")
     ] = []
 
 
@@ -1022,6 +1030,6 @@ class Retirement(msgspec.Struct):
     """What ends with the former keys. Each list has at most 1,000 entries."""
 
     tokens: Annotated[list[str], msgspec.Meta(description="The subjects of the tokens that this node has seen.")]
-    lines: Annotated[list[str], msgspec.Meta(description="The open invitations whose lines no longer install.")] = []
+    lines: Annotated[list[str], msgspec.Meta(description="The open invitations whose install commands fail.")] = []
     withdrawn_invitations: list[str] = []
     agents: Annotated[list[str], msgspec.Meta(description="Those that have joined since the given time.")] = []

@@ -27,7 +27,7 @@ _SENTENCES: Final = {
     "service.exposed": "Agent {agent} was asked{by} to expose {address} as {endpoint}, {terms}.",
     "service.unexposed": "The service {endpoint} of agent {agent} ({address}) was closed{by}.",
     "service.refused": "Agent {agent} {problem}, and so does not expose {endpoint}.",
-    "target.allowed": "Agent {agent} reports that its owner has allowed {target} until {until}.",
+    "target.allowed": "Agent {agent} reports that the customer has allowed {target} until {until}.",
     "target.ended": "Agent {agent} reports that its timed target {target} has ended ({reason}).",
     "certificate.failed": "The certificate for {certificate} cannot be renewed, and expires on {expires}: {problem}",
     "token.expiring": "The token of {token} is in use, and expires on {expires}.",

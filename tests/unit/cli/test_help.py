@@ -1,8 +1,10 @@
 from __future__ import annotations
 
 import json
+import re
 import ssl
 
+import click
 import cryptography
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -28,6 +30,15 @@ class HelpTests(SynchronousTestCase):
     def test_help_shows_the_same_as_the_help_flag(self) -> None:
         for path, _ in commands():
             self.assertEqual(invoke("help", *path).stdout, invoke(*path, "-h").stdout, path)
+
+    def test_groups_list_each_command_once_with_a_whole_summary(self):
+        for path, group in commands():
+            if not isinstance(group, click.Group):
+                continue
+            listing = invoke(*path, "-h").stdout.partition("Commands:\n")[2].partition("Options:")[0]
+            names = re.findall(r"^  (\S+)", listing, re.MULTILINE)
+            self.assertCountEqual(names, group.list_commands(click.Context(group)), path)
+            self.assertNotIn("...", listing, path)
 
 
 class VersionTests(SynchronousTestCase):

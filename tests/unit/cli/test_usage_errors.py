@@ -12,8 +12,8 @@ class UsageErrorTests(SynchronousTestCase):
             (
                 "xyz",
                 "pico: No such command 'xyz'. "
-                "Must be agent, run, join, login, logout, requests, replay, link, access, forward, server, token, "
-                "fleet, backup, restore, cluster, keys, database, status, drain, undrain, service, reload, health, "
+                "Must be fleet, forward, token, login, logout, join, agent, run, requests, replay, link, access, "
+                "server, backup, restore, cluster, keys, database, status, drain, undrain, service, reload, health, "
                 "config, doctor, demo, bench, completion, help or version.",
             ),
             ("status upstream xyz", "pico status upstream: No such command 'xyz'. Must be endpoints or tunnels."),

@@ -118,7 +118,8 @@ class InstallationTests(SynchronousTestCase):
             error = self.assertRaises(PicoError, keeps_settings, folder, "targets: [lan]", warnings.append)
         self.assertIn("agent.yaml: input/output error", str(error))
         self.assertTrue(keeps_settings(folder, "targets: [lan]", warnings.append))
-        self.assertEqual(warnings, [f"your limits in {folder / 'agent.yaml'} are kept, instead of those in the line"])
+        kept = f"your limits in {folder / 'agent.yaml'} are kept, instead of those in the install command"
+        self.assertEqual(warnings, [kept])
 
     def test_installation_without_its_record_is_still_found(self):
         self.patch(os, "geteuid", lambda: 1000)

@@ -7,6 +7,8 @@ import { between, clock, date, dayOf, duration, number, plural, size } from "./w
 const PAGE = 25;
 const shown = query.get("show") ?? "";
 
+const ENDINGS = { expired: " as planned", withdrawn: ", because the customer withdrew it", clock: ", because the machine's clock was changed" };
+
 // The sign and the sentence for each type of event.
 const SENTENCES = {
   "agent.joined": () => ["ok", "The agent joined"],
@@ -22,8 +24,8 @@ const SENTENCES = {
     ["ok", `${by || "Someone"} asked for `, name, ` at ${address}`, expires && `, for ${duration(between(time, expires), Math.round)}`],
   "service.unexposed": ({ by, name }) => (by ? ["off", `${by} closed `, name] : ["off", name, " was closed"]),
   "service.refused": ({ name, problem }) => ["refuse", "The agent refused ", name, `: it ${problem}`],
-  "target.allowed": ({ target, expires }) => ["ok", `The customer allowed ${target} until ${expires}`],
-  "target.ended": ({ target, reason }) => ["off", `The timed target ${target} ended (${reason})`],
+  "target.allowed": ({ target, expires }) => ["ok", `The customer allowed ${target} until ${date(expires)}, ${clock(expires)}`],
+  "target.ended": ({ target, reason }) => ["off", `The target ${target} ended${ENDINGS[reason] ?? ""}`],
 };
 
 // Adds the next page of each kind to the entries that were loaded before. A cursor of null means that there is no more.

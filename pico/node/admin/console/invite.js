@@ -4,12 +4,12 @@ import { call, can, get, grantsWith, hasTenant, link, mount, query, settings, us
 import { Copy, Dim, Failure, FailureOrQuestion, Form, LoadFailure, Missing, Sign, Targets } from "./parts.js";
 import { agentLink, invitationLink, invitedName, useTitle } from "./parts.js";
 import { Refusal, check, stateOf } from "./services.js";
-import { clock, command, date, fullName, labelsOf, number, plural } from "./words.js";
+import { clock, command, date, fullName, labelsOf, number, plural, withScheme } from "./words.js";
 
 const SYSTEMS = { linux: ["Linux", "For a shell with sudo."], windows: ["Windows", "For an administrator's PowerShell."] };
 const ENDINGS = { open: "is invited", used: "has joined", expired: "was not installed in time", withdrawn: "is no longer invited" };
 
-const NO_UPDATES = "never, because the line has no update key, and only the customer can add one";
+const NO_UPDATES = "never, because the install command has no update key, and only the customer can add one";
 
 const split = (text, separator = "\n") => text.split(separator).map((each) => each.trim()).filter(Boolean);
 
@@ -17,7 +17,7 @@ async function invite(fields) {
   const [tenant, name, targets] = [fields.tenant.trim(), fields.name, split(fields.targets)];
   const labels = split(fields.labels, ",").map((each) => /^([^=]+)=(.*)$/.exec(each)?.slice(1));
   if (!labels.every(Boolean)) throw new Error("write each label as NAME=VALUE");
-  const service = (fields.endpoint || fields.address) && { endpoint: fields.endpoint.trim(), address: fields.address.trim() };
+  const service = (fields.endpoint || fields.address) && { endpoint: fields.endpoint.trim(), address: withScheme(fields.address.trim()) };
   // The agent may serve whatever the viewer may grant.
   const patterns = grantsWith("fleet").find((grant) => hasTenant(grant, tenant))?.endpoints;
   const created = await call("POST", "/invitations", {}, {
@@ -28,7 +28,8 @@ async function invite(fields) {
     install: settings.releases ? { targets, update_keys: split(fields.keys) } : undefined,
   });
   history.replaceState(null, "", invitationLink(created));
-  return { ...created, targets, updates: settings.releases && (split(fields.keys).length ? "signed with your key" : NO_UPDATES) };
+  const keys = split(fields.keys ?? "").map((each) => each.replace(/^(\S+) \S*?(\S{12})(\s.*|)$/, "$1 …$2$3"));
+  return { ...created, targets, service, updates: settings.releases && (keys.length ? `signed with ${keys.join(" or ")}` : NO_UPDATES) };
 }
 
 export function InvitePage() {
@@ -85,14 +86,14 @@ function InviteForm({ inviting }) {
           ${[7, 1, 30].map((days) => html`<option value=${days * 86400}>${plural(days, "day")}</option>`)}</select></label>
         <label>Labels<input name="labels" placeholder="plan=gold, region=eu" /></label>
       </details>
-      <p class="line"><button class="main">Create the line</button>
+      <p class="line"><button class="main">Create the invitation</button>
         <${Dim}>Only clients with a token${tenant && ` for ${tenant}`} get in.<//></p>
       <${FailureOrQuestion} action=${inviting} agentName=${name} />
     <//>`;
   return html`
     <${Layout} title="Invite an agent" left=${form}>
       <div class="outcome"><h2>What happens next</h2><ol class="hops">
-        <${Step} sign="1">You get one line, for Linux or Windows, and send it to the customer's administrator.<//>
+        <${Step} sign="1">You get an install command, for Linux or Windows, and send it to the customer's administrator.<//>
         <${Step} sign="2">They paste it on a machine that can reach the targets and ${mount.title || "the nodes"}.${" "}
           No port has to be opened.<//>
         <${Step} sign="3">The agent ${settings.releases ? "installs itself" : "joins"}, and appears here.<//></ol></div>
@@ -126,6 +127,7 @@ function Invitation({ id, created }) {
     "May serve": invitation.endpoints.join(", ").replace(/^\*$/, "any endpoint"),
     Labels: labelsOf(invitation),
     Targets: created?.targets.join(", "),
+    "First service": created?.service && `${created.service.endpoint} at ${created.service.address}`,
     Updates: created?.updates,
   };
   const left = html`<dl class="editor invite terms">
@@ -134,7 +136,7 @@ function Invitation({ id, created }) {
   return html`
     <${LoadFailure} ...${page} />
     <${Layout} title=${html`${state === "used" && html`<${Sign} name="ok" />`}${name} ${ENDINGS[state]}`} more=${another} left=${left}>
-      ${state === "open" && (created ? html`<${Lines} ...${created} />` : html`<div class="outcome"><h2>The line cannot be shown again</h2>
+      ${state === "open" && (created ? html`<${Lines} ...${created} />` : html`<div class="outcome"><h2>The install command cannot be shown again</h2>
         <p>If it was lost, withdraw the invitation and invite the agent again.</p></div>`)}
       <div class="outcome">
         ${agent && html`<h2>${checked.result?.problem === "" ? "Ready to use" : "Progress"}</h2>`}
@@ -184,14 +186,14 @@ function Lines({ tenant, install, invitation, targets, explanation }) {
   const [, start, limits, end] = /^(.*?)('?--target\b.*?)(\)| \} finally .*|)$/s.exec(line) ?? [, line];
   return html`
     <div class="outcome">
-      <h2 tabindex="-1" ref=${heading}>Send this line to ${tenant || "the customer"}'s administrator</h2>
+      <h2 tabindex="-1" ref=${heading}>Send this command to ${tenant || "the customer"}'s administrator</h2>
       <p><${Sign} name="warn"><strong>It is shown only once.</strong><//> Send it as you would send a password.${" "}
         The customer can narrow the marked part.</p>
       <div class="line">
         ${system && html`<span role="group" aria-label="System" class="joined">${systems.map((each) =>
           html`<button aria-pressed=${each === system} onClick=${() => setSystem(each)}>${SYSTEMS[each][0]}</button>`)}</span>`}
-        <p class="dim wide">${SYSTEMS[system]?.[1] ?? "For a machine that has Pico. After pico fleet publish, the line would install it."}</p>
-        <${Copy} class="main end" find=${() => document.querySelector("pre")}>Copy the line<//>
+        <p class="dim wide">${SYSTEMS[system]?.[1] ?? "For a machine that has Pico. After pico fleet publish, the command would install it."}</p>
+        <${Copy} class="main end" find=${() => document.querySelector("pre")}>Copy the command<//>
       </div>
       <pre class="snippet">${start}<mark>${limits}</mark>${end}</pre>
       <p class="dim">The agent will have private endpoints. ${explanation}</p>

@@ -18,28 +18,29 @@ const FILTERS = [
 const COLUMNS = [["Customer/agent"], ["State"], ...["Services", "Version", "Address", "Labels"].map((each) => [each, "wide"])];
 const IN_PROGRESS = ["requested", "waiting", "downloading", "on trial", "applied"];
 const FAILED = ["failed", "lost", "refused"];
+const SHOWN_INVITATIONS = 10;
 const UPDATE_WORDS = { applied: "settling", unable: "cannot update" };
 
 const [search, state, tenant, after] = ["q", "state", "tenant", "after"].map((name) => query.get(name)?.trim() ?? "");
 const isStart = !(search || state || after);
 
 async function load() {
-  const limit = isStart ? 3 : 100;
+  const limit = isStart ? SHOWN_INVITATIONS : 100;
   const hasInvitations = state === "invited" || (!state && !after);
   const [summary, agents, invitations, rollouts] = await Promise.all([
     // A search reads all agents, as the counts do, so both would take twice as long.
     !search && get("/summary", { tenant }),
     state !== "invited" && get("/agents", { tenant, search, state, after, healthy: isStart }),
     hasInvitations && get("/invitations", { tenant, search, after, limit, open: true }),
-    !search && get("/rollouts", { tenant, limit: 1 }),
+    !search && get("/rollouts", { tenant, limit: 10 }),
   ]);
   const next = (agents || invitations).next;
-  return { summary, agents: agents.agents ?? [], invitations: invitations.invitations ?? [], next, rollout: rollouts.rollouts?.[0] };
+  return { summary, agents: agents.agents ?? [], invitations: invitations.invitations ?? [], next, rollouts: rollouts.rollouts ?? [] };
 }
 
 export function ListPage() {
   const page = useLoaded(load, 5);
-  const { summary, rollout } = page.data ?? {};
+  const { summary, rollouts } = page.data ?? {};
   useTitle("Agents", summary?.attention > 0);
   // Rows do not move while someone points at them.
   const shown = useRef();
@@ -49,7 +50,7 @@ export function ListPage() {
   if (isStart && !summary.agents && !summary.invited && !tenant) {
     return html`<${LoadFailure} ...${page} /><section class="first"><h1>No agents yet</h1>
       <p>An agent runs in a customer's network, and connects from there to ${mount.title || "the nodes"}. The customer${" "}
-        installs it by pasting one line.</p>
+        installs it by pasting one command.</p>
       <p>${invite("Invite the first agent") || html`Invite one with <code>pico fleet invite</code>.`}</p></section>`;
   }
   const { attention } = summary;
@@ -69,7 +70,7 @@ export function ListPage() {
       </div>
     </section>
     ${summary && html`<${Counts} summary=${summary} />`}
-    ${rollout && html`<${Rollout} rollout=${rollout} reload=${page.reload} />`}
+    ${rollouts.map((each) => html`<${Rollout} key=${each.id} rollout=${each} reload=${page.reload} />`)}
     <${Roster} ...${shown.current} />`;
 }
 
@@ -93,7 +94,7 @@ function Rollout({ rollout, reload }) {
   const others = [[busy, "in progress"], [count("offline"), "offline"], [unable, "cannot update"]].filter(([agents]) => agents);
   return html`
     <section class="line rollout" aria-label="Rollout">
-      <strong>${rollout.back ? "Going back from" : "Updating to"} ${rollout.version}</strong>
+      <strong>${rollout.back ? "Going back from" : "Updating to"} ${rollout.version}${rollout.tenant && ` for ${rollout.tenant}`}</strong>
       <svg class="span" aria-hidden="true">
         <line class="rule" x2="100%" y1="5" y2="5" /><line x2=${percent(done)} y1="5" y2="5" />
         <line class="now" x1=${percent(done)} x2=${percent(done + busy)} y1="5" y2="5" />
@@ -115,16 +116,21 @@ function Roster({ summary, agents, invitations, next }) {
     isStart && html`<tr class="group"><th scope="rowgroup">${title} <${Dim}>${number(count)}<//></th><td>${more}</td>
       <td class="wide" colspan="4"></td></tr>`;
   const rows = (listed) => listed.map((agent) => html`<${AgentRow} key=${agent.id} agent=${agent} />`);
-  const [cut, title] = FILTERS.slice(0, 4).find(([name]) => summary[name] > 4) ?? [];
+  const hidden = isStart ? summary.attention - problems.length : 0;
+  const kinds = FILTERS.slice(0, 4).filter(([name]) => summary[name] > 0);
+  const hasOverlap = sum(kinds.map(([name]) => summary[name])) > summary.attention;
   return html`
     <table class="roster">
       <caption class="vh">Agents, problems first</caption>
       <${Heads} names=${COLUMNS} />
       ${problems.length > 0 && html`<tbody key="problems">
-        ${Group({ title: "Need attention", count: summary.attention, more: cut && all(cut, ` ${title.toLowerCase()}`) })}
-        ${rows(problems)}</tbody>`}
+        ${Group({ title: "Need attention", count: summary.attention, more: hasOverlap && html`<${Dim}>some for several reasons<//>` })}
+        ${rows(problems)}
+        ${hidden > 0 && html`<tr><td class="dim">and ${number(hidden)} more</td>
+          <td>${kinds.map(([name, title]) => html`<p>${all(name, ` ${title.toLowerCase()}`)}</p>`)}</td>
+          <td class="wide" colspan="4"></td></tr>`}</tbody>`}
       ${invitations.length > 0 && html`<tbody key="invitations">
-        ${Group({ title: "Open invitations", count: summary.invited, more: summary.invited > 3 && all("invited") })}
+        ${Group({ title: "Open invitations", count: summary.invited, more: summary.invited > SHOWN_INVITATIONS && all("invited") })}
         ${invitations.map((each) => html`<${InvitationRow} key=${each.id} invitation=${each} />`)}</tbody>`}
       ${agents.length > 0 && html`<tbody key="agents">
         ${Group({ title: problems.length ? "All other agents" : "All agents", count: summary.agents - summary.attention })}
@@ -143,6 +149,7 @@ function AgentRow({ agent }) {
   const { update, serves } = agent;
   const hasFailed = FAILED.includes(update?.state);
   const progress = update && !["updated", "pending", "offline"].includes(update.state) && (UPDATE_WORDS[update.state] ?? update.state);
+  const updateSign = hasFailed ? "fail" : update?.state === "unable" ? "off" : "again";
   return html`<tr>
     <td><a href=${agentLink(agent)}><${Name} ...${agent} /></a><${AgentKind} agent=${agent} /></td>
     <td>${hasFailed && state === "updating"
@@ -150,8 +157,8 @@ function AgentRow({ agent }) {
       : html`<${AgentState} agent=${agent} />`}</td>
     <td class="wide ${agent.state === "offline" ? "dim" : ""}">
       ${serves.slice(0, 3).join(", ")}${serves.length > 3 && html` <${Dim}>and ${serves.length - 3} more<//>`}</td>
-    <td class="wide">${agent.version}${" "}
-      ${progress && html`<${Dim}><${Sign} name=${hasFailed ? "fail" : "again"}>${progress}<//><//>`}</td>
+    <td class="wide" title=${update?.problem}>${agent.version}${" "}
+      ${progress && html`<${Dim}><${Sign} name=${updateSign}>${progress}<//><//>`}</td>
     <td class="wide dim">${agent.address}</td>
     <td class="wide dim">${labelsOf(agent)}</td>
   </tr>`;

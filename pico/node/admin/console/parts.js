@@ -14,7 +14,9 @@ export const Dim = ({ children }) => html`<span class="dim">${children}</span>`;
 export const Heads = ({ names }) =>
   html`<thead><tr>${names.map(([name, kind]) => html`<th scope="col" class=${kind}>${name}</th>`)}</tr></thead>`;
 
-export const Targets = ({ targets }) => targets.map((each) => html`<code class="target">${each}</code> `);
+export const Targets = ({ targets, ends = {} }) =>
+  targets.map((each) => html`<span class="target"><code>${each}</code>
+    ${Object.hasOwn(ends, each) && html` <${Dim}>ends in ${until(ends[each])}<//>`}</span> `);
 
 // Signing in leaves the page, so it waits for a click. The page may show a line that cannot be shown again.
 export const Failure = ({ error, prefix = "", ...rest }) =>
@@ -27,7 +29,7 @@ export const LoadFailure = ({ data, error }) =>
 
 export const Missing = ({ error }) =>
   error
-    ? html`<section class="state"><h1>Nothing to show</h1></section><${LoadFailure} error=${error} />`
+    ? html`<section class="state"><h1>Nothing to show</h1><a href=${link()}>Go to the list of agents</a></section><${LoadFailure} error=${error} />`
     : html`<p class="none dim">Loading…</p>`;
 
 export function useTitle(title, needsAttention = false) {
@@ -113,7 +115,7 @@ export const invitationLink = ({ id }) => link({ invitation: id });
 export const invitedName = ({ name, uses }) => (name && uses === 1 ? name : `${name || "HOST"}-*`);
 
 export function AgentState({ agent, brief }) {
-  if (!agent.since) return html`<${Sign} name="off">never connected<//>`;
+  if (!agent.since) return html`<${Sign} name=${agent.ephemeral ? "off" : "fail"}>offline, never connected<//>`;
   if (agent.state === "offline") {
     return html`<${Sign} name=${agent.ephemeral ? "off" : "fail"}>offline for ${since(agent.since)}<//>`;
   }

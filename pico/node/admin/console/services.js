@@ -3,7 +3,7 @@ import { html, useEffect, useRef, useState } from "./preact.js";
 import { Icon } from "./icons.js";
 import { call, can, canCheck, link, settings, useAction } from "./api.js";
 import { Command, Dim, Failure, FailureOrQuestion, Form, Heads, Sign, Targets } from "./parts.js";
-import { between, capital, clock, command, duration, fullName, hostAndPort, plural, until } from "./words.js";
+import { between, capital, clock, command, duration, fullName, hostAndPort, plural, until, withScheme } from "./words.js";
 
 const COLUMNS = ["Name", "Address at the customer", "State", "Closes", "Asked by", html`<span class="vh">Actions</span>`];
 const LIFETIMES = [["1 hour", 3600], ["4 hours", 14400], ["1 day", 86400], ["7 days", 604800], ["no limit", ""]];
@@ -20,6 +20,7 @@ export function stateOf(agent, { endpoint, state = "applied", problem }) {
   if (agent.state === "offline") return ["off", "agent is offline"];
   if (state === "refused") return ["refuse", "waiting for the customer"];
   if (state === "failed" || down) return ["fail", `down: ${down?.last_error ?? problem}`];
+  if (agent.failing.includes(endpoint)) return ["fail", "down when it was last used"];
   if (state === "cannot be managed") return ["warn", state];
   if (state !== "applied" || !tunnels.length) return ["again", state === "applied" ? "connecting" : state];
   return tunnels.some((each) => each.service === "up") ? ["ok", "works"] : ["off", "not used yet"];
@@ -48,13 +49,14 @@ export function Services({ agent, open, recent, reload }) {
         <div class="line">
           ${isOnline && can("connect", agent.tenant) && agent.services.some(isWeb) && html`
             <p class="dim">To use Open, run this on your computer:</p><${Command} text=${gateway} />
-            <label class="dim wide">Port
+            <label class="dim wide" title="Change it if your gateway listens on another port.">Gateway's port
               <input type="number" min="1" max="65535" required defaultValue=${port} onInput=${choosePort} /></label>`}
           ${canCheckAll && services.size > 0 &&
           html`<button onClick=${checkAll.run}>${checkAll.busy ? "Checking…" : "Check all"}</button>`}
         </div>
       </header>
       <${Failure} class="none" error=${checkAll.error} />
+      ${checkAll.result && html`<div class="none" role="status"><${AgentFacts} ...${checkAll.result} /></div>`}
       ${!services.size ? html`<p class="none dim">${agent.hidden ? "None that you may see." : "None yet."}</p>` : html`<table class="services">
         <${Heads} names=${COLUMNS.map((each) => [each])} />
         ${[...order].filter((name) => services.has(name)).map((name) => html`
@@ -83,7 +85,7 @@ function Service({ agent, service, open, user, checked, port, gateway, reload })
   useEffect(() => {
     const result = checked?.results?.find((each) => each.endpoint === endpoint);
     if (!result || service.state === "refused") return;
-    setDiagnosis(result.problem ? checked : { ...checked, warnings: [] });
+    setDiagnosis({ ...checked, isPart: true });
     setPanel("Check");
   }, [checked]);
   const marking = useAction(async (method) => {
@@ -165,7 +167,8 @@ export function Refusal({ agent, service: { address, expires, problem } }) {
     return html`<div class="line"><p>Outside the customer's targets. It opens once they restart the agent with this flag too:</p>
       <${Command} text=${command`--target ${target}`} /></div>`;
   }
-  const hours = expires && Math.max(1, Math.ceil(between(Date.now(), expires) / 3600));
+  // This computer's clock may be a little behind the node's.
+  const hours = expires && Math.max(1, Math.ceil((between(Date.now(), expires) - 60) / 3600));
   const isTimed = hours && hours <= MAX_TIMED_HOURS;
   const line = isTimed ? command`pico service allow ${target} --for ${`${hours}h`}` : command`pico service allow ${target}`;
   return html`<div class="line">
@@ -184,14 +187,39 @@ function Connect({ agent, service: { endpoint, address }, url, gateway }) {
   const host = port === 22 && settings.ssh && agent.hostnames[endpoint];
   const kind = /^(udp|http)/.exec(address)?.[0] ?? "tcp";
   return html`<div class="line">
-    ${host && html`<${Command} text=${command`ssh -J ${settings.ssh} ${host}`} /><p>or</p>`}
+    ${host && html`<${Command} text=${command`ssh -J ${settings.ssh} ${host}`} />
+      <p>The first password is your token, from the file that <code>pico login</code> names. Or:</p>`}
     <${Command} text=${command`pico forward ${kind} ${local} ${fullName({ tenant: agent.tenant, name: endpoint })}`} />
     <p>Then connect your program to <code>localhost:${local}</code>.</p></div>`;
 }
 
-function Diagnosis({ id, endpoint, results, rtt_ms, clock_error = 0, warnings = [] }) {
-  const result = results.find((each) => each.endpoint === endpoint) ?? results[0];
+// What a failed check means, and what to do next.
+function explain({ address, step, problem }) {
+  const [host, port] = hostAndPort(address);
+  if (step === "name") return `The agent's machine cannot resolve ${host}: ${problem}. Check the spelling, or use an IP address.`;
+  if (problem === "connection refused") return `Nothing accepts connections on port ${port} of ${host}. Ask whether the service runs.`;
+  if (step === "connection") return `The agent cannot connect to ${host}: ${problem}. The machine may be off, or behind a firewall.`;
+  if (step === "tls") return `${capital(problem)}. If you trust the device, close the service, and expose it again with HTTPS options.`;
+  if (step === "http") return `${capital(problem)}. The port may use another protocol; try https:// or tcp://.`;
+  return `${capital(problem)}.`;
+}
+
+// What a check has found out about the agent itself.
+function AgentFacts({ id, rtt_ms, clock_error = 0, warnings = [] }) {
   const times = useRef({}).current;
+  const facts = [
+    rtt_ms != null && `round trip is ${Math.round(rtt_ms)} ms`,
+    Math.abs(clock_error) < 2 ? "clock is right" : `clock is ${duration(Math.abs(clock_error))} ${clock_error > 0 ? "ahead" : "behind"}`,
+  ];
+  return html`
+    <p class="dim">Checked at ${(times[id] ??= clock(Date.now()))} UTC. The agent's ${facts.filter(Boolean).join(", and its ")}.</p>
+    ${warnings.length > 0 && html`<details><summary class="dim">${plural(warnings.length, "recent warning")} of the agent</summary>
+      ${warnings.map((each) => html`<p>${each}</p>`)}</details>`}`;
+}
+
+// The result for one service. If it is part of a check of all services, the facts about the agent stand above the table.
+function Diagnosis({ endpoint, results, isPart, ...facts }) {
+  const result = results.find((each) => each.endpoint === endpoint) ?? results[0];
   const has = { tls: result.address.startsWith("https"), http: result.address.startsWith("http") };
   const steps = Object.keys(STEPS).filter((step) => has[step] !== false || step === result.step);
   const last = steps.indexOf(result.step);
@@ -200,25 +228,27 @@ function Diagnosis({ id, endpoint, results, rtt_ms, clock_error = 0, warnings = 
     index > last ? html`<${Dim}><${Sign} name="off">${STEPS[name]}<//><//>`
     : index === last && result.problem ? html`<strong><${Sign} name="fail">${STEPS[name]}<//></strong>`
     : html`<${Sign} name="ok">${STEPS[name]}${index === last && outcome}<//>`;
-  const facts = [
-    rtt_ms != null && `round trip is ${Math.round(rtt_ms)} ms`,
-    Math.abs(clock_error) < 2 ? "clock is right" : `clock is ${duration(Math.abs(clock_error))} ${clock_error > 0 ? "ahead" : "behind"}`,
-  ];
   return html`
     <ol class="line steps">${steps.map((name, index) => html`<li>${step(name, index)}</li>`)}</ol>
-    <p>${result.problem && `${capital(result.problem)}. `}
-      ${result.problem && result.last_worked != null && `It last worked ${duration(result.last_worked)} ago. `}
-      <${Dim}>Checked at ${(times[id] ??= clock(Date.now()))} UTC. The agent's ${facts.filter(Boolean).join(", and its ")}.<//></p>
-    ${warnings.length > 0 && html`<details><summary class="dim">${plural(warnings.length, "recent warning")} of the agent</summary>
-      ${warnings.map((each) => html`<p>${each}</p>`)}</details>`}`;
+    ${result.problem && html`<p>${explain(result)}
+      ${result.last_worked != null && ` It last worked ${duration(result.last_worked)} ago.`}</p>`}
+    ${!isPart && html`<${AgentFacts} ...${facts} />`}`;
 }
 
 function Expose({ agent, reload }) {
-  const expose = useAction(async ({ endpoint, address, seconds, confirmed }, form) => {
+  const expose = useAction(async ({ endpoint, address, seconds, confirmed, ca, insecure, legacy }, form) => {
     if (agent.services.some((each) => each.endpoint === endpoint)) {
       throw new Error(`the service ${endpoint} exists; close it, or choose another name`);
     }
-    const terms = { address: address.trim(), expires_in: Number(seconds) || null, strict: true, replica: confirmed === "replica" };
+    const terms = {
+      address: withScheme(address.trim()),
+      expires_in: Number(seconds) || null,
+      strict: true,
+      replica: confirmed === "replica",
+      ca: ca.trim(),
+      insecure_skip_verify: Boolean(insecure),
+      legacy_tls: Boolean(legacy),
+    };
     await call("PUT", `/agents/${agent.name}/services/${encodeURIComponent(endpoint)}`, { tenant: agent.tenant }, terms);
     form.reset();
     await reload();
@@ -236,9 +266,14 @@ function Expose({ agent, reload }) {
             ${LIFETIMES.map(([text, value]) => html`<option value=${value}>${text}</option>`)}</select></label>
           <button class="main">${expose.busy ? "Exposing…" : "Expose"}</button>
         </div>
+        <details><summary class="dim">HTTPS options</summary>
+          <label>Certificate to trust, in PEM format<textarea name="ca" rows="2"></textarea></label>
+          <label class="choice"><input type="checkbox" name="insecure" />Accept any certificate</label>
+          <label class="choice"><input type="checkbox" name="legacy" />Accept the obsolete TLS of old devices</label>
+        </details>
         <${FailureOrQuestion} action=${expose} agentName=${agent.name} /></section>`}
       <section id="targets"><h3>${agent.tenant || "The customer"}'s targets</h3>
         <p class="dim">Any ${agent.targets.length > 0 && "other "}address waits until ${customer} allows it.</p>
-        <div><${Targets} targets=${agent.targets} /></div></section>
+        <div><${Targets} targets=${agent.targets} ends=${agent.timed_targets} /></div></section>
     <//>`;
 }

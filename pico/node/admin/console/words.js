@@ -35,6 +35,14 @@ export function command(texts, ...values) {
   return String.raw(texts, ...words.map(quote));
 }
 
+// Adds the scheme to an address that has none. Only the usual ports of web servers are taken for HTTP.
+export function withScheme(address) {
+  if (!address || address.includes("://")) return address;
+  const [, port = "80"] = /:(\d+)(\/|$)/.exec(address) ?? [];
+  if (["443", "8443"].includes(port)) return `https://${address}`;
+  return `${["80", "3000", "8000", "8080"].includes(port) || address.includes("/") ? "http" : "tcp"}://${address}`;
+}
+
 // The host and the port of a service's address, in which an IPv6 address keeps its brackets.
 export function hostAndPort(address) {
   const [, scheme, host = "", port] = /^(\w+):\/\/(\[.*?\]|[^:/]*)(?::(\d+))?/.exec(address) ?? [];

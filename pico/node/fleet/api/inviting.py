@@ -5,6 +5,7 @@ from __future__ import annotations
 import hmac
 import secrets
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from hashlib import sha256
 from itertools import chain, permutations, product
@@ -17,10 +18,10 @@ from pico.base.names import OWN_NAME
 from pico.config.targets import split_targets
 from pico.errors import RemoteProtocolError, RequestError
 from pico.node.fleet.api.callers import APICaller
-from pico.node.fleet.api.listing import get_agent
+from pico.node.fleet.api.listing import contains, get_agent
 from pico.node.fleet.api.replicas import claim_name
 from pico.node.fleet.api.routes import APIRoute, NameConflict
-from pico.node.fleet.api.service_states import check_rights, make_service
+from pico.node.fleet.api.service_states import check_rights, list_services, make_service
 from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.membership.invitations import (
     InvitationRecord,
@@ -122,7 +123,11 @@ class Inviting:
             raise RemoteProtocolError(409, "nothing to replace", "replacing needs the agent's name, and a single use")
         self._terms_of(tenant, widest, wanted.url, wanted.private)
         self._ledger.check_shared()
-        flags = _install_flags(wanted.install or InstallRequest())
+        install = wanted.install or InstallRequest()
+        if wanted.replace and not install.targets and self._ledger.is_used:
+            targets = await self._ledger.read(tenant, partial(_targets_of, name))
+            install = msgspec.structs.replace(install, targets=targets)
+        flags = _install_flags(install)
         release, no_release = await self._release_for(wanted)
         key = retry.idempotency_key
         if key:
@@ -183,7 +188,7 @@ class Inviting:
                 raise RequestError(error.code, error.reason, f"{error.detail}; {advice}") from None
             if not self._store.location:
                 return None, []
-            return None, [f"There is no line that installs the agent: {error.detail}."]
+            return None, [f"There is no install command: {error.detail}."]
 
     async def list_invitations(self, caller: APICaller, wanted: InvitationFilter) -> InvitationPage:
         """List the invitations, without their secrets."""
@@ -194,12 +199,12 @@ class Inviting:
             conditions = {
                 "id = ?": wanted.id,
                 f"id IN (SELECT id FROM invitations WHERE {IS_OPEN})": wanted.open and transaction.now,
-                "replace(lower(tenant || '/' || name), lower(?), '') <> lower(tenant || '/' || name)": wanted.search,
                 _HAS_AUTHOR: wanted.by,
             }
             given = {condition: value for condition, value in conditions.items() if value}
-            query = " AND ".join([*given, "id > ? ORDER BY id LIMIT ?"])
-            found = select_invitations(transaction, query, *given.values(), wanted.after, wanted.limit + 1)
+            search, *values = contains("tenant || '/' || name", wanted.search)
+            query = " AND ".join([*given, search, "id > ? ORDER BY id LIMIT ?"])
+            found = select_invitations(transaction, query, *given.values(), *values, wanted.after, wanted.limit + 1)
             return [_describe(transaction, each) for each in found]
 
         found = await self._ledger.read(scope, select) if self._ledger.is_used else []
@@ -227,6 +232,20 @@ class Inviting:
             return _describe(transaction, record)
 
         return await self._ledger.change(caller.tenant, withdraw)
+
+
+def _targets_of(name: str, transaction: Transaction) -> list[str]:
+    """Return the targets that an agent has last reported, except those that are timed or cannot be read."""
+    agent = find_agent(transaction, transaction.tenant, name)
+    if agent is None:
+        return []
+    listed = list_services(transaction, agent.id)
+    targets: list[str] = []
+    for each in listed.targets:
+        with suppress(ValueError):
+            if each not in listed.timed_targets:
+                targets += split_targets(each)
+    return targets
 
 
 def _install_flags(wanted: InstallRequest) -> list[str]:

@@ -48,7 +48,7 @@ _RECENT_EVENTS: Final = 50
 HAS_FAILING: Final = """state LIKE '%"failing":[%'"""
 HAS_REFUSED: Final = """data LIKE '%},"state":"refused"%'"""
 
-#: Selects the agents that may be offline without being missed. So may an agent that has never connected.
+#: Selects the agents that may be offline without being missed.
 EPHEMERAL: Final = "SELECT id FROM agents WHERE ephemeral = 1"
 
 #: The joined agents and the connected guests, with the columns of :class:`ListedAgent`.
@@ -70,6 +70,9 @@ _RECORD_COLUMNS: Final = ("key", *(name for name in AgentFields.__struct_fields_
 
 #: The states of an update that has begun and not succeeded.
 _UNFINISHED: Final = (*UNPROVEN, UpdateState.FAILED, UpdateState.LOST, UpdateState.REFUSED)
+
+#: The number of different letters beyond A to Z whose case a search ignores. SQLite limits the depth of expressions.
+_MAX_FOLDED: Final = 20
 
 #: A condition in SQL, followed by its values.
 _Condition = tuple[str, *tuple[object, ...]]
@@ -134,7 +137,7 @@ def _conditions(tenant: str, wanted: AgentFilter, hides_endpoints: bool) -> Iter
     if wanted.state == "updating":
         yield (f"id IN (SELECT agent FROM agent_updates WHERE {is_among('state', _UNFINISHED)})",)
     if wanted.healthy:
-        yield (f"(online = 1 OR since IS NULL OR id IN ({EPHEMERAL}))",)
+        yield (f"(online = 1 OR id IN ({EPHEMERAL}))",)
     if wanted.dials:
         yield "replace(lower(url), ?, '') <> lower(url)", wanted.dials.lower()
     if wanted.version:
@@ -143,15 +146,31 @@ def _conditions(tenant: str, wanted: AgentFilter, hides_endpoints: bool) -> Iter
     if search := wanted.search.strip():
         texts = """tenant || '/' || name || ' ' || host || ' ' || address || replace(labels, '":"', '=')"""
         texts += "" if hides_endpoints else " || serves"
-        forms = {unicodedata.normalize(form, search) for form in ("NFC", "NFD")}
-        patterns = ["%" + each.replace("!", "!!").replace("%", "!%").replace("_", "!_") + "%" for each in forms]
-        yield "(" + " OR ".join([f"lower({texts}) LIKE lower(?) ESCAPE '!'"] * len(patterns)) + ")", *patterns
+        yield contains(texts, search)
     if wanted.after:
         online, last_tenant, last_id, last_name = [*wanted.after.split("/", 3), "", "", ""][:4]
         last = {"online": int(online == "1"), "tenant": last_tenant, "name": last_name, "id": last_id}
         # An index can continue at the cursor only if the comparison leaves out the columns that have a fixed value.
         columns = [name for name in last if not {"online": has_fixed_state, "tenant": tenant}.get(name)]
         yield f"({', '.join(columns)}) > ({', '.join('?' * len(columns))})", *(last[name] for name in columns)
+
+
+def contains(expression: str, search: str) -> _Condition:
+    """Return the condition that an expression in SQL contains a text, in any case and with accents in either form."""
+    conditions: list[_Condition] = []
+    for text in {unicodedata.normalize(form, search).lower() for form in ("NFC", "NFD")}:
+        # The function lower() of SQLite knows only A to Z, and so does that of PostgreSQL in some locales.
+        letters = [each for each in dict.fromkeys(text) if not each.isascii() and each.upper().lower() == each]
+        folded = f"lower({expression})"
+        values: list[str] = []
+        for letter in letters[:_MAX_FOLDED]:
+            folded = f"replace({folded}, ?, ?)"
+            values += [letter.upper(), letter]
+        pattern = "%" + text.replace("!", "!!").replace("%", "!%").replace("_", "!_") + "%"
+        values.append(pattern)
+        conditions.append((f"{folded} LIKE ? ESCAPE '!'", *values))
+    condition, *arguments = _join(" OR ", conditions)
+    return f"({condition})", *arguments
 
 
 def is_among(column: str, states: Sequence[UpdateState]) -> str:
@@ -223,6 +242,7 @@ def get_details(transaction: Transaction, caller: APICaller, agent_id: str) -> A
         events=events,
         managed=bool(listed.targets) or (listed.managed and listed.online),
         targets=listed.targets,
+        timed_targets=listed.timed_targets,
         services=listed.services,
         installed=listed.installed,
         hostnames={

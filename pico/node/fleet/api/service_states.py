@@ -90,7 +90,7 @@ def list_services(transaction: Transaction, agent: str) -> ServiceList:
     report = read_report(transaction, agent)
     tunnels = open_tunnels(transaction, agent)
     is_new = not (tunnels or transaction.execute("SELECT 1 FROM presence WHERE agent = ? AND since > 0", agent))
-    # The report stays when the owner starts the agent without targets, or goes back to an earlier version.
+    # The report stays when the customer starts the agent without targets, or goes back to an earlier version.
     follows = not tunnels or any(each.follows for each in tunnels)
     managed = follows and (bool(report.targets) or report.takes_requests or (is_new and report.revision is None))
     is_private = any(each.private for each in select_agents(transaction, "id = ?", agent))
@@ -115,10 +115,12 @@ def list_services(transaction: Transaction, agent: str) -> ServiceList:
     for service in (each.service for each in report.services if managed):
         if service.endpoint not in requested and not 0 < service.expires <= transaction.now:
             services.append(_status(service, "closing", ""))
+    timed = {each.target: time_of(each.end) for each in report.timed_targets if managed and not each.ended}
     return ServiceList(
         online=bool(tunnels),
         managed=managed,
         targets=list(report.targets) if managed else [],
+        timed_targets=timed,
         installed=report.takes_requests,
         services=sorted(services, key=lambda each: each.endpoint),
     )

@@ -284,8 +284,8 @@ def _as_tcp(address: str) -> str:
 def _check_managed(agent: AgentRecord, listed: ServiceList) -> None:
     if not listed.managed:
         detail = (
-            f"{agent.full_name} cannot be managed, because it has no targets, or it or its node is too old; its owner "
-            "can allow that with 'pico agent managed --target'"
+            f"{agent.full_name} cannot be managed, because it has no targets, or it or its node is too old; the "
+            "customer can allow that with 'pico agent managed --target'"
         )
         raise RemoteProtocolError(409, "not managed", detail)
 

@@ -22,7 +22,7 @@ from pico.node.fleet.database.transaction import Transaction
 from pico.node.fleet.history.absences import AgentState
 from pico.node.fleet.membership.ledger import Ledger
 from pico.node.fleet.membership.names import find_shared
-from pico.node.fleet.model import SHOWN_PROBLEMS, Arguments, FleetSummary, PublicSettings, SummaryFilter
+from pico.node.fleet.model import FEW_PROBLEMS, SHOWN_PROBLEMS, Arguments, FleetSummary, PublicSettings, SummaryFilter
 from pico.node.fleet.releases.progress import UNPROVEN
 from pico.wire.check_in import Report
 
@@ -33,8 +33,8 @@ _IS_LISTED: Final = """(joined = 1 OR online = 1) AND presence.agent NOT IN (
 
 #: The agents that have each kind of problem. "+ 0" and the cross join make SQLite read a table in one pass, which is
 #: several times faster than along an index.
-MISSED: Final = f"""FROM presence
-    WHERE online + 0 = 0 AND since IS NOT NULL AND {_IS_LISTED} AND agent NOT IN ({EPHEMERAL})"""
+_ABSENT: Final = f"FROM presence WHERE online + 0 = 0 AND {_IS_LISTED} AND agent NOT IN ({EPHEMERAL})"
+MISSED: Final = f"{_ABSENT} AND since IS NOT NULL"
 FAILING: Final = f"FROM presence WHERE {HAS_FAILING} AND online + 0 = 1 AND {_IS_LISTED} ORDER BY tenant || '/' || name"
 COPIED: Final = f"FROM presence WHERE machines > 1 AND joined = 1 AND {_IS_LISTED} ORDER BY tenant, name"
 _REFUSED: Final = f"""FROM agent_reports CROSS JOIN presence
@@ -64,18 +64,19 @@ def _summarize(caller: APICaller, transaction: Transaction) -> FleetSummary:
     refused = ids(_REFUSED, "data", lambda text: refused_in(transaction.decode(text, Report, "an agent's report")))
     copied = [agent for (agent,) in transaction.execute(f"SELECT agent {COPIED}")]
     shared = [agent for agent, names in find_shared(transaction).items() if any(caller.sees(*each) for each in names)]
-    missed = [
-        agent for (agent,) in transaction.execute(f"SELECT agent {MISSED} ORDER BY since DESC LIMIT {SHOWN_PROBLEMS}")
-    ]
+    latest = f"SELECT agent {_ABSENT} ORDER BY coalesce(since, 0) DESC LIMIT {FEW_PROBLEMS}"
+    absent = [agent for (agent,) in transaction.execute(latest)]
     totals = "count(*), count(DISTINCT nullif(tenant, '')), coalesce(sum(online), 0)"
     ((agents, tenants, online),) = transaction.execute(f"SELECT {totals} FROM presence WHERE {_IS_LISTED}")
-    kinds = (missed, failing, refused, shared, copied)
-    problems = select_listed(transaction, [*dict.fromkeys(agent for kind in kinds for agent in kind[:SHOWN_PROBLEMS])])
+    # An agent can share a name while it is offline, too.
+    is_absent = f"SELECT agent {_ABSENT} AND agent IN (SELECT owner FROM endpoint_names)"
+    counted = {agent for (agent,) in transaction.execute(is_absent)} if shared else set()
+    attention = count(_ABSENT) + len({*failing, *refused, *shared, *copied} - counted)
+    shown = FEW_PROBLEMS if attention <= FEW_PROBLEMS else SHOWN_PROBLEMS
+    kinds = (absent, failing, refused, shared, copied)
+    problems = select_listed(transaction, [*dict.fromkeys(agent for kind in kinds for agent in kind[:shown])])
     for agent in problems:
         hide_in_agent(transaction, caller, agent)
-    # An agent can share a name while it is offline, too.
-    is_missed = f"SELECT agent {MISSED} AND agent IN (SELECT owner FROM endpoint_names)"
-    counted = {agent for (agent,) in transaction.execute(is_missed)} if shared else set()
     return FleetSummary(
         agents=agents,
         tenants=tenants,
@@ -85,7 +86,7 @@ def _summarize(caller: APICaller, transaction: Transaction) -> FleetSummary:
         updating=count(f"FROM agent_updates WHERE {is_among('state', UNPROVEN)}"),
         invited=count(f"FROM invitations WHERE {IS_OPEN}", transaction.now),
         shared=len(shared),
-        attention=count(MISSED) + len({*failing, *refused, *shared, *copied} - counted),
+        attention=attention,
         problems=problems,
     )
 

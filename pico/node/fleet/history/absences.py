@@ -96,7 +96,7 @@ class AgentState(msgspec.Struct, omit_defaults=True):
     :ivar seen: the latest time at which the agent is known to have been connected.
     :ivar reported: whether the last event said that the agent is offline.
     :ivar down: the endpoints whose last event said that their service is down.
-    :ivar failing: some of the endpoints whose service fails right now, according to an open tunnel.
+    :ivar failing: some of the endpoints that have an open tunnel, and whose service failed when it was last used.
     :ivar copied: since when several machines have been connected as the agent; ``None`` unless they are.
     :ivar copy_reported: whether an event has said so.
     :ivar due: when the agent has to be judged again even if no visit changes; ``None`` for never.

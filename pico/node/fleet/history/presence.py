@@ -284,7 +284,12 @@ class _Judgement:
             self._used_visits += [visit.key for visit in visits]
             return
         changes = state.judge([visit.times for visit in visits], self._times)
-        state.failing = sorted({tunnel.endpoint for tunnel in tunnels if tunnel.problem})[:_MAX_FAILING]
+        # A new process, as after an update, knows nothing about a service that was down until the service is used.
+        untried = {tunnel.endpoint for tunnel in tunnels} - {
+            each.endpoint for each in tunnels if each.seen != "nothing"
+        }
+        failing = {tunnel.endpoint for tunnel in tunnels if tunnel.problem} | (untried & {*state.down})
+        state.failing = sorted(failing)[:_MAX_FAILING]
         machines = len({tunnel.boot for tunnel in tunnels})
         if record is not None and not record.ephemeral:
             problems: dict[str, list[str | None]] = {}

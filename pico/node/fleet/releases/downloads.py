@@ -137,7 +137,7 @@ class Downloads:
             limit = MAX_PER_INVITATION
             known = tickets_of(self._tokens, holder) if self._ledger.keeps_records else []
             if not any(hmac.compare_digest(each.encode(), ticket[1]) for each in known):
-                raise RemoteProtocolError(401, "invalid ticket", "ask the fleet's operator for a new line")
+                raise RemoteProtocolError(401, "invalid ticket", "ask the operator for a new install command")
         is_full = self._held[holder] >= limit or self._held.total() >= MAX_DOWNLOADS
         if is_full or self._rate.begin(holder, self._clock.seconds()):
             raise RemoteProtocolError(429, "too many downloads", "try again")
@@ -149,7 +149,7 @@ class Downloads:
         except RequestError as error:
             raise Unavailable(error.reason, "the node's log says more; try again") from None
         if not is_valid:
-            raise RemoteProtocolError(403, "invitation not valid", "ask the fleet's operator for a new line")
+            raise RemoteProtocolError(403, "invitation not valid", "ask the operator for a new install command")
 
     async def _send(self, transfer: _Transfer, head: RequestHead) -> None:
         version, _, name = head.path.decode("latin-1").removeprefix(RELEASES_PATH).partition("/")

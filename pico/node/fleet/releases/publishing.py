@@ -88,7 +88,7 @@ class CheckedRelease:
     def conflict(self) -> PicoError:
         """Return the error for a version that is published with another manifest."""
         return PicoError(
-            f"{self.version} is already published with other files, and cannot change, because install lines contain "
+            f"{self.version} is already published with other files, and cannot change, as install commands contain "
             "its checksums; build the release with a new version number"
         )
 
@@ -144,7 +144,7 @@ class CheckedRelease:
         return PicoError(
             f"{folder / MANIFEST} or a file beside it is damaged, and the rest does not prove that this build was "
             f"published as {self.version}; publish the original build, or delete the folder {folder} and publish "
-            "again, after which the install lines of a different build fail"
+            "again, after which the install commands of a different build fail"
         )
 
 

@@ -17,7 +17,7 @@ from pico.node.fleet.history.absences import DAMPING_INTERVAL
 from pico.node.fleet.history.events import NewEvent, record_events
 from pico.node.fleet.membership.records import AgentRecord
 from pico.node.fleet.model import EventData
-from pico.wire.check_in import ENDINGS, Report
+from pico.wire.check_in import ENDINGS, WITHDRAWN, Report
 
 #: The maximum number of one agent's events about targets within ``DAMPING_INTERVAL``.
 MAX_EVENTS: Final = 32
@@ -38,11 +38,14 @@ def record_timed_targets(transaction: Transaction, agent: AgentRecord, report: R
 
 
 def _events_of(agent: AgentRecord, report: Report, now: float) -> Iterator[NewEvent]:
-    for each in report.timed_targets:
+    for position, each in enumerate(report.timed_targets):
+        # A target that the customer has given another end, or none, stays allowed.
+        successors = [*report.targets, *(later.target for later in report.timed_targets[position + 1 :])]
+        is_replaced = each.ended == WITHDRAWN and each.target in successors
         with suppress(ValueError):
             parse_target(each.target)
             reasons: dict[str, str | None] = {"target.allowed": None}
-            if each.ended:
+            if each.ended and not is_replaced:
                 reasons["target.ended"] = each.ended if each.ended in ENDINGS else "unknown"
             for kind, reason in reasons.items():
                 names = (agent.id, agent.tenant, agent.name, agent.labels)

@@ -9,7 +9,8 @@ import msgspec
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.managed.owner import APPROVALS_FILE, OWNER_STATUS_FILE, PROGRESS_FILE, OwnerLink, OwnerStatus
-from pico.agent.managed.timed import MAX_DURATION, Approval, Moment, advance
+from pico.agent.managed.timed import Approval, Moment, advance
+from pico.wire.check_in import MAX_TARGET_DURATION
 from tests.unit.agent.managed.support import START, ManagedTestCase, service
 from tests.unit.base.faulty_disk import FaultyDisk
 
@@ -98,7 +99,7 @@ class OwnerLinkTests(ManagedTestCase):
         self.assertIn(
             "info: the timed target 10.0.0.3:22 has ended, because its time is over", self.log.messages("client")
         )
-        self.clock_error = MAX_DURATION
+        self.clock_error = MAX_TARGET_DURATION
         self.instruct(DB, SSH)
         self.assertEqual(self.report.timed_targets, ())
 

@@ -113,6 +113,15 @@ class DownloadTests(FleetTestCase):
         ticket = re.search(r"Bearer ([^']+)", made["install"]["linux"])[1]
         self.assert_refused(self.get("install.sh", token=ticket), 403, "invitation not valid")
 
+    def test_replacement_gets_the_permanent_targets_of_the_old_machine_unless_others_are_named(self):
+        device, _ = self.fleet.member("plant")
+        timed = [{"id": "a", "target": "router:22", "end": 1_900_000_000}]
+        report = {"revision": 0, "targets": ["10.0.5.0/24", "db:5432", "router:22"], "timed_targets": timed}
+        self.assertEqual(self.fleet.renew(device, report=report).status, 200)
+        for install, expected in (({}, ["10.0.5.0/24", "db:5432"]), ({"targets": ["erp"]}, ["erp"])):
+            made = json_of(self.invite(name="plant", replace=True, install=install))
+            self.assertEqual(re.findall(r"--target '?([^ ')]+)", made["install"]["linux"]), expected)
+
     def test_line_that_cannot_be_written_is_an_error_only_if_it_was_requested(self):
         self.assertIsNone(json_of(self.invite())["install"]["windows"])
         for targets in (["a; b"], [""], ["db", ""], ["db:5432", "22"]):
@@ -120,4 +129,4 @@ class DownloadTests(FleetTestCase):
         self.assert_refused(self.invite(install={"update_keys": ["ssh-rsa AAAA"]}), 409, "invalid target or key")
         self.assert_refused(self.invite(install={"release": "9.0.0"}), 404, "no such release")
         (self.folder / "release.json").unlink()
-        self.assertIn("There is no line", json_of(self.invite())["explanation"])
+        self.assertIn("There is no install command", json_of(self.invite())["explanation"])

@@ -44,16 +44,24 @@ class NameTestCase(FleetTestCase):
 class ServiceTests(NameTestCase):
     def setUp(self):
         super().setUp()
-        self.join("hq", "plant", "shop")
+        self.tokens = self.join("hq", "plant", "shop")
         self.assertEqual(json_of(self.expose("hq"))["warning"], "")
+
+    def connect_all(self):
+        """Bring the agents online, because an agent that has never connected needs attention anyway."""
+        for number, token in enumerate(self.tokens):
+            self.fleet.tunnel(token, f"db{number}")
+        self.fleet.advance(5)
 
     def test_second_service_gets_a_warning_and_both_agents_need_attention(self):
         warning = json_of(self.expose("plant"))["warning"]
         self.assertRegex(warning, "acme/hq has a service router too.*plant-router")
         self.assertEqual(self.shared(), {"hq": ["router"], "plant": ["router"]})
+        self.assertIn("acme/hq and acme/plant have", json_of(self.expose("shop"))["warning"])
+        self.call("DELETE", "agents/shop/services/router?tenant=acme&wait=0")
+        self.connect_all()
         summary = json_of(self.call("GET", "summary"))
         self.assertEqual((summary["attention"], len(summary["problems"])), (2, 2))
-        self.assertIn("acme/hq and acme/plant have", json_of(self.expose("shop"))["warning"])
 
     def test_strict_request_changes_nothing(self):
         response = self.expose("plant", strict=True)
@@ -116,11 +124,13 @@ class ServiceTests(NameTestCase):
         self.expose("plant")
         token = token_for(["acme"], endpoints=["db"])
         summary = json_of(self.call("GET", "summary", token=token))
-        self.assertEqual((summary["shared"], summary["attention"]), (0, 0))
+        self.assertEqual(summary["shared"], 0)
         page = json_of(self.call("GET", "agents?state=shared&limit=1", token=token))
         self.assertEqual(page, {"agents": [], "next": None})
         self.assertTrue(json_of(self.call("GET", "agents/hq?tenant=acme", token=token))["hidden"])
         self.assertFalse(json_of(self.call("GET", "agents/shop?tenant=acme", token=token))["hidden"])
+        self.connect_all()
+        self.assertEqual(json_of(self.call("GET", "summary", token=token))["attention"], 0)
 
     def test_service_that_a_former_version_has_opened_counts_after_a_restart(self):
         self.fleet.store.execute("DELETE FROM endpoint_names")

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from urllib.parse import quote
+
+from pico.node.fleet.model import FEW_PROBLEMS, SHOWN_PROBLEMS
 from tests.unit.node.fleet.history import HistoryTestCase
 from tests.unit.node.fleet.support import json_of
 from tests.unit.node.fleet.test_several_tenants import ALL, token_for
@@ -55,6 +58,24 @@ class SummaryTests(HistoryTestCase):
             self.assertEqual(
                 [(each["name"], each["failing"], each["refused"]) for each in summary["problems"]], problems
             )
+
+    def test_agents_that_have_never_connected_need_attention_and_are_all_shown_while_they_are_few(self):
+        for number in range(FEW_PROBLEMS - 2):
+            self.fleet.member(f"new-{number}")
+        self.fleet.advance(5)
+        summary = self.read("summary")
+        self.assertEqual(summary["attention"], FEW_PROBLEMS)
+        self.assertEqual(len(summary["problems"]), FEW_PROBLEMS)
+        self.assertEqual(self.names("agents?healthy=true"), "shop")
+        self.fleet.member("one-more")
+        self.fleet.advance(5)
+        self.assertEqual(len(self.read("summary")["problems"]), SHOWN_PROBLEMS + 1)
+
+    def test_search_ignores_the_case_of_all_letters(self):
+        self.fleet.member("werk", tenant="ÄRZTE Müller")
+        for search in ("ärzte", "MÜLLER/W", "a\N{COMBINING DIAERESIS}rzte"):
+            for listing in ("agents", "invitations"):
+                self.assertEqual(self.names(f"{listing}?search={quote(search)}"), "werk", search)
 
     def test_removed_agents_no_longer_count(self):
         for name in ("hq?tenant=acme", "plant?tenant=globex"):

@@ -32,6 +32,15 @@ class TimedTargetTests(FleetTestCase):
             [("target.allowed", data), ("target.ended", {**data, "reason": "unknown"})],
         )
 
+    def test_target_that_gets_a_later_end_has_not_ended(self):
+        first = TimedTarget(id="a", target="db:22", end=1_800_000_000, ended="withdrawn")
+        second = TimedTarget(id="b", target="db:22", end=1_800_003_600)
+        self.assertEqual([each["type"] for each in self.report(first, second)], ["target.allowed"] * 2)
+        services = json_of(self.fleet.api("GET", "/fleet/agents/hq/services"))
+        self.assertEqual(services["timed_targets"], {"db:22": "2027-01-15T09:00:00Z"})
+        events = self.report(first, msgspec.structs.replace(second, ended="withdrawn"))
+        self.assertEqual([each["type"] for each in events[2:]], ["target.ended"])
+
     def test_events_beyond_the_limit_wait_for_a_later_report(self):
         for batch in range(3):
             timed = [TimedTarget(id=f"{batch} {number}", target="db", end=1, ended="expired") for number in range(16)]
