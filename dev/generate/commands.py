@@ -87,6 +87,9 @@ _KNOWN = (
 #: What a number must be, which errors say.
 _RANGE = re.compile(r"; (\d+<=)?x[<>]=\d+(?=])")
 
+#: The defaults that go without saying: a filter shows everything, and other flags are not set.
+_PLAIN_DEFAULT = re.compile(r" \[default: (none|all|all \w+)]$")
+
 _REPEATED = "; the flag can be repeated"
 
 #: Flags that have the names and meanings of settings.
@@ -204,7 +207,8 @@ def _row(option: click.Option, ctx: click.Context) -> tuple[str, str]:
     flag, text = row
     if _REPEATED in text:
         flag += "…"
-    return flag, _RANGE.sub("", text).replace(_REPEATED, "").removesuffix(" [default: none]")
+    text = _RANGE.sub("", text).replace(_REPEATED, "")
+    return flag, _PLAIN_DEFAULT.sub("", text)
 
 
 def _block(text: str) -> str:

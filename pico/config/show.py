@@ -321,7 +321,7 @@ def _keys(tree: Tree, above: Path = (), without: Container[str] = (), known: Map
     shared = {path: base for path, base in _shared(tree, above) if path[0] not in without}
     if shared:
         links = (f"[`{'.'.join(path)}`](#{_anchor(_SHARED[base])})" for path, base in shared.items())
-        yield f"Subsections that are described elsewhere on this page: {', '.join(links)}.\n"
+        yield f"See also {', '.join(links)}.\n"
     described = {(*path, *leaf.path): leaf for path, base in shared.items() for leaf in leaves(base)}
     own = [
         leaf

@@ -36,6 +36,7 @@ class ServiceTests(FleetTestCase):
         refused = self.command("fleet", "expose", "acme/hq", "files", "tcp://10.0.9.9:445", node="b")
         self.assertIn("pico: acme/hq does not allow 10.0.9.9:445. It allows 127.0.0.1. ", refused.stderr)
         self.assertIn("opens once the customer restarts the agent with --target 10.0.9.9:445 too", refused.stderr)
+        self.assertRegex(refused.stderr, r"run: pico fleet unexpose \S+ \S+\n")
         self.assertEqual(self.fleet("unexpose", "acme/hq", "files"), "files is closed\n")
         dead = self.at(free_port())
         self.assertIn(f"cannot reach {dead}: connection refused", self.fleet("expose", "acme/hq", "dead", dead))

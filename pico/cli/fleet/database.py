@@ -126,7 +126,8 @@ def accept(url: AdminURL, output: str) -> None:
     if output == "json":
         print_json(done)
         return
-    click.echo(f"accepted the database; changes that it lacks: {done.lost_changes or 'not known'}")
+    lacking = f"; changes that it lacks: {done.lost_changes}" if done.lost_changes else ""
+    click.echo(f"accepted the database{lacking}")
     if done.adopted_agents:
         click.echo(printable(f"agents adopted: {', '.join(done.adopted_agents)}"))
     click.echo(f"invitations withdrawn: {done.withdrawn_invitations}")

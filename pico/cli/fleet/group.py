@@ -163,8 +163,8 @@ _agent_argument = argument("agent", explanation="The agent, as NAME or TENANT/NA
     "targets",
     metavar="HOST|NETWORK",
     multiple=True,
-    help="What the agent may reach, for the install command; the flag can be repeated. [default: localhost, or the "
-    "targets of the agent that is replaced]",
+    help="What the agent may reach, for the install command; the flag can be repeated. With --replace, the old "
+    "machine's targets take the place of the default. [default: localhost]",
 )
 @option(
     "--update-key",

@@ -342,7 +342,11 @@ def _how_to_allow(outcome: ServiceOutcome, service: ServiceStatus) -> str:
         step = f"runs 'sudo pico service allow {target}{_time_limit(service)}'"
     else:
         step = f"restarts the agent with --target {target} too"
-    return f"The service opens once the customer {step}."
+    advice = f"The service opens once the customer {step}."
+    if service.expires is not None:
+        advice += f" The request ends at {format_time(service.expires)}"
+        advice += "." if outcome.installed else ", but that target stays until the customer removes it."
+    return advice
 
 
 def _time_limit(service: ServiceStatus) -> str:
@@ -366,7 +370,7 @@ def _sentence(outcome: ServiceOutcome, endpoint: str) -> str:
         *others, last = outcome.targets or ["nothing"]
         targets = f"{', '.join(others)} and {last}" if others else last
         allows = f" It allows {targets}. {_how_to_allow(outcome, service)}"
-        allows += " To withdraw the request, use 'pico fleet unexpose'."
+        allows += f" To withdraw the request, run: {shlex.join(['pico', 'fleet', 'unexpose', agent, service.endpoint])}"
     if service.public and not service.address.startswith("http"):
         terms += "; 'pico status proxy ports' shows its port, if the agent was invited with --ports"
     if service.problem:

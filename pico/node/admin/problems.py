@@ -21,7 +21,10 @@ _GAUGES = {
     "pico_config_last_reload_successful": "the changed configuration was not applied; 'pico config check' says why",
     "pico_log_writable": "the log cannot be written; free some disk space",
     "pico_database_up": "it cannot use the database, or some work there keeps failing; 'pico database status' says why",
-    "pico_database_complete": "the database has lost changes, so agents cannot renew; see 'pico database status'",
+    "pico_database_complete": (
+        "the database was restored or has lost changes, so agents cannot renew their tokens; "
+        "'pico database status' says how to accept it"
+    ),
 }
 
 _EXPIRY = re.compile(r'pico_tls_certificate_expiry_timestamp_seconds\{port="(\w+)"\} (\S+)')

@@ -7,14 +7,27 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.agent.managed.owner import OWNER_STATUS_FILE, read_approvals, read_settings
+from pico.agent.managed.limits import OUTSIDE
+from pico.agent.managed.owner import OWNER_STATUS_FILE, OwnerStatus, read_approvals, read_settings
 from pico.config.targets import overlap
 from pico.errors import PicoError
-from pico.installer.fleets import FleetInstallation, find_installations, with_targets
+from pico.installer.fleets import FleetInstallation, find_installations, local_time, status_lines, with_targets
 from pico.installer.install import network_variables
 from pico.installer.setup import keeps_settings
 from pico.installer.units import ServiceCommand, ServicePlan, parse_unit, render, render_private
+from pico.wire.check_in import REFUSED, ManagedService, ServiceReport
 from tests.unit.base.faulty_disk import FaultyDisk
+
+
+class StatusTests(SynchronousTestCase):
+    def test_waiting_request_shows_its_end(self):
+        service = ManagedService(endpoint="ssh", address="tcp://router:22", expires=1_800_000_000, by="ada")
+        report = ServiceReport(service=service, state=REFUSED, problem=f"{OUTSIDE}router:22")
+        status = OwnerStatus(connected=True, connection="connected", version="1", services=(report,))
+        self.assertEqual(
+            status_lines(status)[-1],
+            f"waiting for you: ssh → router:22, until {local_time(service.expires)}, asked by ada",
+        )
 
 
 class TextTests(SynchronousTestCase):

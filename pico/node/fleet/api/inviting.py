@@ -184,7 +184,10 @@ class Inviting:
             return await self._store.release((wanted.install or InstallRequest()).release or __version__), []
         except RequestError as error:
             if wanted.install:
-                advice = "if the machine has Pico already, give --target and --update-key to its agent instead"
+                advice = (
+                    "targets and update keys go into the install command, which needs a release, so if the machine has "
+                    "Pico already, give --target and --update-key to its agent instead"
+                )
                 raise RequestError(error.code, error.reason, f"{error.detail}; {advice}") from None
             if not self._store.location:
                 return None, []
