@@ -167,7 +167,8 @@ class ConsoleTests(SystemTestCase):
         page = visitor.page
         page.get_by_role("link", name="acme/hq").click()
         press(page.get_by_role("button", name="Check all"))
-        expect(row_of(page, "erp")).to_contain_text(re.compile("down: .*refused.*allowed.*Checked at", re.S))
+        expect(row_of(page, "erp")).to_contain_text(re.compile("down: .*refused.*allowed.*Nothing accepts", re.S))
+        expect(page.get_by_text("Checked at")).to_have_count(1)
         check_page(self, visitor, "problems")
         page.get_by_role("link", name="Overview").click()
         expect(page.locator(".todo")).to_contain_text("The service erp of agent acme/hq is down")
