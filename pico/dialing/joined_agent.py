@@ -7,7 +7,8 @@ Invariants:
   and a key from another boot is used only if the invitation accepts no new key.
 - An identity is replaced only after a join has succeeded, and the former identity is kept in another file.
 - A removed agent joins again only with an invitation that it never had as a member.
-- A new address or CA is adopted only after a renewal through it has succeeded.
+- A new address or CA is adopted only after a renewal through it has succeeded. A late renewal of another process does
+  not bring the former ones back.
 - An agent that has joined keeps working if its file cannot be read or written.
 - The time of day is never used. Only a node can tell whether a token has expired.
 """
@@ -275,7 +276,7 @@ class JoinedAgent:
             self._reports.warn(f"the fleet's new {what} does not work, so the agent keeps the old one: {error}")
             return
         self._reports.info(f"the agent uses the fleet's new {what} from now on")
-        self._save(self._granted(identity, grant, connect))
+        self._save(self._granted(identity, grant, connect), moved=True)
         if self.reporter is not None:
             self.reporter.granted(grant)
 
@@ -370,16 +371,21 @@ class JoinedAgent:
             self.plan.renew_now(self._now())
         self._use(stored)
 
-    def _save(self, identity: Identity, *, joined: bool = False) -> None:
-        """Use an identity, and write it to the file unless the user has deleted or replaced the file."""
+    def _save(self, identity: Identity, *, joined: bool = False, moved: bool = False) -> None:
+        """Use an identity, and write it to the file unless the user has deleted or replaced the file.
+
+        A mere renewal keeps the address and the CAs in the file, because another process may have stored newer ones.
+        """
+        kept = ["next_key", "next_invitation", "next_boot", "earlier_keys"]
+        if not (joined or moved or self.unsaved):
+            kept += ["url", "ca"]
 
         def change(stored: Identity | None) -> Identity | None:
             if stored is None:
                 return identity if joined or self._file.damage else None
             if stored.key == identity.key:
                 invitations = _latest(*stored.invitations, *identity.invitations)
-                pending = ("next_key", "next_invitation", "next_boot", "earlier_keys")
-                return replace(identity, invitations=invitations, **{name: getattr(stored, name) for name in pending})
+                return replace(identity, invitations=invitations, **{name: getattr(stored, name) for name in kept})
             if joined and stored.id:
                 write_private(self._file.path.with_name(f"{self._file.path.name}.former"), msgspec.json.encode(stored))
             return identity if joined else None
@@ -395,6 +401,7 @@ class JoinedAgent:
             self.unsaved = ""
             if self._file.content is not None and self._file.content.key == identity.key:
                 self._stored = self._file.content
+                self._use(self._stored)
 
 
 def shortened(report: Report) -> Report:

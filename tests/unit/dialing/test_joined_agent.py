@@ -1,4 +1,4 @@
-"""Which key an agent joins with, on the machine that first tried and on copies of its disk."""
+"""Which key an agent joins with, also on copies of its disk, and which address it stores."""
 
 from __future__ import annotations
 
@@ -86,3 +86,61 @@ class JoiningTests(SynchronousTestCase):
             self.join(fleet, self.disk, fault)
             self.reboot()
         self.assertEqual([self.join(fleet, self.disk)], fleet.keys)
+
+
+class MovingTests(SynchronousTestCase):
+    """Several processes of one machine share the file, and each of them learns of the fleet's new address."""
+
+    def setUp(self):
+        self.file = Path(self.mktemp()).absolute() / "identity.json"
+        self.file.parent.mkdir()
+        self.url = ""
+        #: If this is a list, each response waits for a Deferred that is appended to it.
+        self.delayed = None
+        self.renew(self.start())
+
+    def start(self):
+        connect = Connect(invitation=INVITATION, identity=str(self.file), follows_fleet=True)
+        return JoinedAgent(connect, self.send, lambda: 0.0)
+
+    async def send(self, connect, path, body):
+        if path == CHALLENGE_PATH:
+            return b'{"challenge": "c"}'
+        grant = JoinResponse(id="i", tenant="", name="n", endpoints=[], token="t", renew_after=60, url=self.url)
+        if self.delayed is not None:
+            self.delayed.append(Deferred())
+            await self.delayed[-1]
+        return msgspec.json.encode(grant)
+
+    def renew(self, agent):
+        self.successResultOf(Deferred.fromCoroutine(agent.renew()))
+
+    def test_late_renewal_of_another_process_does_not_bring_the_old_address_back(self):
+        quick = self.start()
+        slow = self.start()
+        self.delayed = []
+        renewing = Deferred.fromCoroutine(slow.renew())
+        [response] = self.delayed
+        self.delayed = None
+        self.url = "https://new.example.com"
+        self.renew(quick)
+
+        response.callback(None)
+        self.successResultOf(renewing)
+        self.assertFalse(quick.must_renew(""))
+        for agent in (quick, slow, self.start()):
+            self.assertEqual(agent.identity.url, "https://new.example.com")
+
+    def test_new_address_that_could_not_be_written_is_written_with_the_next_token(self):
+        agent = self.start()
+        content = self.file.read_bytes()
+        self.file.unlink()
+        self.file.mkdir()
+        self.url = "https://new.example.com"
+        self.renew(agent)
+        self.assertIn("cannot write", agent.unsaved)
+
+        self.file.rmdir()
+        self.file.write_bytes(content)
+        self.renew(agent)
+        self.assertEqual(self.start().identity.url, "https://new.example.com")
