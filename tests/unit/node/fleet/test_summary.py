@@ -61,13 +61,13 @@ class SummaryTests(HistoryTestCase):
 
     def test_agents_that_have_never_connected_need_attention_and_are_all_shown_while_they_are_few(self):
         for number in range(FEW_PROBLEMS - 2):
-            self.fleet.member(f"new-{number}")
+            self.fleet.member(f"new-{number}", tenant="acme")
         self.fleet.advance(5)
         summary = self.read("summary")
         self.assertEqual(summary["attention"], FEW_PROBLEMS)
         self.assertEqual(len(summary["problems"]), FEW_PROBLEMS)
         self.assertEqual(self.names("agents?healthy=true"), "shop")
-        self.fleet.member("one-more")
+        self.fleet.member("one-more", tenant="acme")
         self.fleet.advance(5)
         self.assertEqual(len(self.read("summary")["problems"]), SHOWN_PROBLEMS + 1)
 
