@@ -371,7 +371,7 @@ $(SYSTEMD_ROOT):
 
 # Earlier versions, from which test-systemd upgrades. A node of the first must restart; the second is replaced in place.
 FORMER := .clean-root/2df2180b/package
-REPLACEABLE := .clean-root/ebf4ce0d/package
+REPLACEABLE := .clean-root/35d4b511/package
 $(FORMER) $(REPLACEABLE): .clean-root/%/package:
 	@rm -rf $(dir $@)source && mkdir -p $(dir $@)source && git archive $* | tar -x -C $(dir $@)source
 	@$(FOR_TESTS) $(dir $@)source/etc/debian/build $@ $(PYTHON)

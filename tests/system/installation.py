@@ -15,7 +15,7 @@ from pathlib import Path
 from tests.system.processes import ROOT
 
 #: The commit of the latest release that nodes are upgraded from.
-RELEASED = "ebf4ce0d"
+RELEASED = "35d4b511"
 
 #: Stands for the files of the source tree, including changes that are not committed.
 CURRENT = "current"
