@@ -58,12 +58,16 @@ class _Separate(enum.Enum):
 
 
 class SharedTunnels:
-    """The shared connections of one agent. It is the dialer and the watcher of their listener."""
+    """Keeps the shared connections of one agent open, and chooses the connection for each tunnel of an endpoint.
+
+    A :class:`Listener` does the reconnecting. It dials through this object and reports to it, so that this object sees
+    every attempt and every loss, and can decide when to fall back to separate tunnels.
+    """
 
     def __init__(
         self, nodes: Sequence[TunnelDialer], *, connections: int, refusals: RefusalDelays, rng: random.Random
     ) -> None:
-        """:param nodes: connect the control tunnels that offer to be shared."""
+        """:param nodes: one dialer for each node's address, which asks that node for a shared connection."""
         self.clock = nodes[0].clock
         self.connections = connections
         #: How many shared connections have been established so far.
@@ -109,20 +113,34 @@ class SharedTunnels:
         :param used: returns the number of the endpoint's tunnels on a connection.
         :raises DialError: no node can be reached.
         """
-        has_unused = any(not used(each.session) for each in self._usable())
-        is_complete = len(self._usable()) >= self.connections
-        should_wait = self._error is None or not (self._usable() or self._is_refused)
-        if self._listener is not None and not (has_unused or is_complete) and should_wait:
-            error = await self._attempted.wait()
-            if error is not None and self._separate is _Separate.WORTH_TRYING and not self._usable():
-                self._separate = _Separate.UNTRIED
-            elif error is not None and not (self._usable() or self._is_refused):
-                raise DialError(str(error), error.status, error.retry_after)
+        if self._should_await_attempt(used):
+            await self._await_attempt()
         usable = [each for each in self._usable() if each.session.groups < MAX_REGISTRATIONS]
         reached = {each.node for each in usable if used(each.session)}
         if self._has_old_node and all(each.node in reached for each in usable):
             return None  # The endpoint is looking for a further node, which may be an old one.
         return min(usable, key=lambda each: used(each.session), default=None)
+
+    def _should_await_attempt(self, used: Callable[[TunnelSession], int]) -> bool:
+        """Return whether the next attempt to connect may bring a better connection for the endpoint's tunnel."""
+        usable = self._usable()
+        if self._listener is None or len(usable) >= self.connections:
+            return False
+        if any(not used(each.session) for each in usable):
+            return False
+        if self._error is None:
+            return True
+        return not usable and not self._only_sharing_fails
+
+    async def _await_attempt(self) -> None:
+        """:raises DialError: the attempt has failed, and a separate tunnel would probably fail too."""
+        error = await self._attempted.wait()
+        if error is None or self._usable():
+            return
+        if self._separate is _Separate.WORTH_TRYING:
+            self._separate = _Separate.UNTRIED  # This endpoint tries a separate tunnel, and the others do not.
+        elif not self._only_sharing_fails:
+            raise DialError(str(error), error.status, error.retry_after)
 
     def registration_failed(self, connection: Tunnel, error: DialError) -> None:
         if error.status is None and connection in self._usable():
@@ -143,8 +161,11 @@ class SharedTunnels:
             self._listener.replace()
 
     @property
-    def _is_refused(self) -> bool:
-        """Whether the latest attempt has failed in a way that says nothing about separate tunnels."""
+    def _only_sharing_fails(self) -> bool:
+        """Whether separate tunnels may work although the latest attempt to open a shared connection has failed.
+
+        That is so if a node has responded with a refusal, or if a separate tunnel has connected since.
+        """
         error = self._error
         if error is None:
             return False

@@ -307,3 +307,14 @@ class PingTests(SynchronousTestCase):
         session.send(stream, b"abc")
         session.receive_data(ping(9), 0.0)
         self.assertEqual(drain(session), pong(9) + data(1, b"abc"))
+
+
+class GroupTests(SynchronousTestCase):
+    def test_group_is_kept_until_its_last_stream_has_ended(self) -> None:
+        session = server()
+        group = session.group_of(7)
+        stream = session.open(group)
+        session.release_group(group)
+        self.assertIs(session.groups.get(7), group)
+        session.reset(stream)
+        self.assertNotIn(7, session.groups)
