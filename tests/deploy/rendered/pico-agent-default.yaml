@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico-agent
     app.kubernetes.io/instance: pico-agent
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
 spec:
   maxUnavailable: 1
   selector:
@@ -27,9 +27,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico-agent
     app.kubernetes.io/instance: pico-agent
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
 automountServiceAccountToken: false
 ---
 # Source: pico-agent/templates/configmap.yaml
@@ -41,9 +41,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico-agent
     app.kubernetes.io/instance: pico-agent
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
 data:
   agent.yaml: |
     connect:
@@ -68,9 +68,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico-agent
     app.kubernetes.io/instance: pico-agent
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
 spec:
   replicas: 2
   selector:
@@ -88,9 +88,9 @@ spec:
       labels:
         app.kubernetes.io/name: pico-agent
         app.kubernetes.io/instance: pico-agent
-        app.kubernetes.io/version: "0.4.0"
+        app.kubernetes.io/version: "0.5.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: pico-agent-0.4.0
+        helm.sh/chart: pico-agent-0.5.0
     spec:
       serviceAccountName: pico-agent
       automountServiceAccountToken: false
@@ -107,7 +107,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: agent
-          image: "pico:0.4.0"
+          image: "pico:0.5.0"
           imagePullPolicy: IfNotPresent
           args: [agent, start, --config.path=/etc/pico/agent.yaml]
           ports:
@@ -164,9 +164,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico-agent
     app.kubernetes.io/instance: pico-agent
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -184,9 +184,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico-agent
     app.kubernetes.io/instance: pico-agent
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     # A failed job stays until the next attempt, so that its log can be read.
@@ -216,7 +216,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: check
-          image: "pico:0.4.0"
+          image: "pico:0.5.0"
           imagePullPolicy: IfNotPresent
           args: [config, check, agent, --config.path=/etc/pico/agent.yaml]
           terminationMessagePolicy: FallbackToLogsOnError

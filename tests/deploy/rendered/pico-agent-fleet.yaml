@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico-agent
     app.kubernetes.io/instance: pico-agent
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
 automountServiceAccountToken: false
 ---
 # Source: pico-agent/templates/configmap.yaml
@@ -22,9 +22,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico-agent
     app.kubernetes.io/instance: pico-agent
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
 data:
   agent.yaml: |
     connections: 2
@@ -47,9 +47,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico-agent
     app.kubernetes.io/instance: pico-agent
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
   annotations:
     # The invitation is used up, so a new installation needs this identity.
     helm.sh/resource-policy: keep
@@ -69,9 +69,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico-agent
     app.kubernetes.io/instance: pico-agent
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
 spec:
   replicas: 1
   selector:
@@ -86,9 +86,9 @@ spec:
       labels:
         app.kubernetes.io/name: pico-agent
         app.kubernetes.io/instance: pico-agent
-        app.kubernetes.io/version: "0.4.0"
+        app.kubernetes.io/version: "0.5.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: pico-agent-0.4.0
+        helm.sh/chart: pico-agent-0.5.0
     spec:
       serviceAccountName: pico-agent
       automountServiceAccountToken: false
@@ -107,7 +107,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: agent
-          image: "pico:0.4.0"
+          image: "pico:0.5.0"
           imagePullPolicy: IfNotPresent
           args: [agent, start, --config.path=/etc/pico/agent.yaml]
           env:
@@ -180,9 +180,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico-agent
     app.kubernetes.io/instance: pico-agent
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -200,9 +200,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico-agent
     app.kubernetes.io/instance: pico-agent
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     # A failed job stays until the next attempt, so that its log can be read.
@@ -232,7 +232,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: check
-          image: "pico:0.4.0"
+          image: "pico:0.5.0"
           imagePullPolicy: IfNotPresent
           args: [config, check, agent, --config.path=/etc/pico/agent.yaml]
           env:

@@ -10,7 +10,7 @@ metadata:
     app.kubernetes.io/instance: pico-agent
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
 data:
   agent.yaml: |
     connect:
@@ -47,7 +47,7 @@ metadata:
     app.kubernetes.io/instance: pico-agent
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
 spec:
   replicas: 1
   selector:
@@ -67,7 +67,7 @@ spec:
         app.kubernetes.io/instance: pico-agent
         app.kubernetes.io/version: "1.2.3"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: pico-agent-0.4.0
+        helm.sh/chart: pico-agent-0.5.0
         team: shop
       annotations:
         example.com/a: b
@@ -179,7 +179,7 @@ metadata:
     app.kubernetes.io/instance: pico-agent
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
     release: prometheus
 spec:
   selector:
@@ -208,7 +208,7 @@ metadata:
     app.kubernetes.io/instance: pico-agent
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -228,7 +228,7 @@ metadata:
     app.kubernetes.io/instance: pico-agent
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-agent-0.4.0
+    helm.sh/chart: pico-agent-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     # A failed job stays until the next attempt, so that its log can be read.

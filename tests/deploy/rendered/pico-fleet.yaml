@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico
     app.kubernetes.io/instance: pico
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -46,9 +46,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico
     app.kubernetes.io/instance: pico
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
 spec:
   maxUnavailable: 1
   selector:
@@ -65,9 +65,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico
     app.kubernetes.io/instance: pico
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
 automountServiceAccountToken: false
 ---
 # Source: pico/templates/secret.yaml
@@ -79,9 +79,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico
     app.kubernetes.io/instance: pico
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
   annotations:
     # After a reinstallation, nodes that are still running need the same key.
     helm.sh/resource-policy: keep
@@ -98,9 +98,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico
     app.kubernetes.io/instance: pico
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
 data:
   pico.yaml: |
     log:
@@ -116,9 +116,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico
     app.kubernetes.io/instance: pico
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
     app.kubernetes.io/component: cluster
 spec:
   clusterIP: None
@@ -141,9 +141,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico
     app.kubernetes.io/instance: pico
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
     app.kubernetes.io/component: proxy
 spec:
   type: ClusterIP
@@ -165,9 +165,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico
     app.kubernetes.io/instance: pico
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
     app.kubernetes.io/component: upstream
 spec:
   type: ClusterIP
@@ -189,9 +189,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico
     app.kubernetes.io/instance: pico
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
     app.kubernetes.io/component: admin
 spec:
   type: ClusterIP
@@ -210,9 +210,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico
     app.kubernetes.io/instance: pico
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
 spec:
   replicas: 3
   serviceName: pico-cluster
@@ -231,9 +231,9 @@ spec:
       labels:
         app.kubernetes.io/name: pico
         app.kubernetes.io/instance: pico
-        app.kubernetes.io/version: "0.4.0"
+        app.kubernetes.io/version: "0.5.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: pico-0.4.0
+        helm.sh/chart: pico-0.5.0
     spec:
       serviceAccountName: pico
       automountServiceAccountToken: false
@@ -252,7 +252,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: pico
-          image: "pico:0.4.0"
+          image: "pico:0.5.0"
           imagePullPolicy: IfNotPresent
           args: [server, --config.path=/etc/pico/pico.yaml]
           env:
@@ -368,9 +368,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico
     app.kubernetes.io/instance: pico
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -389,9 +389,9 @@ metadata:
   labels:
     app.kubernetes.io/name: pico
     app.kubernetes.io/instance: pico
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     # A failed job stays until the next attempt, so that its log can be read.
@@ -421,7 +421,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: check
-          image: "pico:0.4.0"
+          image: "pico:0.5.0"
           imagePullPolicy: IfNotPresent
           args: [config, check, server, --config.path=/etc/pico/pico.yaml]
           env:

@@ -10,7 +10,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -51,7 +51,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
 spec:
   maxUnavailable: 40%
   selector:
@@ -70,7 +70,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
   annotations:
     example.com/c: d
 automountServiceAccountToken: false
@@ -86,7 +86,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
 data:
   pico.yaml: |
     admin:
@@ -116,7 +116,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
     grafana_dashboard: "1"
 data:
   pico-agents.json: '{}'
@@ -136,7 +136,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
     app.kubernetes.io/component: cluster
 spec:
   clusterIP: None
@@ -161,7 +161,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
     app.kubernetes.io/component: proxy
   annotations:
     example.com/lb: "yes"
@@ -188,7 +188,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
     app.kubernetes.io/component: upstream
   annotations:
     example.com/lb: "no"
@@ -216,7 +216,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
     app.kubernetes.io/component: admin
   annotations:
     example.com/internal: "yes"
@@ -239,7 +239,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
 spec:
   replicas: 5
   serviceName: tunnels-cluster
@@ -260,7 +260,7 @@ spec:
         app.kubernetes.io/instance: pico
         app.kubernetes.io/version: "1.2.3"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: pico-0.4.0
+        helm.sh/chart: pico-0.5.0
         team: edge
       annotations:
         example.com/a: b
@@ -427,7 +427,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
 spec:
   ingressClassName: nginx
   tls:
@@ -456,7 +456,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
   annotations:
     nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"
     nginx.ingress.kubernetes.io/proxy-send-timeout: "3600"
@@ -488,7 +488,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
   annotations:
     example.com/e: f
 spec:
@@ -514,7 +514,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
 spec:
   parentRefs:
     - name: edge
@@ -538,7 +538,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
 spec:
   targetRef: {group: "", kind: Service, name: tunnels-proxy}
   default:
@@ -557,7 +557,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
     release: prometheus
 spec:
   # Alert rules for Prometheus. docs/howto/alerts.md explains each alert and what to do about it.
@@ -581,7 +581,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
     release: prometheus
 spec:
   selector:
@@ -614,7 +614,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
@@ -634,7 +634,7 @@ metadata:
     app.kubernetes.io/instance: pico
     app.kubernetes.io/version: "1.2.3"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: pico-0.4.0
+    helm.sh/chart: pico-0.5.0
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     # A failed job stays until the next attempt, so that its log can be read.

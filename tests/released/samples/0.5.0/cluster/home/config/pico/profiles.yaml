@@ -1,0 +1,4 @@
+default:
+  connect:
+    url: 127.0.0.1:8001
+    token: eyJhbGciOiJFUzI1NiIsInR5cCI6IkpXVCJ9.eyJzdWIiOiJhZ2VudCIsImp0aSI6IjU4MjcwZTE4N2MyZGEzYzAiLCJpYXQiOjE3OTg2ODQzNjIsInBpY28iOnsiZW5kcG9pbnRzIjpbIioiXX19.vyPRx4uZEqBlCAZNyCpn4pOJRwsPbrKJptDuLyNHp_QxIDRKTpJAFDpGmoTmFVoiMYURe8lg7kaWSjlRIxLOrA

@@ -1,0 +1,4 @@
+default:
+  connect:
+    url: 127.0.0.1:8001
+    token: eyJhbGciOiJFUzI1NiIsInR5cCI6IkpXVCJ9.eyJzdWIiOiJhZ2VudCIsImp0aSI6ImZlYTg2ODkxOTI4OTdkOTgiLCJpYXQiOjE3OTg2ODQzNTUsInBpY28iOnsiZW5kcG9pbnRzIjpbIioiXX19.fs_NrFkffYlqiKayXze5nQXvvPtv79pGiRtDqmXa5K7aRZlP4UjRjyk2bXqof-CiqBoxYUAw3OlXbFN7olrU6w
