@@ -125,7 +125,7 @@ install_program() {
     fetch_program "$1" "$home"
     place_program
     ln -sfn "$home/pico" "$prefix/bin/pico"
-    echo "installed $version as $prefix/bin/pico; running agents use it after their next restart"
+    echo "installed $version as $prefix/bin/pico; any running agents use it after their next restart"
     mention_former_parents
     case :$PATH: in
         *":$prefix/bin:"*) ;;

@@ -452,6 +452,8 @@ class NodeURL:
         """
         if is_local(self.host):
             return "start a node there, or correct connect.url"
+        if self.port not in _PORT_NAMES:
+            return "check the address, and that a node runs there"
         port = "proxy" if self.port == PROXY_PORT else "upstream"
         return f"start a node there; one without {port}.auth or {port}.bind_addr accepts only its own machine"
 

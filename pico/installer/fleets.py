@@ -341,6 +341,10 @@ def describe_unit(installation: FleetInstallation) -> Mapping[str, object]:
     return {"unit": installation.unit, "file": "", "state": state, "status": "", "enabled": False, "pid": 0}
 
 
+#: Begins the line about a service whose address the customer has not allowed.
+WAITING: Final = "waiting for you"
+
+
 def status_lines(status: OwnerStatus) -> list[str]:
     """Say whether the agent is connected, what is allowed and open, and which requests are waiting."""
     lines = [f"{status.connection}, version {status.version}" if status.connected else status.connection]
@@ -352,7 +356,7 @@ def status_lines(status: OwnerStatus) -> list[str]:
     for each in status.services:
         service = each.service
         is_waiting = each.problem.startswith(OUTSIDE)
-        word = "waiting for you" if is_waiting else {"applied": "open", "": "opening"}.get(each.state, "not open")
+        word = WAITING if is_waiting else {"applied": "open", "": "opening"}.get(each.state, "not open")
         address = each.problem.removeprefix(OUTSIDE) if is_waiting else service.address
         parts = [f"{word}: {service.endpoint} \N{RIGHTWARDS ARROW} {address}"]
         if service.public:

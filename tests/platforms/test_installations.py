@@ -97,7 +97,9 @@ class AdministratorTests(MachineTestCase):
         other, db = second.connect("db"), first.connect("db")
 
         self.assertIn(f"sudo {_SECOND}/pico service restart", self.type("sudo pico service restart", 2))
-        self.assertEqual(self.type("sudo pico service status").count("waiting for you: router → 10.0.5.2:22"), 2)
+        status = self.type("sudo pico service status")
+        self.assertEqual(status.count("waiting for you: router → 10.0.5.2:22"), 2)
+        self.assertEqual(status.count("service allow ADDRESS [--for DURATION]"), 2)
         self.assertIn("run this as root", self.type(f"{_FIRST}/pico service allow localhost", 1))
         reach = (
             f"find {_FIRST} {_SECOND} /etc/systemd/system ! -type l -writable; cat {_SECOND}/*.* /var/lib/pico-*org/*"

@@ -104,6 +104,22 @@ class ConsoleTests(SystemTestCase):
         press(page.get_by_role("button", name="Withdraw the invitation"))
         expect(page.locator("h1")).to_have_text("acme/hq is no longer invited")
 
+    def test_install_command_allows_the_first_service_unless_targets_are_given(self) -> None:
+        self.start()
+        page = self.open_as_operator().page
+        for name, targets, flags in [
+            ("hq", "", "--target localhost --target 10.0.5.9:3389 "),
+            ("plant", "10.0.6.0/24", "--target 10.0.6.0/24 "),
+        ]:
+            page.goto(f"{self.url}?invite&tenant=acme")
+            page.get_by_label("Agent's name").fill(name)
+            page.get_by_label("Targets").fill(targets)
+            page.get_by_label("First service").fill(f"{name}-desktop")
+            page.get_by_label("Its address").fill("10.0.5.9:3389")
+            page.keyboard.press("Enter")
+            expect(page.locator("mark")).to_have_text(f"{flags}--update-key '{self.key}'")
+            expect(page.locator(".terms")).to_contain_text(f"{name}-desktop at tcp://10.0.5.9:3389")
+
     def test_tokens_see_only_their_customers_and_their_actions(self) -> None:
         self.start(**{"admin.auth.hmac_secret_key": SECRET})
         for name in ("acme/hq", "globex/hq"):
@@ -169,6 +185,7 @@ class ConsoleTests(SystemTestCase):
         press(page.get_by_role("button", name="Check all"))
         expect(row_of(page, "erp")).to_contain_text(re.compile("down: .*refused.*allowed.*Nothing accepts", re.S))
         expect(page.get_by_text("Checked at")).to_have_count(1)
+        self.assertIn("; failing: erp; waiting for the customer: router ", self.fleet("list"))
         check_page(self, visitor, "problems")
         page.get_by_role("link", name="Overview").click()
         expect(page.locator(".todo")).to_contain_text("The service erp of agent acme/hq is down")

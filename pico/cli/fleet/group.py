@@ -262,7 +262,8 @@ def invite(
             click.echo(
                 "Then start the agent there, with the addresses that you may reach:\n  pico agent managed --target …\n"
             )
-    click.echo(printable(f"The agent connects to {made.url}, and may serve {_scope(made)}."))
+    who = f"The agent {full_name(made.tenant, made.name)}" if made.name and uses == 1 else "The agent"
+    click.echo(printable(f"{who} connects to {made.url}, and may serve {_scope(made)}."))
     click.echo(printable(made.explanation))
 
 

@@ -97,9 +97,10 @@ def _row(agent: ListedAgent) -> list[str]:
 def _state(agent: ListedAgent) -> str:
     copies = f", on {agent.machines} machines" if agent.is_copied else ""
     failing = f"; failing: {', '.join(agent.failing)}" if agent.failing else ""
+    waiting = f"; waiting for the customer: {', '.join(agent.refused)}" if agent.refused else ""
     shared = f"; shares the name {', '.join(agent.shared)}" if agent.shared else ""
     hidden = "; has services that you cannot see" if agent.hidden else ""
-    return describe_state(agent.state, agent.since, time.time()) + copies + failing + shared + hidden
+    return describe_state(agent.state, agent.since, time.time()) + copies + failing + waiting + shared + hidden
 
 
 @click.command("show", cls=FleetCommand)

@@ -299,7 +299,7 @@ def status(program: str | None, output: str) -> None:
     """
     import msgspec
 
-    from pico.installer.fleets import describe_unit, own_installation, status_lines
+    from pico.installer.fleets import WAITING, describe_unit, own_installation, status_lines
 
     installations = [] if program else service_fleet.installations_meant()
     others: Sequence[Mapping[str, object]] = []
@@ -317,6 +317,8 @@ def status(program: str | None, output: str) -> None:
         connected = record["state"] == "active" and bool(re.search("(?<!not )connected to", str(record["status"])))
         records.append({**record, "connected": connected, **(msgspec.to_builtins(told) if told else {})})
         own = status_lines(told) if told else [_one_line(record)]
+        if any(line.startswith(WAITING) for line in own):
+            own.append(f"to agree to a request, run: {each.command} service allow ADDRESS [--for DURATION]")
         if record["state"] != "active":
             own.append(f"the agent is not running; for the reason, run: {each.command} service logs")
         is_alone = len(installations) + len(others) == 1

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
-from pico.installer.fleets import FleetInstallation, plain, run_pico, status_lines
+from pico.installer.fleets import WAITING, FleetInstallation, plain, run_pico, status_lines
 from pico.installer.install import read_service
 from pico.installer.systemd import Manager, find_account, is_root
 from pico.installer.units import UNIT_NAMES, InstalledService
@@ -18,7 +18,7 @@ from pico.tools.doctor.finding import Finding, Level, fail, ok
 #: What the beginning of a line of the status means.
 _ADVICE: Final = {
     "problem": (Level.FAIL, "correct the file; until then it allows nothing"),
-    "waiting for you": (Level.WARN, "if you agree, run: {command} service allow ADDRESS"),
+    WAITING: (Level.WARN, "if you agree, run: {command} service allow ADDRESS"),
     "not open": (Level.WARN, "tell the fleet's operator"),
 }
 

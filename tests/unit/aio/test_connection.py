@@ -105,6 +105,10 @@ class ConnectionTests(AsyncTestCase):
             self.run_async(run())
         self.assertEqual(str(caught.exception), "502: upstream unreachable: no way")
 
+    def test_refused_connection_at_a_public_port_has_no_advice_about_settings(self) -> None:
+        advice = parse_node_url("https://example.com").advice_if_refused
+        self.assertEqual(advice, "check the address, and that a node runs there")
+
     def test_refused_connection_comes_with_the_next_step(self) -> None:
         for host, advice in (
             ("localhost", "start a node there, or correct connect.url"),

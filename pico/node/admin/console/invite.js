@@ -4,7 +4,7 @@ import { call, can, get, grantsWith, hasTenant, link, mount, query, settings, us
 import { Copy, Dim, Failure, FailureOrQuestion, Form, LoadFailure, Missing, Sign, Targets } from "./parts.js";
 import { agentLink, invitationLink, invitedName, useTitle } from "./parts.js";
 import { Refusal, check, stateOf } from "./services.js";
-import { clock, command, date, fullName, labelsOf, number, plural, withScheme } from "./words.js";
+import { clock, command, date, fullName, hostAndPort, labelsOf, number, plural, withScheme } from "./words.js";
 
 const SYSTEMS = { linux: ["Linux", "For a shell with sudo."], windows: ["Windows", "For an administrator's PowerShell."] };
 const ENDINGS = { open: "is invited", used: "has joined", expired: "was not installed in time", withdrawn: "is no longer invited" };
@@ -13,11 +13,20 @@ const NO_UPDATES = "never, because the install command has no update key, and on
 
 const split = (text, separator = "\n") => text.split(separator).map((each) => each.trim()).filter(Boolean);
 
+// Without targets, an agent allows only its own machine, so a first service elsewhere would wait for the customer.
+function defaultTargets(service) {
+  const [host, port] = hostAndPort(service?.address ?? "");
+  if (!host || host === "localhost") return [];
+  return ["localhost", `${host}:${port}`];
+}
+
 async function invite(fields) {
-  const [tenant, name, targets] = [fields.tenant.trim(), fields.name, split(fields.targets)];
+  const tenant = fields.tenant.trim();
+  const { name } = fields;
   const labels = split(fields.labels, ",").map((each) => /^([^=]+)=(.*)$/.exec(each)?.slice(1));
   if (!labels.every(Boolean)) throw new Error("write each label as NAME=VALUE");
   const service = (fields.endpoint || fields.address) && { endpoint: fields.endpoint.trim(), address: withScheme(fields.address.trim()) };
+  const targets = fields.targets.trim() ? split(fields.targets) : defaultTargets(service);
   // The agent may serve whatever the viewer may grant.
   const patterns = grantsWith("fleet").find((grant) => hasTenant(grant, tenant))?.endpoints;
   const created = await call("POST", "/invitations", {}, {
@@ -71,7 +80,7 @@ function InviteForm({ inviting }) {
           <input name="name" size="18" required pattern="[a-z0-9]([a-z0-9\\-]*[a-z0-9])?"
             title="Lowercase letters, digits and inner hyphens" onInput=${({ target }) => setName(target.value)} /></label>
       </div>
-      <label><strong>Targets</strong><textarea name="targets" rows="2" placeholder="localhost"></textarea>
+      <label><strong>Targets</strong><textarea name="targets" rows="2" placeholder="localhost and the first service"></textarea>
         <small>What you may expose later: one host, host:port or network per line. After the installation, only the${" "}
           customer can change them.</small></label>
       ${grantsWith("expose").length > 0 && html`<div>
