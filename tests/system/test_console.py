@@ -6,19 +6,23 @@ import json
 import re
 import socket
 import sqlite3
+import time
 from contextlib import closing
 from urllib.parse import quote
 
 from playwright.sync_api import expect
 
+from pico.wire.fleet import CHALLENGE_PATH, TOKEN_PATH
 from tests.system.case import Node, SystemTestCase, pico, run
 from tests.system.console import Journey, check_page, press, row_of
 from tests.system.customers import Gateway, token
+from tests.system.fleets import ask, post
 from tests.system.http_client import fetch
 from tests.system.processes import PICO, eventually, free_port
 from tests.system.staff import Desk, StaffCluster, choose_account, start_provider
 from tests.system.test_gateway_browser import Device
 from tests.unit.node.fleet.releases import ARCHIVE, publish
+from tests.unit.node.fleet.support import Device as Member
 from tests.unit.node.tokens.support import SECRET, sign
 from tests.unit.testing.browser import Visitor, visit
 
@@ -119,6 +123,19 @@ class ConsoleTests(SystemTestCase):
             page.keyboard.press("Enter")
             expect(page.locator("mark")).to_have_text(f"{flags}--update-key '{self.key}'")
             expect(page.locator(".terms")).to_contain_text(f"{name}-desktop at tcp://10.0.5.9:3389")
+
+    def test_timed_target_is_shown_with_its_end(self) -> None:
+        self.start()
+        device = Member(json.loads(self.fleet("invite", "acme/hq", "--endpoint=*", "-o", "json"))["invitation"])
+        self.assertEqual(ask(self.node, device, joins=True).status, 200)
+        timed = {"id": "a", "target": "router:22", "end": int(time.time()) + 3 * 3600 + 600}
+        report = {"revision": 0, "targets": ["db:5432", "router:22"], "timed_targets": [timed]}
+        challenge = post(self.node, CHALLENGE_PATH).json()["challenge"]
+        self.assertEqual(post(self.node, TOKEN_PATH, device.proof(challenge, joins=False, report=report)).status, 200)
+        page = self.open_as_operator().page
+        page.get_by_role("link", name="acme/hq").click()
+        expect(page.locator(".target")).to_have_text(["db:5432", "router:22 ends in 3 h"])
+        expect(page.locator(".activity")).to_contain_text(re.compile(r"allowed router:22 until \d+ \w+, \d\d:\d\d"))
 
     def test_tokens_see_only_their_customers_and_their_actions(self) -> None:
         self.start(**{"admin.auth.hmac_secret_key": SECRET})

@@ -31,6 +31,11 @@ class HelpTests(SynchronousTestCase):
         for path, _ in commands():
             self.assertEqual(invoke("help", *path).stdout, invoke(*path, "-h").stdout, path)
 
+    def test_commands_of_the_fleet_are_grouped_by_job(self):
+        text = invoke("fleet", "-h").stdout
+        self.assertIn("Commands:\n Add and remove agents\n  invite ", text)
+        self.assertIn("\n\n Open services\n  expose ", text)
+
     def test_groups_list_each_command_once_with_a_whole_summary(self):
         for path, group in commands():
             if not isinstance(group, click.Group):

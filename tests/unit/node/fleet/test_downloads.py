@@ -121,6 +121,9 @@ class DownloadTests(FleetTestCase):
         for install, expected in (({}, ["10.0.5.0/24", "db:5432"]), ({"targets": ["erp"]}, ["erp"])):
             made = json_of(self.invite(name="plant", replace=True, install=install))
             self.assertEqual(re.findall(r"--target '?([^ ')]+)", made["install"]["linux"]), expected)
+        made = json_of(self.invite(name="plant", uses=5))
+        self.assertEqual(re.findall(r"--target '?([^ ')]+)", made["install"]["linux"]), ["localhost"])
+        self.assertEqual(json_of(self.invite(name="unknown", replace=True))["error"], "no such agent")
 
     def test_line_that_cannot_be_written_is_an_error_only_if_it_was_requested(self):
         self.assertIsNone(json_of(self.invite())["install"]["windows"])
