@@ -111,7 +111,7 @@ def as_svg(frames: list[tuple[float, list[str]]]) -> str:
 
 
 def take_picture(link: str) -> None:
-    visitor = Visitor([link], size=(1200, 380), dark=False, scripts=True)
+    visitor = Visitor([link], size=(1200, 400), dark=False, scripts=True)
     visitor.page.goto(link)
     visitor.page.wait_for_selector("text=plant-2")
     visitor.page.screenshot(path=PICTURES / "agents.png")
