@@ -144,7 +144,8 @@ class SampleTests(SynchronousTestCase):
         for sample in self.samples("public"):
             state = shutil.copytree(sample, Path(self.mktemp()))
             _, needs_new_tokens = with_own_keys(ServerConfig(domain=DOMAIN, state_dir=str(state)))
-            (state / HISTORY).unlink()  # This is the only file that a start adds.
+            if not (sample / HISTORY).exists():
+                (state / HISTORY).unlink()  # This is the only file that a start adds.
             store = CertificateStore(state / "certificates", Saver(Clock()))
             self.assertEqual({each.name for each in store.load()}, {DOMAIN, f"my-http.{DOMAIN}"})
             self.assertEqual(list(store.load_orders().full_at), [DOMAIN])

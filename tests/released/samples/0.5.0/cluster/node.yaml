@@ -1,20 +1,20 @@
 access:
   office:
-  - password: $argon2id$v=19$m=19456,t=2,p=1$TmF2zo12jfBdL4rfEEP4/Q$qHKy7Dnpjhrw2RHmYw/WugZcyhnCPv3xMFL5FwObvy0
+  - password: $argon2id$v=19$m=19456,t=2,p=1$xlZtz8d5gGRr51pJkkD2/Q$IELT88w/rDg+4/rto05GHN4Vxx5Kp7gGPJMovuXoxHc
 admin: &id001
   auth:
     ecdsa_public_key: '-----BEGIN PUBLIC KEY-----
 
-      MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEQq5UZvVcrbsmAJrRlax7A2cESh3h
+      MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEHbFo4wB85n40TVoRpqI//zSmhybA
 
-      dDH8+7pCA177+QNsDYBpRmpck3TvfY1MackuWBMSyOchWWzq6VMf/fXv4w==
+      uRZ+O2GQZ/S87iGgfNbmCKbiXSUBvRtPW+ncgZLNPtpBrhb7xkUOtqIOWA==
 
       -----END PUBLIC KEY-----
 
       '
 cluster:
   secret_keys:
-  - b19e019e03d56505f74a875b3e2477ca6c53adc63c7da33dc5c586acd3dbf3bd
+  - 61869784fab9f04e9efcd6ded0a860d02f0a484d27cb3f98556314179d4ea31a
 login:
   client_id: pico
   client_secret: secret

@@ -221,32 +221,32 @@ CREATE TABLE public.visits (
     closed double precision,
     tunnels text NOT NULL
 );
-INSERT INTO public.agent_reports VALUES ('h3ne6nxckbft6ym95v2z', 'acme', 'http://127.0.0.1:8001', '{"url":"http://127.0.0.1:8001","update":{"unable":"runs in a container","installed":"0.5.0"}}');
-INSERT INTO public.agent_reports VALUES ('udh67b7yk2namc79bjc5', 'acme', 'http://127.0.0.1:8001', '{"url":"http://127.0.0.1:8001","update":{"unable":"runs in a container","installed":"0.5.0"}}');
-INSERT INTO public.agents VALUES ('h3ne6nxckbft6ym95v2z', 'acme', 'kept', 'akMJtvY7yuU0scf-AH6dXLt_PIzM7CulfnOe4aFMsCw', 'cbmwrnmyy3ue', '["kept"]', '{"plan":"gold"}', 0, 0, 'vm', 'linux-amd64', '0.5.0', 1798684376.313466, 1798684376.313466, 0, 3, 1798684377.791756, NULL);
-INSERT INTO public.agents VALUES ('udh67b7yk2namc79bjc5', 'acme', 'removed', 'lvnoOK8hi6m0QJ69WqBS8dcpy_g6NCm0bd63TIgrjCE', 'aa7qwedgvw8k', '["removed","lost"]', '{"plan":"gold"}', 0, 0, 'vm', 'linux-amd64', '0.5.0', 1798684377.286427, 1798684377.286427, 1798684378, 4, 1798684378.547691, 1798684378.547691);
-INSERT INTO public.daily_usage VALUES ('2026-12-31', 'acme', 'kept', 'c1257351554417cb', 1, 1, 0, 0, 15);
-INSERT INTO public.deliveries VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1798684376314, 'h3ne6nxckbft6ym95v2z', 1798684376.683515, 1, 1798684381.735181);
-INSERT INTO public.deliveries VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1798684377287, 'udh67b7yk2namc79bjc5', 1798684377.315389, 0, 1798684377.315389);
-INSERT INTO public.deliveries VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1798684378548, 'udh67b7yk2namc79bjc5', 1798684378.976323, 0, 1798684378.976323);
-INSERT INTO public.endpoint_names VALUES ('h3ne6nxckbft6ym95v2z', 'served', 'acme', 'kept');
-INSERT INTO public.endpoint_names VALUES ('udh67b7yk2namc79bjc5', 'served', 'acme', 'removed');
-INSERT INTO public.events VALUES (1798684376314, 'evt_883fd167396a5fb6e5f90fec', 'agent.joined', 'acme', 'h3ne6nxckbft6ym95v2z', 1798684376.313466, 1798684376.313466, '{"agent_id":"h3ne6nxckbft6ym95v2z","tenant":"acme","name":"kept","labels":{"plan":"gold"}}');
-INSERT INTO public.events VALUES (1798684377287, 'evt_4172b1403e45e755dd94e15e', 'agent.joined', 'acme', 'udh67b7yk2namc79bjc5', 1798684377.286427, 1798684377.286427, '{"agent_id":"udh67b7yk2namc79bjc5","tenant":"acme","name":"removed","labels":{"plan":"gold"}}');
-INSERT INTO public.events VALUES (1798684378548, 'evt_84589d2088e6a72b4145beaf', 'agent.removed', 'acme', 'udh67b7yk2namc79bjc5', 1798684378.547691, 1798684378.547691, '{"agent_id":"udh67b7yk2namc79bjc5","tenant":"acme","name":"removed","labels":{"plan":"gold"},"by":"root"}');
-INSERT INTO public.fleet VALUES ('1e5ec5050275332350324aaacea87c57', 8, 4, '');
-INSERT INTO public.history VALUES (1798684378548, 1798684376.660222);
-INSERT INTO public.invitation_authors VALUES ('cbmwrnmyy3ue', 'acme', 'root', '');
-INSERT INTO public.invitation_authors VALUES ('aa7qwedgvw8k', 'acme', 'root', '');
-INSERT INTO public.invitation_authors VALUES ('7yqtngxz6t27', 'acme', 'root', '');
-INSERT INTO public.invitations VALUES ('cbmwrnmyy3ue', '513ea13caed599e2efee5f8545b2087f1ceb83652524ff824913f3bd9767d9d9', 'acme', 'kept', '["kept","lost"]', '{"plan":"gold"}', 0, 0, '', 1, 1, 1798684375.919579, 1799289175.919579, NULL);
-INSERT INTO public.invitations VALUES ('aa7qwedgvw8k', 'e88173cbdb0181cc42df1c9a711c4d4520becdc56487a62e650b09791e829c66', 'acme', 'removed', '["removed","lost"]', '{"plan":"gold"}', 0, 0, '', 1, 1, 1798684376.915214, 1799289176.915214, NULL);
-INSERT INTO public.invitations VALUES ('7yqtngxz6t27', 'cf2477b1426f6c4a321c1fe2b5d654a98e08d821d36cd10cdb82ab1cd8dfc8bc', 'acme', 'late', '["late"]', '{"plan":"gold"}', 0, 0, '', 1, 0, 1798684378.784427, 1799289178.784427, NULL);
-INSERT INTO public.paused_receivers VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1, 1798684381.735181);
-INSERT INTO public.presence VALUES ('h3ne6nxckbft6ym95v2z', 1, 'acme', 'kept', 1, 1798684376.7028043, '127.0.0.1', 'vm', 'linux-amd64', '0.5.0', '["kept"]', 1, '{"online":true,"since":1798684376.7028043,"seen":1798684378.9527004,"absences":[0.0],"failures":[0.0]}', NULL);
-INSERT INTO public.receivers VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1798684378548, 1798684378.976323);
-INSERT INTO public.reporters VALUES ('f3c09cf06f8776a2', 'ttdfsap', 1798684379.0547028, 8);
-INSERT INTO public.visits VALUES ('f3c09cf06f8776a2', 1, 'h3ne6nxckbft6ym95v2z', 1798684376.7028043, NULL, '[{"address":"127.0.0.1","boot":"5ea1e0a4e0b3e50d","endpoint":"","host":"vm","node":"ttdfsap","rtt_ms":2.8,"system":"linux-amd64","version":"0.5.0"},{"address":"127.0.0.1","boot":"5ea1e0a4e0b3e50d","endpoint":"kept","host":"vm","node":"ttdfsap","rtt_ms":2.8,"seen":"success","system":"linux-amd64","version":"0.5.0"}]');
+INSERT INTO public.agent_reports VALUES ('2ek9qq46qm4ugre9w4mk', 'acme', 'http://127.0.0.1:8001', '{"url":"http://127.0.0.1:8001","update":{"unable":"runs in a container","installed":"0.5.0"}}');
+INSERT INTO public.agent_reports VALUES ('7befdnactssj5y75mc37', 'acme', 'http://127.0.0.1:8001', '{"url":"http://127.0.0.1:8001","update":{"unable":"runs in a container","installed":"0.5.0"}}');
+INSERT INTO public.agents VALUES ('2ek9qq46qm4ugre9w4mk', 'acme', 'kept', 'zN5TJM4MpIkPdZVTv7tpLnowpB9e875MkMc_b5k1RpM', 'bxjneer27prr', '["kept"]', '{"plan":"gold"}', 0, 0, 'vm', 'linux-amd64', '0.5.0', 1798687652.750973, 1798687652.750973, 0, 3, 1798687653.632915, NULL);
+INSERT INTO public.agents VALUES ('7befdnactssj5y75mc37', 'acme', 'removed', 'tu1jHIzmEqjv3UmBB5d49TfU2rtOLiJHFmxpsM7WowE', 'qx6eskkgk6pw', '["removed","lost"]', '{"plan":"gold"}', 0, 0, 'vm', 'linux-amd64', '0.5.0', 1798687653.308851, 1798687653.308851, 1798687654, 4, 1798687654.478663, 1798687654.478663);
+INSERT INTO public.daily_usage VALUES ('2026-12-31', 'acme', 'kept', 'd60535952c8ee9c4', 1, 1, 0, 0, 15);
+INSERT INTO public.deliveries VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1798687652751, '2ek9qq46qm4ugre9w4mk', 1798687653.381266, 1, 1798687658.414125);
+INSERT INTO public.deliveries VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1798687653309, '7befdnactssj5y75mc37', 1798687653.381266, 1, 1798687658.414125);
+INSERT INTO public.deliveries VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1798687654479, '7befdnactssj5y75mc37', 1798687654.567545, 0, 1798687654.567545);
+INSERT INTO public.endpoint_names VALUES ('2ek9qq46qm4ugre9w4mk', 'served', 'acme', 'kept');
+INSERT INTO public.endpoint_names VALUES ('7befdnactssj5y75mc37', 'served', 'acme', 'removed');
+INSERT INTO public.events VALUES (1798687652751, 'evt_54b15d0bcbd2175b28003606', 'agent.joined', 'acme', '2ek9qq46qm4ugre9w4mk', 1798687652.750973, 1798687652.750973, '{"agent_id":"2ek9qq46qm4ugre9w4mk","tenant":"acme","name":"kept","labels":{"plan":"gold"}}');
+INSERT INTO public.events VALUES (1798687653309, 'evt_891666afb22af446cd6b989d', 'agent.joined', 'acme', '7befdnactssj5y75mc37', 1798687653.308851, 1798687653.308851, '{"agent_id":"7befdnactssj5y75mc37","tenant":"acme","name":"removed","labels":{"plan":"gold"}}');
+INSERT INTO public.events VALUES (1798687654479, 'evt_7746d83ee72d4c72450792e7', 'agent.removed', 'acme', '7befdnactssj5y75mc37', 1798687654.478663, 1798687654.478663, '{"agent_id":"7befdnactssj5y75mc37","tenant":"acme","name":"removed","labels":{"plan":"gold"},"by":"root"}');
+INSERT INTO public.fleet VALUES ('b5c7b39ef3deb723998e209067de6db2', 8, 4, '');
+INSERT INTO public.history VALUES (1798687654479, 1798687653.35907);
+INSERT INTO public.invitation_authors VALUES ('bxjneer27prr', 'acme', 'root', '');
+INSERT INTO public.invitation_authors VALUES ('qx6eskkgk6pw', 'acme', 'root', '');
+INSERT INTO public.invitation_authors VALUES ('tut3se7x7gxb', 'acme', 'root', '');
+INSERT INTO public.invitations VALUES ('bxjneer27prr', '82a90edc345b708d76f90c2e9800b782b41538f57a5150e107b83b76dcc240c6', 'acme', 'kept', '["kept","lost"]', '{"plan":"gold"}', 0, 0, '', 1, 1, 1798687652.51921, 1799292452.51921, NULL);
+INSERT INTO public.invitations VALUES ('qx6eskkgk6pw', 'd8e00185925676a286d952569e6dc8b41667a12abebfe9ed40313aabfb945192', 'acme', 'removed', '["removed","lost"]', '{"plan":"gold"}', 0, 0, '', 1, 1, 1798687653.095273, 1799292453.095273, NULL);
+INSERT INTO public.invitations VALUES ('tut3se7x7gxb', 'f97eb24c044cbf8a988de1d9de4ea31e17d0da9c592a1b73bbaa06ddd74b9795', 'acme', 'late', '["late"]', '{"plan":"gold"}', 0, 0, '', 1, 0, 1798687654.648528, 1799292454.648528, NULL);
+INSERT INTO public.paused_receivers VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1, 1798687658.414125);
+INSERT INTO public.presence VALUES ('2ek9qq46qm4ugre9w4mk', 1, 'acme', 'kept', 1, 1798687652.9504263, '127.0.0.1', 'vm', 'linux-amd64', '0.5.0', '["kept"]', 1, '{"online":true,"since":1798687652.9504263,"seen":1798687654.7642689,"absences":[0.0],"failures":[0.0]}', NULL);
+INSERT INTO public.receivers VALUES ('b634077080cd3bcb7edc1b42db7e25bf', 1798687654479, 1798687654.567545);
+INSERT INTO public.reporters VALUES ('7dbfd8969f7911c1', 'iyzp054', 1798687654.811296, 7);
+INSERT INTO public.visits VALUES ('7dbfd8969f7911c1', 1, '2ek9qq46qm4ugre9w4mk', 1798687652.9504263, NULL, '[{"address":"127.0.0.1","boot":"5ea1e0a4e0b3e50d","endpoint":"","host":"vm","node":"iyzp054","rtt_ms":2.4,"system":"linux-amd64","version":"0.5.0"},{"address":"127.0.0.1","boot":"5ea1e0a4e0b3e50d","endpoint":"kept","host":"vm","node":"iyzp054","rtt_ms":2.4,"seen":"success","system":"linux-amd64","version":"0.5.0"}]');
 ALTER TABLE ONLY public.agent_instructions
     ADD CONSTRAINT agent_instructions_pkey PRIMARY KEY (agent);
 ALTER TABLE ONLY public.agent_reports

@@ -1,6 +1,6 @@
 access:
   office:
-  - password: $argon2id$v=19$m=19456,t=2,p=1$y3MbGik0faiOQshusPKwGA$Um5ieZv38isutxhrvnqVA0wYCOkaUc9GKUf5vZSwbX0
+  - password: $argon2id$v=19$m=19456,t=2,p=1$a1EJCBXHMpD5WshgwEwYfA$K8N0GKCqQ2q+NkaIhxOaGP5pBG9p+T7f1JYvQM4bqDM
 login:
   client_id: pico
   client_secret: secret
@@ -13,9 +13,9 @@ upstream:
   auth:
     ecdsa_public_key: '-----BEGIN PUBLIC KEY-----
 
-      MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEFWi+pvjpZmRTtUOqBRzil9z8gsa7
+      MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEGTpeInMlY3JD2wClLqo5B1LUEDgx
 
-      YZcoJbJPHxXC/T+1RduynroVf4z1pCT5ptuHoVx597EyXlN0qbGbGKo7zg==
+      y0YlIk2qAMkaBAMELbi1dU7L1aGiztJmlXyIFh/l3WfmEGXkpIJz9JKQ1A==
 
       -----END PUBLIC KEY-----
 
