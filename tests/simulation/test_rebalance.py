@@ -43,10 +43,12 @@ class TenNodesTests(SynchronousTestCase):
 
     @seeded(0, 1, 2)
     def test_shared_connections_are_spread_alone_and_among_separate_tunnels(self, seed: int) -> None:
-        for services in ((5,), (1, 1, 1, 2, 20)):
+        # The average is still 0.9 moves per tunnel, but fewer and larger connections vary more. The limits are five
+        # standard deviations above it.
+        for services, moves in (((5,), 1.25), ((1, 1, 1, 2, 20), 1.55)):
             cluster = SimulatedCluster(SETTINGS, [222] * 9 + [1], seed, services)
             cluster.run(120)
-            self.assert_settled(cluster)
+            self.assert_settled(cluster, moves)
 
     def test_nothing_moves_within_the_threshold(self) -> None:
         for counts in ([1000] * 10, [1050, 950] * 5, [1000] * 9 + [901]):
