@@ -407,7 +407,7 @@ $(STANDALONE)/SHA256SUMS: setup.cfg $(wildcard dev/release/*.py etc/standalone/*
 	@micromamba create --yes --quiet --override-channels --channel=conda-forge --prefix=$(abspath $@) $(CONDA)
 
 .clean-root/windows-packages: setup.cfg | $(SYSTEM_STAMP)
-	@rm -rf $@ && UV_NATIVE_TLS=1 $(BIN)/uv pip install --quiet --python-platform=windows --python-version=3.13 \
+	@rm -rf $@ && UV_SYSTEM_CERTS=1 $(BIN)/uv pip install --quiet --python-platform=windows --python-version=3.13 \
 	  --link-mode=copy --target=$@ --constraint=etc/docker/requirements.txt --requirement=setup.cfg --extra=test
 
 # The last release whose line installed into one shared folder.

@@ -129,7 +129,8 @@ def install_wheels(target: Path, platform: Platform, *arguments: str | Path) -> 
         "--only-binary=:all:",
         *options,
     ]
-    run(*command, f"--target={target}", *arguments, variables={"UV_NATIVE_TLS": "1"})
+    # Trust the system's CAs, as pip does. Earlier versions of uv know only the second name.
+    run(*command, f"--target={target}", *arguments, variables={"UV_SYSTEM_CERTS": "1", "UV_NATIVE_TLS": "1"})
 
 
 class StandaloneBuilder:

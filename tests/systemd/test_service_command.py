@@ -54,7 +54,7 @@ class UserCase(MachineCase):
         root.run(["useradd", "--create-home", "--uid=1000", "--shell=/bin/bash", "ada"])
         # The machine has no network once it has booted.
         install = ["uv", "tool", "install", "--compile-bytecode", f"/opt/{Path(wheel).name}"]
-        root.run(["runuser", "-u", "ada", "--", "env", "HOME=/home/ada", "UV_NATIVE_TLS=1", *install])
+        root.run(["runuser", "-u", "ada", "--", "env", "HOME=/home/ada", "UV_SYSTEM_CERTS=1", *install])
         self.boot()
 
     def as_ada(self, script, check=True):
