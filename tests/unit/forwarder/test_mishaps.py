@@ -1,6 +1,6 @@
 """Every way to a customer against every mishap: all data arrives, or the client sees an error within a stated time.
 
-The network and the clock are simulated, so minutes pass at once. :mod:`tests.system.test_mishaps` has the mishaps that
+The network and the clock are simulated, so minutes pass at once. ``tests.system.test_mishaps`` has the mishaps that
 need real programs, and the asyncio SDK.
 """
 
