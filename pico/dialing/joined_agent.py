@@ -377,7 +377,8 @@ class JoinedAgent:
         A mere renewal keeps the address and the CAs in the file, because another process may have stored newer ones.
         """
         kept = ["next_key", "next_invitation", "next_boot", "earlier_keys"]
-        if not (joined or moved or self.unsaved):
+        has_unwritten_address = _place_of(self.identity) != _place_of(self._stored)
+        if not (joined or moved or has_unwritten_address):
             kept += ["url", "ca"]
 
         def change(stored: Identity | None) -> Identity | None:
@@ -402,6 +403,11 @@ class JoinedAgent:
             if self._file.content is not None and self._file.content.key == identity.key:
                 self._stored = self._file.content
                 self._use(self._stored)
+
+
+def _place_of(identity: Identity) -> tuple[object, ...]:
+    """Return which agent an identity stands for, and where that agent finds its fleet."""
+    return identity.id, identity.url, identity.ca
 
 
 def shortened(report: Report) -> Report:

@@ -131,6 +131,27 @@ class MovingTests(SynchronousTestCase):
         for agent in (quick, slow, self.start()):
             self.assertEqual(agent.identity.url, "https://new.example.com")
 
+    def test_process_that_could_not_write_a_token_does_not_bring_the_old_address_back(self):
+        quick = self.start()
+        slow = self.start()
+        content = self.file.read_bytes()
+        self.file.unlink()
+        self.file.mkdir()
+        self.renew(slow)
+        self.assertIn("cannot write", slow.unsaved)
+        self.file.rmdir()
+        self.file.write_bytes(content)
+
+        self.delayed = []
+        renewing = Deferred.fromCoroutine(slow.renew())
+        [response] = self.delayed
+        self.delayed = None
+        self.url = "https://new.example.com"
+        self.renew(quick)
+        response.callback(None)
+        self.successResultOf(renewing)
+        self.assertEqual(self.start().identity.url, "https://new.example.com")
+
     def test_new_address_that_could_not_be_written_is_written_with_the_next_token(self):
         agent = self.start()
         content = self.file.read_bytes()
