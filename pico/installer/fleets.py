@@ -42,7 +42,7 @@ from pico.agent.managed.owner import (
     read_approvals,
     read_settings,
 )
-from pico.agent.managed.timed import Approval, Moment
+from pico.agent.managed.timed import Approval, Moment, allow_command
 from pico.base.standalone import INSTALLATION, RUNTIME
 from pico.base.state_files import sync_directory, try_lock, write_private
 from pico.config.directories import AGENT_FILE
@@ -369,6 +369,12 @@ def status_lines(status: OwnerStatus) -> list[str]:
             parts.append(each.problem)
         lines.append(", ".join(parts))
     return [*map(plain, lines)]
+
+
+def allow_commands(status: OwnerStatus, now: float) -> list[str]:
+    """Return the arguments of ``pico`` that agree to each waiting request, in the order of :func:`status_lines`."""
+    waiting = [each for each in status.services if each.problem.startswith(OUTSIDE)]
+    return [allow_command(plain(each.problem.removeprefix(OUTSIDE)), each.service.expires, now) for each in waiting]
 
 
 def plain(text: str) -> str:

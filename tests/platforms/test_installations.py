@@ -99,7 +99,7 @@ class AdministratorTests(MachineTestCase):
         self.assertIn(f"sudo {_SECOND}/pico service restart", self.type("sudo pico service restart", 2))
         status = self.type("sudo pico service status")
         self.assertEqual(status.count("waiting for you: router → 10.0.5.2:22"), 2)
-        self.assertEqual(status.count("service allow ADDRESS [--for DURATION]"), 2)
+        self.assertEqual(status.count("/pico service allow 10.0.5.2:22\n"), 2)
         self.assertIn("run this as root", self.type(f"{_FIRST}/pico service allow localhost", 1))
         reach = (
             f"find {_FIRST} {_SECOND} /etc/systemd/system ! -type l -writable; cat {_SECOND}/*.* /var/lib/pico-*org/*"
@@ -138,7 +138,9 @@ class AdministratorTests(MachineTestCase):
         first.connect("db")
         self.assertTrue(echoes(other))
 
-        self.assertRegex(self.type("sudo pico doctor"), "warn +pico-example-org +waiting for you: router")
+        findings = self.type("sudo pico doctor")
+        self.assertRegex(findings, "warn +pico-example-org +waiting for you: router")
+        self.assertIn(f"if you agree, run: sudo {_SECOND}/pico service allow 10.0.5.2:22", findings)
         self.assertIn(f"run: sudo {_FIRST}/pico doctor", self.type("pico doctor", 1))
         second.node.program.kill()
         eventually(lambda: self.machine.try_run("pico service status").returncode, "the status", interval=1)

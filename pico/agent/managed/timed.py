@@ -11,16 +11,39 @@ Invariants:
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping, Sequence
+from math import ceil
 from typing import Annotated, Final
 
 import msgspec
 from msgspec.structs import replace
 
-from pico.wire.check_in import CLOCK_CHANGED, EXPIRED, MAX_TIMED_TARGETS, WITHDRAWN, Text, TimedTarget
+from pico.wire.check_in import (
+    CLOCK_CHANGED,
+    EXPIRED,
+    MAX_TARGET_DURATION,
+    MAX_TIMED_TARGETS,
+    WITHDRAWN,
+    Text,
+    TimedTarget,
+)
 
 #: Seconds by which the two clocks may disagree, as they do after a leap second.
 _TOLERANCE: Final = 2.0
+
+
+def allow_command(target: str, expires: float, now: float) -> str:
+    """Return the arguments of ``pico`` that allow a target for as many hours as a service is requested.
+
+    :param expires: when the request ends, in seconds since the epoch; 0 for never.
+    """
+    command = f"service allow {shlex.quote(target)}"
+    # This machine's clock may be a little behind the node's.
+    hours = max(1, ceil((expires - now - 60) / 3600))
+    if expires and hours * 3600 <= MAX_TARGET_DURATION:
+        command += f" --for {hours}h"
+    return command
 
 
 class Moment(msgspec.Struct, frozen=True):

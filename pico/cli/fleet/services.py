@@ -15,6 +15,7 @@ from typing import BinaryIO
 import click
 import msgspec
 
+from pico.agent.managed.timed import allow_command
 from pico.base.names import OWN_NAME
 from pico.cli.admin_client import AdminURL, route
 from pico.cli.command import Decorated, argument, option, output_flag, read_duration, refuse_empty
@@ -28,7 +29,7 @@ from pico.errors import PicoError
 from pico.node.fleet.model import SHARED_NAME, ServiceOutcome, ServiceOutcomes, ServiceStatus, full_name
 from pico.node.fleet.sentences import describe_terms, duration
 from pico.runtime.terminal import is_terminal, printable
-from pico.wire.check_in import MAX_SERVICES_BYTES, MAX_TARGET_DURATION, CheckResult, Diagnosis
+from pico.wire.check_in import MAX_SERVICES_BYTES, CheckResult, Diagnosis
 from pico.wire.throughput import format_round_trip
 
 #: The number of agents in one request, which leaves room for long names.
@@ -337,25 +338,17 @@ def _kind(outcome: ServiceOutcome) -> str:
 
 def _how_to_allow(outcome: ServiceOutcome, service: ServiceStatus) -> str:
     address = parse_service(service.address.removeprefix("tcp://").removeprefix("udp://"))
-    target = shlex.quote(str(Address(address.host, address.port)))
+    target = str(Address(address.host, address.port))
     if outcome.installed:
-        step = f"runs 'sudo pico service allow {target}{_time_limit(service)}'"
+        expires = service.expires.timestamp() if service.expires else 0
+        step = f"runs 'sudo pico {allow_command(target, expires, time.time())}'"
     else:
-        step = f"restarts the agent with --target {target} too"
+        step = f"restarts the agent with --target {shlex.quote(target)} too"
     advice = f"The service opens once the customer {step}."
     if service.expires is not None:
         advice += f" The request ends at {format_time(service.expires)}"
         advice += "." if outcome.installed else ", but that target stays until the customer removes it."
     return advice
-
-
-def _time_limit(service: ServiceStatus) -> str:
-    """Return the flag that allows a target for as many hours as the service is requested; empty for no limit."""
-    if service.expires is None:
-        return ""
-    # This machine's clock may be a little behind the node's.
-    hours = max(1, ceil((service.expires.timestamp() - time.time() - 60) / 3600))
-    return f" --for {hours}h" if hours * 3600 <= MAX_TARGET_DURATION else ""
 
 
 def _sentence(outcome: ServiceOutcome, endpoint: str) -> str:

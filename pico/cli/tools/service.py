@@ -7,6 +7,7 @@ import os
 import re
 import shlex
 import sys
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -299,7 +300,7 @@ def status(program: str | None, output: str) -> None:
     """
     import msgspec
 
-    from pico.installer.fleets import WAITING, describe_unit, own_installation, status_lines
+    from pico.installer.fleets import allow_commands, describe_unit, own_installation, status_lines
 
     installations = [] if program else service_fleet.installations_meant()
     others: Sequence[Mapping[str, object]] = []
@@ -317,8 +318,8 @@ def status(program: str | None, output: str) -> None:
         connected = record["state"] == "active" and bool(re.search("(?<!not )connected to", str(record["status"])))
         records.append({**record, "connected": connected, **(msgspec.to_builtins(told) if told else {})})
         own = status_lines(told) if told else [_one_line(record)]
-        if any(line.startswith(WAITING) for line in own):
-            own.append(f"to agree to a request, run: {each.command} service allow ADDRESS [--for DURATION]")
+        if told:
+            own += [f"to agree, run: {each.command} {command}" for command in allow_commands(told, time.time())]
         if record["state"] != "active":
             own.append(f"the agent is not running; for the reason, run: {each.command} service logs")
         is_alone = len(installations) + len(others) == 1

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import os
 import sys
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
 
-from pico.installer.fleets import WAITING, FleetInstallation, plain, run_pico, status_lines
+from pico.installer.fleets import WAITING, FleetInstallation, allow_commands, plain, run_pico, status_lines
 from pico.installer.install import read_service
 from pico.installer.systemd import Manager, find_account, is_root
 from pico.installer.units import UNIT_NAMES, InstalledService
@@ -18,7 +19,6 @@ from pico.tools.doctor.finding import Finding, Level, fail, ok
 #: What the beginning of a line of the status means.
 _ADVICE: Final = {
     "problem": (Level.FAIL, "correct the file; until then it allows nothing"),
-    WAITING: (Level.WARN, "if you agree, run: {command} service allow ADDRESS"),
     "not open": (Level.WARN, "tell the fleet's operator"),
 }
 
@@ -40,9 +40,13 @@ def check_installation(installation: FleetInstallation, unit: Mapping[str, objec
     else:
         connection, *others = status_lines(status)
         yield ok(subject, connection) if status.connected else fail(subject, connection, f"see: {command} service logs")
+        agreements = allow_commands(status, time.time())
         for line in others:
             level, advice = _ADVICE.get(line.partition(":")[0], (Level.OK, ""))
-            yield Finding(level, subject, line, advice.format(command=command))
+            if line.startswith(WAITING):
+                level = Level.WARN
+                advice = f"if you agree, run: {command} {agreements.pop(0)}"
+            yield Finding(level, subject, line, advice)
     # On Windows, an administrator cannot start a process as a virtual account.
     if sys.platform != "win32":
         options = installation.as_account(installation.record().environment)

@@ -11,7 +11,14 @@ from pico.agent.managed.limits import OUTSIDE
 from pico.agent.managed.owner import OWNER_STATUS_FILE, OwnerStatus, read_approvals, read_settings
 from pico.config.targets import overlap
 from pico.errors import PicoError
-from pico.installer.fleets import FleetInstallation, find_installations, local_time, status_lines, with_targets
+from pico.installer.fleets import (
+    FleetInstallation,
+    allow_commands,
+    find_installations,
+    local_time,
+    status_lines,
+    with_targets,
+)
 from pico.installer.install import network_variables
 from pico.installer.setup import keeps_settings
 from pico.installer.units import ServiceCommand, ServicePlan, parse_unit, render, render_private
@@ -28,6 +35,22 @@ class StatusTests(SynchronousTestCase):
             status_lines(status)[-1],
             f"waiting for you: ssh → router:22, until {local_time(service.expires)}, asked by ada",
         )
+
+    def test_each_waiting_request_gets_the_command_that_allows_it_for_as_long_as_it_lasts(self):
+        now = 1_800_000_000
+        rows = [
+            ("router:22", now + 2 * 3600 + 30, "service allow router:22 --for 2h"),
+            ("router:23", now + 30, "service allow router:23 --for 1h"),
+            ("db:5432", 0, "service allow db:5432"),
+            ("db:5433", now + 31 * 86_400, "service allow db:5433"),
+            ("a; reboot\x1b", 0, "service allow 'a; reboot '"),
+        ]
+        reports = [ServiceReport(service=ManagedService(endpoint="open", address="tcp://erp:1"), state="applied")]
+        for target, expires, _ in rows:
+            service = ManagedService(endpoint="waiting", address=f"tcp://{target}", expires=expires)
+            reports.append(ServiceReport(service=service, state=REFUSED, problem=f"{OUTSIDE}{target}"))
+        status = OwnerStatus(connected=True, connection="connected", version="1", services=tuple(reports))
+        self.assertEqual(allow_commands(status, now), [command for _, _, command in rows])
 
 
 class TextTests(SynchronousTestCase):
