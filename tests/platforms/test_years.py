@@ -152,7 +152,8 @@ class YearsTests(WorldTestCase):
     def invite(self, server, tenant):
         """Return the line for Linux."""
         rights = '--endpoint "*" --private --target 10.0.5.0/24 --expose api=http://10.0.5.7:8080'
-        said = server.type(f'sudo pico fleet invite {tenant}/hq {rights} --update-key "$(cat ~/update-key.pub)"')
+        program = '--release 0.4.0 --update-key "$(cat ~/update-key.pub)"'
+        said = server.type(f"sudo pico fleet invite {tenant}/hq {rights} {program}")
         return re.search(r"on Linux:\n +(.*)", said)[1]
 
     def paste(self, line, tenant):
