@@ -5,6 +5,7 @@ from __future__ import annotations
 import queue
 import random
 import sqlite3
+import sys
 import threading
 from contextlib import closing
 from functools import partial
@@ -31,6 +32,9 @@ class SQLiteFile:
         self.address = DatabaseAddress(path=str(directory / "working/fleet.db"))
 
     def url_for(self, node):
+        if sys.platform == "win32":
+            # Links need a privilege there, and the URL has no place for a drive.
+            return "sqlite:///" + "/".join((*self._directory.parts[1:], "working/fleet.db"))
         self.set_link(node, works=True)
         return f"sqlite://{self._directory}/database-{node}/fleet.db"
 
