@@ -9,6 +9,7 @@ import sys
 import threading
 from contextlib import closing
 from functools import partial
+from weakref import WeakSet
 
 from twisted.internet.interfaces import IReactorFromThreads
 from zope.interface import implementer
@@ -49,6 +50,25 @@ class SQLiteFile:
         """Run statements as an administrator would, and return the rows of the last."""
         with closing(sqlite3.connect(self.address.path)) as database, database:
             return [database.execute(statement).fetchall() for statement in statements][-1]
+
+
+def close_connections_after(case):
+    """Close the nodes' connections to SQLite when a test ends. Full garbage collections are rare in tests, so the
+    files would otherwise stay open until the process has no file descriptors left.
+    """
+    connections = WeakSet()
+
+    class Connection(sqlite3.Connection):
+        def __init__(self, *arguments, **options):
+            super().__init__(*arguments, **options)
+            connections.add(self)
+
+    def close():
+        for each in list(connections):
+            each.close()
+
+    case.patch(sqlite3, "connect", partial(sqlite3.dbapi2.connect, factory=Connection))
+    case.addCleanup(close)
 
 
 class _Turns:

@@ -27,7 +27,7 @@ from pico.node.fleet.database.backup import copy_database
 from pico.node.fleet.membership.ledger import CHECK_INTERVAL
 from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH, TOKEN_PATH, InvitationText, encode, signed_text
 from tests.log_events import keep_log_events
-from tests.unit.node.fleet.databases import Interleaving, SQLiteFile
+from tests.unit.node.fleet.databases import Interleaving, SQLiteFile, close_connections_after
 from tests.unit.node.server.clusters import KEY
 from tests.unit.node.server.machines import Machine
 from tests.unit.node.server.support import ADMIN, GOSSIP, UPGRADE, UPSTREAM, Client, Network, Service, request_bytes
@@ -239,7 +239,11 @@ class FleetTestCase(SynchronousTestCase):
         self.patch(os, "fsync", lambda descriptor: None)  # No test cuts the power, and syncing is slow.
         directory = Path(self.mktemp()).absolute()
         directory.mkdir()
-        interleaving = Interleaving(self, seed) if self.interleaves else None
+        if self.interleaves:
+            interleaving = Interleaving(self, seed)
+        else:
+            interleaving = None
+            close_connections_after(self)
         fleet = kind(directory, names, self.make_store(directory, interleaving), interleaving, **settings)
         fleet.rng = random.Random(seed)
         return fleet
