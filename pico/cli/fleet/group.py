@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -165,7 +164,7 @@ _agent_argument = argument("agent", explanation="The agent, as NAME or TENANT/NA
     metavar="HOST|NETWORK",
     multiple=True,
     help="What the agent may reach, for the install command; the flag can be repeated. With --replace, the old "
-    "machine's targets take the place of the default. [default: localhost, and what --expose names]",
+    "machine's targets take the place of the default. [default: localhost]",
 )
 @option(
     "--update-key",
@@ -260,9 +259,9 @@ def invite(
     else:
         click.echo(f"On {where}, run this within {within}:\n  pico join {printable(made.invitation)}\n")
         if private or services:
-            flags = " ".join(f"--target {shlex.quote(each)}" for each in made.targets) or "--target …"
-            click.echo("Then start the agent there, with the addresses that you may reach:")
-            click.echo(f"  pico agent managed {printable(flags)}\n")
+            click.echo(
+                "Then start the agent there, with the addresses that you may reach:\n  pico agent managed --target …\n"
+            )
     who = f"The agent {full_name(made.tenant, made.name)}" if made.name and uses == 1 else "The agent"
     click.echo(printable(f"{who} connects to {made.url}, and may serve {_scope(made)}."))
     click.echo(printable(made.explanation))

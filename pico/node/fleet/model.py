@@ -593,7 +593,7 @@ class InstallRequest(Arguments, frozen=True):
         list[str],
         msgspec.Meta(
             max_length=MAX_TARGETS,
-            description="The values of `--target`; by default, the replaced agent's, or `localhost` and `services`.",
+            description="The values of `--target`; by default, `localhost` or those of the replaced agent.",
         ),
     ] = []
     update_keys: Annotated[
@@ -675,7 +675,6 @@ class CreatedInvitation(Invitation, kw_only=True):
     explanation: str
     install: Annotated[InstallLines | None, msgspec.Meta(description="`null` if the node has no release.")] = None
     warnings: Annotated[list[str], msgspec.Meta(description="About shared names and similar tenants.")] = []
-    targets: Annotated[list[str], msgspec.Meta(description="The values of `--target`.")] = []
 
 
 class InvitationPage(msgspec.Struct):

@@ -4,7 +4,7 @@ import { call, can, get, grantsWith, hasTenant, link, mount, query, settings, us
 import { Copy, Dim, Failure, FailureOrQuestion, Form, LoadFailure, Missing, Sign, Targets } from "./parts.js";
 import { agentLink, invitationLink, invitedName, useTitle } from "./parts.js";
 import { Refusal, check, stateOf } from "./services.js";
-import { clock, command, date, fullName, labelsOf, number, plural, withScheme } from "./words.js";
+import { clock, command, date, fullName, hostAndPort, labelsOf, number, plural, withScheme } from "./words.js";
 
 const SYSTEMS = { linux: ["Linux", "For a shell with sudo."], windows: ["Windows", "For an administrator's PowerShell."] };
 const ENDINGS = { open: "is invited", used: "has joined", expired: "was not installed in time", withdrawn: "is no longer invited" };
@@ -13,13 +13,20 @@ const NO_UPDATES = "never, because the install command has no update key, and on
 
 const split = (text, separator = "\n") => text.split(separator).map((each) => each.trim()).filter(Boolean);
 
+// Without targets, an agent allows only its own machine, so a first service elsewhere would wait for the customer.
+function defaultTargets(service) {
+  const [host, port] = hostAndPort(service?.address ?? "");
+  if (!host || host === "localhost") return [];
+  return ["localhost", `${host}:${port}`];
+}
+
 async function invite(fields) {
   const tenant = fields.tenant.trim();
   const { name } = fields;
   const labels = split(fields.labels, ",").map((each) => /^([^=]+)=(.*)$/.exec(each)?.slice(1));
   if (!labels.every(Boolean)) throw new Error("write each label as NAME=VALUE");
   const service = (fields.endpoint || fields.address) && { endpoint: fields.endpoint.trim(), address: withScheme(fields.address.trim()) };
-  const targets = split(fields.targets);
+  const targets = fields.targets.trim() ? split(fields.targets) : defaultTargets(service);
   // The agent may serve whatever the viewer may grant.
   const patterns = grantsWith("fleet").find((grant) => hasTenant(grant, tenant))?.endpoints;
   const created = await call("POST", "/invitations", {}, {
@@ -31,8 +38,6 @@ async function invite(fields) {
   });
   history.replaceState(null, "", invitationLink(created));
   const keys = split(fields.keys ?? "").map((each) => each.replace(/^(\S+) \S*?(\S{12})(\s.*|)$/, "$1 …$2$3"));
-  // A node without releases does not get the targets, and a node of 0.4.0 does not return them.
-  if (!targets.length) targets.push(...(created.targets ?? ["localhost"]));
   return { ...created, targets, service, updates: settings.releases && (keys.length ? `signed with ${keys.join(" or ")}` : NO_UPDATES) };
 }
 
@@ -164,7 +169,7 @@ function Progress({ agent, asked, result }) {
   const sign = (name) => html`<${Sign} name=${name} />`;
   const sorted = (targets) => split(targets.join(), /[\s,]/).sort().join();
   const hasReported = agent.state === "online" || agent.targets.length > 0;
-  const hasChanged = asked && hasReported && sorted(asked) !== sorted(agent.targets);
+  const hasChanged = asked && hasReported && sorted(asked.length ? asked : ["localhost"]) !== sorted(agent.targets);
   return html`
     <${Step} sign=${sign("ok")} time=${agent.joined}><strong>Joined</strong> from ${agent.host}${" "}
       <${Dim}>${[agent.address, agent.system, agent.version].filter(Boolean).join(", ")}<//><//>
@@ -184,7 +189,7 @@ function Lines({ tenant, install, invitation, targets, explanation }) {
   const [system, setSystem] = useState(systems[0]);
   const heading = useRef();
   useEffect(() => heading.current.focus(), []);
-  const flags = targets.map((each) => command` --target ${each}`).join("");
+  const flags = (targets.length ? targets : ["localhost"]).map((each) => command` --target ${each}`).join("");
   const line = install?.[system] ?? `${command`pico join ${invitation}`} && pico agent managed${flags}`;
   // The customer's limits are the last arguments of each line.
   const [, start, limits, end] = /^(.*?)('?--target\b.*?)(\)| \} finally .*|)$/s.exec(line) ?? [, line];

@@ -15,7 +15,7 @@ import msgspec
 
 from pico import __version__
 from pico.base.names import OWN_NAME
-from pico.config.targets import parse_target, split_targets, without_scheme
+from pico.config.targets import split_targets
 from pico.errors import RemoteProtocolError, RequestError
 from pico.node.fleet.api.callers import APICaller
 from pico.node.fleet.api.listing import contains, get_agent
@@ -127,8 +127,6 @@ class Inviting:
         if wanted.replace and not install.targets and self._ledger.is_used:
             targets = await self._ledger.read(tenant, partial(_targets_of, name))
             install = msgspec.structs.replace(install, targets=targets)
-        if not install.targets:
-            install = msgspec.structs.replace(install, targets=_default_targets(wanted.services or ()))
         flags = _install_flags(install)
         release, no_release = await self._release_for(wanted)
         key = retry.idempotency_key
@@ -178,7 +176,6 @@ class Inviting:
             explanation=" ".join([terms.explanation, *overlaps[:1], *no_release]),
             install=lines,
             warnings=warnings,
-            targets=install.targets,
         )
 
     async def _release_for(self, wanted: InvitationRequest) -> tuple[Release | None, list[str]]:
@@ -254,21 +251,10 @@ def _targets_of(name: str, transaction: Transaction) -> list[str]:
     return targets
 
 
-def _default_targets(services: Sequence[InvitedService]) -> list[str]:
-    """Return the agent's own machine and the addresses of its first services, so that these need no approval."""
-    targets = ["localhost"]
-    for service in services[:MAX_SERVICES]:
-        target = without_scheme(service.address)
-        with suppress(ValueError):  # An address that is not valid is refused with its service.
-            if parse_target(target).name != "localhost" and target not in targets:
-                targets.append(target)
-    return targets
-
-
 def _install_flags(wanted: InstallRequest) -> list[str]:
     """Return the flags with which the lines install the agent."""
     try:
-        targets = [split_targets(each) for each in wanted.targets]
+        targets = [split_targets(each) for each in wanted.targets or ["localhost"]]
         if not all(targets):
             raise ValueError("a target is empty; name a host, an address or a network")
         keys = [ReleaseKey.parse(each).format() for each in wanted.update_keys]

@@ -125,16 +125,6 @@ class DownloadTests(FleetTestCase):
         self.assertEqual(re.findall(r"--target '?([^ ')]+)", made["install"]["linux"]), ["localhost"])
         self.assertEqual(json_of(self.invite(name="unknown", replace=True))["error"], "no such agent")
 
-    def test_first_services_are_among_the_targets_unless_others_are_named(self):
-        addresses = ["http://localhost:4000", "https://erp", "tcp://erp:443", "udp://10.0.5.9:53"]
-        services = [{"endpoint": f"s{number}", "address": each} for number, each in enumerate(addresses)]
-        for install, expected in (({}, ["localhost", "erp:443", "10.0.5.9:53"]), ({"targets": ["db"]}, ["db"])):
-            made = json_of(self.invite(endpoints=["*"], services=services, install=install))
-            self.assertEqual(re.findall(r"--target '?([^ ')]+)", made["install"]["linux"]), expected)
-            self.assertEqual(made["targets"], expected)
-        invalid = [{"endpoint": "s", "address": "tcp://erp:99999"}]
-        self.assert_refused(self.invite(endpoints=["*"], services=invalid), 409, "unusable address")
-
     def test_line_that_cannot_be_written_is_an_error_only_if_it_was_requested(self):
         self.assertIsNone(json_of(self.invite())["install"]["windows"])
         for targets in (["a; b"], [""], ["db", ""], ["db:5432", "22"]):
