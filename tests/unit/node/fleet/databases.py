@@ -52,22 +52,26 @@ class SQLiteFile:
             return [database.execute(statement).fetchall() for statement in statements][-1]
 
 
+class NodeConnection(sqlite3.Connection):
+    """Unlike its base class, it can be patched and referenced weakly."""
+
+
 def close_connections_after(case):
     """Close the nodes' connections to SQLite when a test ends. Full garbage collections are rare in tests, so the
     files would otherwise stay open until the process has no file descriptors left.
     """
     connections = WeakSet()
 
-    class Connection(sqlite3.Connection):
-        def __init__(self, *arguments, **options):
-            super().__init__(*arguments, **options)
-            connections.add(self)
+    def connect(*arguments, **options):
+        connection = sqlite3.dbapi2.connect(*arguments, factory=NodeConnection, **options)
+        connections.add(connection)
+        return connection
 
     def close():
         for each in list(connections):
             each.close()
 
-    case.patch(sqlite3, "connect", partial(sqlite3.dbapi2.connect, factory=Connection))
+    case.patch(sqlite3, "connect", connect)
     case.addCleanup(close)
 
 

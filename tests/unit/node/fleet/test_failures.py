@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sqlite3
-from functools import partial
 
 from pico.errors import LocalProtocolError
 from pico.node.fleet.database.schema import TABLES
@@ -11,6 +10,7 @@ from pico.node.fleet.membership.failures import MEMORY
 from pico.node.fleet.membership.ledger import CHECK_INTERVAL
 from pico.tools.doctor.database import checks_of_database
 from pico.wire.fleet import TOKEN_PATH
+from tests.unit.node.fleet.databases import NodeConnection
 from tests.unit.node.fleet.history import JOINED, OFFLINE, HistoryTestCase
 from tests.unit.node.fleet.support import Device, json_of
 from tests.unit.node.server.support import UPSTREAM, request_bytes
@@ -54,16 +54,14 @@ class BugTests(HistoryTestCase):
 
     def setUp(self):
         self.is_broken = lambda sql, values: False
-        case = self
 
-        class Connection(sqlite3.Connection):
-            def execute(self, sql, values=()):
-                if case.is_broken(sql, values):
-                    raise case.error
-                return super().execute(sql, values)
+        def execute(connection, sql, values=()):
+            if self.is_broken(sql, values):
+                raise self.error
+            return sqlite3.Connection.execute(connection, sql, values)
 
         self.error = KeyError
-        self.patch(sqlite3, "connect", partial(sqlite3.connect, factory=Connection))
+        self.patch(NodeConnection, "execute", execute)
         self.start()
 
     def assert_reported_as_bug(self, state):
@@ -72,7 +70,7 @@ class BugTests(HistoryTestCase):
         self.assertEqual(self.fleet.call("/fleet/database"), {"state": state, "problem": problem})
         self.assertNotRegex(str(self.log.messages("fleet")), "damaged|that record|restore|database.url")
         (failure,) = self.flushLoggedErrors(self.error)
-        self.assertIn("raise case.error", failure.getTraceback())
+        self.assertIn("raise self.error", failure.getTraceback())
 
     def test_bug_that_fails_every_transaction_is_logged_once(self):
         self.error = TypeError
