@@ -406,7 +406,7 @@ class JoinedAgent:
 
 
 def _place_of(identity: Identity) -> tuple[object, ...]:
-    """Return which agent an identity stands for, and where that agent finds its fleet."""
+    """Return the agent's ID, with the URL and the CA certificates of its fleet."""
     return identity.id, identity.url, identity.ca
 
 

@@ -49,7 +49,7 @@ from pico.config.directories import AGENT_FILE
 from pico.config.targets import parse_target
 from pico.errors import PicoError
 from pico.installer.systemd import Manager, find_account, has_systemd, is_root
-from pico.wire.check_in import MAX_TIMED_TARGETS
+from pico.wire.check_in import MAX_TIMED_TARGETS, ServiceReport
 
 if sys.platform == "win32":
     from pico.base.windows_files import let_service_read, service_directory
@@ -341,10 +341,6 @@ def describe_unit(installation: FleetInstallation) -> Mapping[str, object]:
     return {"unit": installation.unit, "file": "", "state": state, "status": "", "enabled": False, "pid": 0}
 
 
-#: Begins the line about a service whose address the customer has not allowed.
-WAITING: Final = "waiting for you"
-
-
 def status_lines(status: OwnerStatus) -> list[str]:
     """Say whether the agent is connected, what is allowed and open, and which requests are waiting."""
     lines = [f"{status.connection}, version {status.version}" if status.connected else status.connection]
@@ -353,28 +349,34 @@ def status_lines(status: OwnerStatus) -> list[str]:
     nothing = "nothing permanently" if status.timed_targets else "nothing"
     lines.append(f"allowed: {', '.join(status.targets) or nothing}")
     lines += [f"allowed until {local_time(each.end)}: {each.target}" for each in status.timed_targets]
+    return [*map(plain, lines), *map(_service_line, status.services)]
+
+
+def allow_commands(status: OwnerStatus, now: float) -> dict[str, str]:
+    """Map the status line of each waiting request to its ``service allow`` command."""
+    commands = {}
     for each in status.services:
-        service = each.service
-        is_waiting = each.problem.startswith(OUTSIDE)
-        word = WAITING if is_waiting else {"applied": "open", "": "opening"}.get(each.state, "not open")
-        address = each.problem.removeprefix(OUTSIDE) if is_waiting else service.address
-        parts = [f"{word}: {service.endpoint} \N{RIGHTWARDS ARROW} {address}"]
-        if service.public:
-            parts.append("public")
-        if service.expires:
-            parts.append(f"until {local_time(service.expires)}")
-        if service.by:
-            parts.append(f"asked by {service.by}")
-        if each.problem and not is_waiting:
-            parts.append(each.problem)
-        lines.append(", ".join(parts))
-    return [*map(plain, lines)]
+        if each.problem.startswith(OUTSIDE):
+            target = plain(each.problem.removeprefix(OUTSIDE))
+            commands[_service_line(each)] = allow_command(target, each.service.expires, now)
+    return commands
 
 
-def allow_commands(status: OwnerStatus, now: float) -> list[str]:
-    """Return the arguments of ``pico`` that agree to each waiting request, in the order of :func:`status_lines`."""
-    waiting = [each for each in status.services if each.problem.startswith(OUTSIDE)]
-    return [allow_command(plain(each.problem.removeprefix(OUTSIDE)), each.service.expires, now) for each in waiting]
+def _service_line(report: ServiceReport) -> str:
+    service = report.service
+    is_waiting = report.problem.startswith(OUTSIDE)
+    word = "waiting for you" if is_waiting else {"applied": "open", "": "opening"}.get(report.state, "not open")
+    address = report.problem.removeprefix(OUTSIDE) if is_waiting else service.address
+    parts = [f"{word}: {service.endpoint} \N{RIGHTWARDS ARROW} {address}"]
+    if service.public:
+        parts.append("public")
+    if service.expires:
+        parts.append(f"until {local_time(service.expires)}")
+    if service.by:
+        parts.append(f"asked by {service.by}")
+    if report.problem and not is_waiting:
+        parts.append(report.problem)
+    return plain(", ".join(parts))
 
 
 def plain(text: str) -> str:

@@ -34,16 +34,19 @@ _TOLERANCE: Final = 2.0
 
 
 def allow_command(target: str, expires: float, now: float) -> str:
-    """Return the arguments of ``pico`` that allow a target for as many hours as a service is requested.
+    """Return the command, without ``pico``, with which a customer agrees to a request for a target.
+
+    A request that ends gets ``--for`` with its remaining hours, up to the longest duration that the flag accepts.
 
     :param expires: when the request ends, in seconds since the epoch; 0 for never.
     """
     command = f"service allow {shlex.quote(target)}"
+    if not expires:
+        return command
     # This machine's clock may be a little behind the node's.
-    hours = max(1, ceil((expires - now - 60) / 3600))
-    if expires and hours * 3600 <= MAX_TARGET_DURATION:
-        command += f" --for {hours}h"
-    return command
+    seconds = min(expires - now - 60, MAX_TARGET_DURATION)
+    hours = max(1, ceil(seconds / 3600))
+    return f"{command} --for {hours}h"
 
 
 class Moment(msgspec.Struct, frozen=True):

@@ -319,7 +319,8 @@ def status(program: str | None, output: str) -> None:
         records.append({**record, "connected": connected, **(msgspec.to_builtins(told) if told else {})})
         own = status_lines(told) if told else [_one_line(record)]
         if told:
-            own += [f"to agree, run: {each.command} {command}" for command in allow_commands(told, time.time())]
+            agreements = allow_commands(told, time.time())
+            own += [f"to agree, run: {each.command} {command}" for command in agreements.values()]
         if record["state"] != "active":
             own.append(f"the agent is not running; for the reason, run: {each.command} service logs")
         is_alone = len(installations) + len(others) == 1

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
-from pico.installer.fleets import WAITING, FleetInstallation, allow_commands, plain, run_pico, status_lines
+from pico.installer.fleets import FleetInstallation, allow_commands, plain, run_pico, status_lines
 from pico.installer.install import read_service
 from pico.installer.systemd import Manager, find_account, is_root
 from pico.installer.units import UNIT_NAMES, InstalledService
@@ -43,9 +43,9 @@ def check_installation(installation: FleetInstallation, unit: Mapping[str, objec
         agreements = allow_commands(status, time.time())
         for line in others:
             level, advice = _ADVICE.get(line.partition(":")[0], (Level.OK, ""))
-            if line.startswith(WAITING):
+            if line in agreements:
                 level = Level.WARN
-                advice = f"if you agree, run: {command} {agreements.pop(0)}"
+                advice = f"if you agree, run: {command} {agreements[line]}"
             yield Finding(level, subject, line, advice)
     # On Windows, an administrator cannot start a process as a virtual account.
     if sys.platform != "win32":

@@ -36,13 +36,19 @@ class StatusTests(SynchronousTestCase):
             f"waiting for you: ssh → router:22, until {local_time(service.expires)}, asked by ada",
         )
 
+    def test_service_that_is_not_open_shows_the_reason_and_whether_it_is_public(self):
+        service = ManagedService(endpoint="shop", address="http://shop:80", public=True)
+        report = ServiceReport(service=service, state=REFUSED, problem="the name is taken")
+        status = OwnerStatus(connected=True, connection="connected", version="1", services=(report,))
+        self.assertEqual(status_lines(status)[-1], "not open: shop → http://shop:80, public, the name is taken")
+
     def test_each_waiting_request_gets_the_command_that_allows_it_for_as_long_as_it_lasts(self):
         now = 1_800_000_000
         rows = [
             ("router:22", now + 2 * 3600 + 30, "service allow router:22 --for 2h"),
             ("router:23", now + 30, "service allow router:23 --for 1h"),
             ("db:5432", 0, "service allow db:5432"),
-            ("db:5433", now + 31 * 86_400, "service allow db:5433"),
+            ("db:5433", now + 31 * 86_400, "service allow db:5433 --for 720h"),
             ("a; reboot\x1b", 0, "service allow 'a; reboot '"),
         ]
         reports = [ServiceReport(service=ManagedService(endpoint="open", address="tcp://erp:1"), state="applied")]
@@ -50,7 +56,9 @@ class StatusTests(SynchronousTestCase):
             service = ManagedService(endpoint="waiting", address=f"tcp://{target}", expires=expires)
             reports.append(ServiceReport(service=service, state=REFUSED, problem=f"{OUTSIDE}{target}"))
         status = OwnerStatus(connected=True, connection="connected", version="1", services=tuple(reports))
-        self.assertEqual(allow_commands(status, now), [command for _, _, command in rows])
+        waiting = [line for line in status_lines(status) if line.startswith("waiting for you")]
+        commands = [command for _, _, command in rows]
+        self.assertEqual(allow_commands(status, now), dict(zip(waiting, commands, strict=True)))
 
 
 class TextTests(SynchronousTestCase):

@@ -168,9 +168,9 @@ export function Refusal({ agent, service: { address, expires, problem } }) {
       <${Command} text=${command`--target ${target}`} /></div>`;
   }
   // This computer's clock may be a little behind the node's.
-  const hours = expires && Math.max(1, Math.ceil((between(Date.now(), expires) - 60) / 3600));
-  const isTimed = hours && hours <= MAX_TIMED_HOURS;
-  const line = isTimed ? command`pico service allow ${target} --for ${`${hours}h`}` : command`pico service allow ${target}`;
+  const remaining = expires && Math.ceil((between(Date.now(), expires) - 60) / 3600);
+  const hours = Math.min(Math.max(1, remaining), MAX_TIMED_HOURS);
+  const line = expires ? command`pico service allow ${target} --for ${`${hours}h`}` : command`pico service allow ${target}`;
   return html`<div class="line">
     <p>Outside the customer's targets. It opens once they run this on ${agent.host || "the machine"}. Send it to them:</p>
     <${Command} text=${line && (agent.system.startsWith("windows") ? line : `sudo ${line}`)} /></div>`;
