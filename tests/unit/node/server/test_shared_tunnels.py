@@ -65,10 +65,12 @@ class Firewall(WrappingFactory):
     """Resets the connections whose request contains ``forbidden``: by default, a tunnel's path without an endpoint.
 
     :ivar resets: the first line of each such request.
+    :ivar status: if it is set, such a request gets a response with this status instead.
     """
 
     noisy = False
     forbidden = b"/upstream/ "
+    status = None
 
     def __init__(self, port):
         super().__init__(port.factory)
@@ -77,11 +79,13 @@ class Firewall(WrappingFactory):
 
     class protocol(ProtocolWrapper):  # noqa: N801 - Twisted's name
         def dataReceived(self, data):
-            if self.factory.forbidden in data:
+            if self.factory.forbidden not in data:
+                super().dataReceived(data)
+            elif self.factory.status:
+                self.transport.write(b"HTTP/1.1 %d Refused\r\nContent-Length: 0\r\n\r\n" % self.factory.status)
+            else:
                 self.factory.resets.append(data.partition(b"\r")[0])
                 self.transport.abortConnection()
-            else:
-                super().dataReceived(data)
 
 
 class SharedTestCase(FleetTestCase):
@@ -104,7 +108,9 @@ class SharedTestCase(FleetTestCase):
         machine.config = replace(machine.config, upstream=replace(machine.config.upstream, **upstream))
         machine.replace()
 
-    def start_agent(self, name="hq", listeners=FIVE, *, nodes="a", connections=1, terms=(), targets=(), **connect):
+    def start_agent(
+        self, name="hq", listeners=FIVE, *, nodes="a", connections=1, terms=(), targets=(), settle=3, **connect
+    ):
         host = self.net.host(f"device-{name}")
         host.listenTCP(4000, self.service)
         settings = Connect(
@@ -116,7 +122,7 @@ class SharedTestCase(FleetTestCase):
         config = AgentConfig(connect=settings, listeners=listeners, connections=connections, targets=targets)
         agent = make_agent(config, Runtime(host, host, rng=random.Random(name)), Observers(self.net.events.append))
         agent.startService()
-        self.net.advance(3)
+        self.net.advance(settle)
         return agent
 
     def pipes(self, name="hq"):
@@ -486,6 +492,13 @@ class FallbackTests(SharedTestCase):
         self.assert_served_for(20)
         self.assertEqual(len(self.pipes()), 1)
 
+    def test_agent_uses_separate_tunnels_at_once_when_a_filter_refuses_the_shared_connection(self):
+        for status in (403, 429):
+            self.begin()
+            Firewall(self.net.host("a").ports[UPSTREAM]).status = status
+            self.start_agent(settle=0.05)
+            self.assert_served()
+
     def test_during_an_outage_only_one_service_tries_a_separate_tunnel_after_each_attempt(self):
         self.begin()
         firewall = Firewall(self.net.host("a").ports[UPSTREAM])
@@ -499,8 +512,9 @@ class FallbackTests(SharedTestCase):
         self.begin()
         agent = self.start_agent()
         self.cut_connections(4, after=8)
-        agent.stopService()
+        stopped = agent.stopService()
         self.net.advance(3)
+        self.successResultOf(stopped)
         self.net.skip(3600)
         self.assertEqual(self.pipes(), [])
 
