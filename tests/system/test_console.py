@@ -12,6 +12,7 @@ from urllib.parse import quote
 
 from playwright.sync_api import expect
 
+from pico.base.standalone import INSTALLATION
 from pico.wire.fleet import CHALLENGE_PATH, TOKEN_PATH
 from tests.system.case import Node, SystemTestCase, pico, run
 from tests.system.console import Journey, check_page, press, row_of
@@ -54,14 +55,15 @@ class ConsoleTests(SystemTestCase):
         self.assertEqual(done.returncode, 0, done.stderr)
         return done.stdout.strip()
 
-    def add_agent(self, name: str, *options: str) -> None:
+    def add_agent(self, name: str, *options: str, environment: dict[str, str] | None = None) -> None:
         invitation = json.loads(self.fleet("invite", name, "--endpoint=*", "-o", "json", *options))["invitation"]
-        self.join(invitation)
+        self.join(invitation, environment)
 
-    def join(self, invitation: str) -> None:
+    def join(self, invitation: str, environment: dict[str, str] | None = None) -> None:
         identity = f"--connect.identity={self.testbed.directory}/{free_port()}.json"
         self.assertEqual(pico("join", invitation, identity).returncode, 0)
-        self.agent = self.testbed.start("agent", [*PICO, "agent", "managed", "--target=127.0.0.1", identity])
+        command = [*PICO, "agent", "managed", "--target=127.0.0.1", identity]
+        self.agent = self.testbed.start("agent", command, environment=environment)
 
     def sign_in(self, tenants: object, *rights: str, endpoints: tuple[str, ...] = ("*",)) -> Visitor:
         visitor = visit(self, f"{self.url}?q=")
@@ -136,6 +138,27 @@ class ConsoleTests(SystemTestCase):
         page.get_by_role("link", name="acme/hq").click()
         expect(page.locator(".target")).to_have_text(["db:5432", "router:22 ends in 3 h"])
         expect(page.locator(".activity")).to_contain_text(re.compile(r"allowed router:22 until \d+ \w+, \d\d:\d\d"))
+
+    def test_command_for_the_customer_has_a_time_limit_whenever_the_request_has_one(self) -> None:
+        self.start()
+        folder = self.testbed.directory / "installation"
+        folder.mkdir()
+        (folder / "agent.yaml").write_text("targets: [127.0.0.1]")
+        self.add_agent("acme/hq", environment={INSTALLATION: str(folder), "STATE_DIRECTORY": str(folder)})
+        page = self.open_as_operator().page
+        page.get_by_role("link", name="acme/hq").click()
+        expect(page.locator(".target")).to_have_text(["127.0.0.1"])
+        for name, target, flags, limit in [
+            ("brief", "10.0.5.1:22", ["--for=2h"], " --for 2h"),
+            ("long", "10.0.5.2:22", ["--for=31d"], " --for 720h"),
+            ("lasting", "10.0.5.3:22", [], ""),
+        ]:
+            command = f"sudo pico service allow {target}{limit}"
+            server = f"--server.url=http://127.0.0.1:{self.node.admin}"
+            self.assertIn(
+                f"'{command}'", pico("fleet", "expose", "acme/hq", name, f"tcp://{target}", *flags, server).stderr
+            )
+            expect(row_of(page, name).locator(".copy code")).to_have_text(command)
 
     def test_tokens_see_only_their_customers_and_their_actions(self) -> None:
         self.start(**{"admin.auth.hmac_secret_key": SECRET})
