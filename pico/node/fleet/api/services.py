@@ -172,7 +172,7 @@ class Services:
         the right `connect` is enough.
         """
         if terms.address and terms.endpoint:
-            raise RemoteProtocolError(400, "invalid request", "name an address or an endpoint, not both")
+            raise RemoteProtocolError(409, "unusable option", "name an address or an endpoint, not both")
         if terms.address:
             caller = caller.needing("expose")
             if not caller.usable:

@@ -322,6 +322,7 @@ class DiagnosisTests(ServiceTestCase):
             self.fleet.api, "POST", "/fleet/agents/hq/checks", token=admin_token("expose", endpoints=("w*",))
         )
         self.assertEqual([check({"endpoint": each}).status for each in ("web", "db", "www", "")], [200, 403, 404, 403])
+        self.assert_refused(check({"endpoint": "web", "address": "tcp://localhost:4000"}), 409, "unusable option")
         self.stop()
         self.assert_refused(self.fleet.api("POST", "/fleet/agents/hq/checks", {}), 409, "agent offline")
 
