@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from pico.errors import ConfigError
 from pico.node.fleet.database.backup import copy_database
+from pico.node.fleet.membership.ledger import CHECK_INTERVAL
 from tests.seeds import seeded
 from tests.unit.node.fleet.support import DAY, Device, FleetTestCase, json_of
 from tests.unit.node.server.test_years import FIRST, PublicFleet
@@ -92,7 +93,8 @@ class Operator:
     def serve(self, customer):
         if customer.tenant not in self.recorded:
             customer.connects()
-            self.fleet.advance(2)
+            # While other agents are unknown too, the node updates its list only once per interval.
+            self.fleet.advance(CHECK_INTERVAL)
             self.call("POST", f"/fleet/unknown/hq/adopt?tenant={customer.tenant}")
             self.counts["adopted"] += 1
         self.test.assertIn(customer.host, self.machine.config.own_domains)
@@ -182,7 +184,7 @@ class Operator:
 
 
 class ServerYearsTests(FleetTestCase):
-    @seeded(1)
+    @seeded(1, 3783771170)
     def test_no_change_at_the_server_strands_an_agent_by_surprise(self, seed):
         operator = Operator(self, seed)
         for _ in range(80):
