@@ -98,9 +98,12 @@ class OtherSizesTests(SynchronousTestCase):
             cluster = SimulatedCluster(SETTINGS, [tunnels // (nodes - 1)] * (nodes - 1) + [0], seed)
             cluster.run(600)
             print(f"\n{nodes} nodes: {cluster.moves / tunnels:.2f} moves a tunnel, off by {cluster.off:.3f}")
+            # The average is 0.9 moves per tunnel, but a node with a small share fills after a more variable number of
+            # tries. Both limits are at least five standard deviations above the average.
+            moves = 1.4 if tunnels / nodes <= 100 else 1.2
             with self.subTest(nodes=nodes, tunnels=tunnels):
                 self.assertGreater(cluster.nodes[-1].count, 0.9 * len(cluster.tunnels) / nodes)
-                self.assertLessEqual(cluster.moves, 1.2 * tunnels)
+                self.assertLessEqual(cluster.moves, moves * tunnels)
                 before = cluster.moves
                 cluster.run(600)
                 self.assertEqual(cluster.moves, before)
