@@ -245,7 +245,7 @@ def note_report(transaction: Transaction, agent: AgentRecord, report: Report) ->
     event = Reported(_statement(agent, report))
     updates = _select_updates(transaction, "agent = ?", agent.id)
     if event.said.update.previous and _catch_up(transaction, agent, event.said, updates[0].rollout if updates else 0):
-        return
+        updates = _select_updates(transaction, "agent = ?", agent.id)  # The report applies to the new record too.
     for update in updates:
         if decide(update, event, transaction.now, settle=0).update != update:  # Most check-ins need no rollout.
             step = _Step(transaction, update.rollout, budget=1)

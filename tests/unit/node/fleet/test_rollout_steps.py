@@ -129,8 +129,8 @@ class StepTests(SynchronousTestCase):
         self.choose(NEW, [first, second], back=1, target=target)
         self.assertEqual([self.world.rows()[each.name][1] for each in (first, second)], [NEW, INSTALLED])
 
-    def add_way_back(self, scope='["*"]'):
-        self.choose(NEW, [], back=rollouts.ALL_GO_BACK, scope=scope)
+    def add_way_back(self, scope='["*"]', version=NEW):
+        self.choose(version, [], back=rollouts.ALL_GO_BACK, scope=scope)
         self.steer("running")
 
     def test_agent_that_reports_a_withdrawn_version_later_goes_back_if_the_rollout_covers_it(self):
@@ -141,6 +141,21 @@ class StepTests(SynchronousTestCase):
             machine.check_in()
             self.world.work(4)
             self.assertEqual(machine.version, version)
+
+    def test_lost_agent_that_returns_with_a_withdrawn_version_goes_back_at_once_after_a_restore(self):
+        [machine] = self.start(1)
+        self.world.work(4)
+        self.world.back_up_or_restore()
+        self.roll_out(NEWER, [machine])
+        self.world.work(4)
+        machine.offline_since = self.world.now
+        self.world.back_up_or_restore()
+        self.lose(machine)
+        self.assertEqual((self.states, machine.version), (["lost"], NEWER))
+        self.add_way_back(version=NEWER)
+        self.bring_back(machine)
+        self.world.work(4)
+        self.assertEqual((self.states, machine.version), (["applied"], NEW))
 
     def test_report_of_an_agent_that_cannot_go_back_still_counts(self):
         [machine] = self.start(1)
