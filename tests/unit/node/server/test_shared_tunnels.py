@@ -88,6 +88,28 @@ class Firewall(WrappingFactory):
                 self.transport.abortConnection()
 
 
+class SlowLine(WrappingFactory):
+    """Holds back the requests for the services' separate tunnels."""
+
+    noisy = False
+
+    def __init__(self, port):
+        super().__init__(port.factory)
+        port.factory = self
+        self.held = []
+
+    def deliver(self):
+        for protocol, data in self.held:
+            protocol.dataReceived(data)
+
+    class protocol(ProtocolWrapper):  # noqa: N801 - Twisted's name
+        def dataReceived(self, data):
+            if b"/upstream/s" in data:
+                self.factory.held.append((self.wrappedProtocol, data))
+            else:
+                super().dataReceived(data)
+
+
 class SharedTestCase(FleetTestCase):
     """The agents belong to the tenant acme. Their services listen on port 4000."""
 
@@ -232,6 +254,14 @@ class OneConnectionTests(SharedTestCase):
         self.net.advance(90)
         self.assertEqual(self.nodes_of(), ["a", "b"])
         self.assertEqual([self.metric("connected_upstreams", node) for node in "ab"], [5, 5])
+
+    def test_two_connections_to_a_single_node_need_no_separate_tunnels(self):
+        self.begin()
+        firewall = Firewall(self.net.host("a").ports[UPSTREAM])
+        firewall.forbidden = b"/upstream/s"
+        self.start_agent(connections=2, settle=120)
+        self.assert_served()
+        self.assertEqual(firewall.resets, [])
 
     def test_service_that_asks_for_more_connections_than_the_agent_gets_its_own(self):
         self.begin("ab")
@@ -435,7 +465,7 @@ class FallbackTests(SharedTestCase):
     def begin_mixed(self, connections):
         self.begin("ab")
         self.restart("a", shared_tunnels=False)
-        self.start_agent(nodes="ab", connections=connections, keepalive_interval=5)
+        self.start_agent(nodes="ab", connections=connections, terms={"endpoints": NAMES}, keepalive_interval=5)
         self.net.advance(20)
 
     def test_agent_uses_the_old_node_at_once_when_the_node_that_shares_falls_silent(self):
@@ -447,12 +477,21 @@ class FallbackTests(SharedTestCase):
 
     def test_two_connections_reach_both_nodes_of_a_mixed_cluster_and_merge_after_its_upgrade(self):
         self.begin_mixed(connections=2)
+        self.assertEqual(Counter(self.nodes_of()), {"a": 5, "b": 2})
         self.assertEqual([self.metric("connected_upstreams", node) for node in "ab"], [5, 5])
         self.upgrade("a", shared_tunnels=True)
         self.net.advance(150)
         self.assertEqual(self.nodes_of(), ["a", "b"])
         self.assertEqual([self.metric("connected_upstreams", node) for node in "ab"], [5, 5])
         self.assertEqual([each for each in self.log.messages("client") if each.startswith("info: :")], [])
+
+    def test_service_that_is_permitted_again_returns_to_the_shared_connection_of_a_mixed_cluster(self):
+        self.begin_mixed(connections=2)
+        for endpoints in (NAMES[:4], NAMES):
+            self.net.api("PATCH", "/fleet/agents/hq?tenant=acme", {"endpoints": endpoints})
+            self.net.advance(60)
+        self.assertEqual(Counter(self.nodes_of()), {"a": 5, "b": 2})
+        self.assertEqual(self.metric("connected_upstreams", "b"), 5)
 
     def cut_connections(self, times, after):
         for _ in range(times):
@@ -471,6 +510,14 @@ class FallbackTests(SharedTestCase):
         self.assertEqual(len(self.pipes()), 5)
         self.assert_served_for(20)
         self.assertEqual(len(self.pipes()), 1)
+
+    def test_services_connect_at_once_when_sharing_pauses(self):
+        self.begin()
+        self.start_agent()
+        self.cut_connections(3, after=8)
+        self.net.abort_connections("device-hq")
+        self.net.advance(0.05)
+        self.assert_served()
 
     def test_connection_that_fails_now_and_then_stays_shared(self):
         self.begin()
@@ -493,11 +540,25 @@ class FallbackTests(SharedTestCase):
         self.assertEqual(len(self.pipes()), 1)
 
     def test_agent_uses_separate_tunnels_at_once_when_a_filter_refuses_the_shared_connection(self):
-        for status in (403, 429):
+        for status in (403, 429, 501):
             self.begin()
             Firewall(self.net.host("a").ports[UPSTREAM]).status = status
             self.start_agent(settle=0.05)
             self.assert_served()
+
+    def test_separate_tunnels_that_connect_after_the_shared_connection_move_to_it(self):
+        self.begin()
+        slow_line = SlowLine(self.net.host("a").ports[UPSTREAM])
+        firewall = Firewall(self.net.host("a").ports[UPSTREAM])
+        firewall.status = 429
+        self.start_agent(settle=0.05)
+        firewall.forbidden = b"nothing"
+        self.net.advance(4)
+        self.assertEqual((len(slow_line.held), self.metric("shared_connections")), (5, 1))
+        slow_line.deliver()
+        self.net.advance(5)
+        self.assertEqual(len(self.pipes()), 1)
+        self.assert_served()
 
     def test_during_an_outage_only_one_service_tries_a_separate_tunnel_after_each_attempt(self):
         self.begin()
