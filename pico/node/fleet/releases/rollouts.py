@@ -244,7 +244,8 @@ def note_report(transaction: Transaction, agent: AgentRecord, report: Report) ->
         instruct(transaction, agent, update=None)
     event = Reported(_statement(agent, report))
     updates = _select_updates(transaction, "agent = ?", agent.id)
-    if event.said.update.previous and _catch_up(transaction, agent, event.said, updates[0].rollout if updates else 0):
+    record = updates[0] if updates else UpdateRecord(agent.id, agent.tenant)
+    if event.said.update.previous and _catch_up(transaction, agent, event.said, record):
         updates = _select_updates(transaction, "agent = ?", agent.id)  # The report applies to the new record too.
     for update in updates:
         if decide(update, event, transaction.now, settle=0).update != update:  # Most check-ins need no rollout.
@@ -253,13 +254,15 @@ def note_report(transaction: Transaction, agent: AgentRecord, report: Report) ->
             step.save(busy=1)
 
 
-def _catch_up(transaction: Transaction, agent: AgentRecord, said: Statement, latest: int) -> bool:
+def _catch_up(transaction: Transaction, agent: AgentRecord, said: Statement, record: UpdateRecord) -> bool:
     """Take an agent into a rollout that goes back from its version, unless a later rollout has chosen the agent.
 
-    :param latest: the ID of the agent's rollout.
+    An agent that is in that rollout already is taken in again if outdated records have given it a wrong target.
     """
-    condition = f"id > ? AND back = {ALL_GO_BACK} AND version = ? AND tenant IN ('', ?) AND state <> 'choosing'"
-    for rollout in select_rollouts(transaction, f"{condition} ORDER BY id DESC", latest, said.running, agent.tenant):
+    has_right_target = record.version == said.update.previous
+    first = record.rollout + 1 if has_right_target else record.rollout
+    condition = f"id >= ? AND back = {ALL_GO_BACK} AND version = ? AND tenant IN ('', ?) AND state <> 'choosing'"
+    for rollout in select_rollouts(transaction, f"{condition} ORDER BY id DESC", first, said.running, agent.tenant):
         scope = Endpoints(transaction.decode(rollout.scope, list[str], f"the rollout {rollout.id}"))
         if all(each in scope for each in agent.endpoints):
             enrol(transaction, rollout, [agent], lambda update, _: said.update.previous)

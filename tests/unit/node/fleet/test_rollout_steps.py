@@ -157,6 +157,26 @@ class StepTests(SynchronousTestCase):
         self.world.work(4)
         self.assertEqual((self.states, machine.version), (["applied"], NEW))
 
+    def test_agent_goes_back_to_its_previous_version_if_outdated_records_have_suggested_another(self):
+        [machine] = self.start(1)
+        self.world.work(4)
+        self.roll_out(NEWER, [machine])
+        self.world.work(4)
+        self.choose(NEWER, [machine], back=rollouts.ALL_GO_BACK, target=lambda update, said: INSTALLED)
+        self.steer("running")
+        self.world.work(4)
+        self.assertEqual((self.states, machine.version), (["applied"], NEW))
+
+    def test_agent_that_fails_to_go_back_is_not_asked_again(self):
+        [machine] = self.start(1)
+        self.world.work(4)
+        self.world.go_back(NEW)
+        machine.check_in()
+        machine.say("failed", "exited")
+        machine.check_in()
+        self.world.work(4)
+        self.assertEqual((self.states, machine.version), (["failed"], NEW))
+
     def test_report_of_an_agent_that_cannot_go_back_still_counts(self):
         [machine] = self.start(1)
         self.world.work(2)
