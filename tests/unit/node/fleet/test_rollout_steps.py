@@ -184,6 +184,7 @@ class StepTests(SynchronousTestCase):
         machine.floor = NEW
         self.world.work(1)
         self.assertEqual(self.states, ["applied"])
+        self.assertFalse(self.rollout.busy)
 
     def test_removed_agents_leave_their_rollout(self):
         machines = self.start(2)
