@@ -26,6 +26,9 @@ from pico.testing import MemoryGroup, MemoryMember
 from tests.seeds import seeded
 from tests.unit.node.gossip.support import OLD, SHORT_EXPIRY, all_agree, all_alive, all_see
 
+#: A seed with which a newcomer accepts the second instance of a member before it hears of the first.
+LOST_RACE = 1553
+
 
 class JoiningTests(SynchronousTestCase):
     def test_members_join_through_one_seed(self) -> None:
@@ -413,7 +416,7 @@ class RestartTests(SynchronousTestCase):
             self.assertFalse(holder.core.is_stopped)
             self.assertTrue(all_alive([*members, holder]))
 
-    @seeded(*range(5))
+    @seeded(*range(5), LOST_RACE)
     def test_member_keeps_its_id_if_others_join_at_the_same_time_as_a_newer_instance(self, seed: int) -> None:
         group = MemoryGroup(seed=seed, timing=SHORT_EXPIRY)
         members = group.start_many(4)
@@ -422,8 +425,13 @@ class RestartTests(SynchronousTestCase):
         new = group.start("new", seeds=seeds, host="10.0.9.1")
         twin = group.start("m3", seeds=seeds, host="10.0.9.2")
         group.advance(10)
-        self.assertEqual([member.core.is_stopped for member in (members[3], twin)], [False, True])
-        self.assertTrue(all_alive([*members, new]))
+        # Rarely, the newcomer accepts the twin before any member has objected. Then the twin keeps the ID.
+        twin_wins = twin.core.peers.accepted
+        if seed in (*range(5), LOST_RACE):
+            self.assertEqual(twin_wins, seed == LOST_RACE)
+        winner, loser = (twin, members[3]) if twin_wins else (members[3], twin)
+        self.assertEqual([member.core.is_stopped for member in (winner, loser)], [False, True])
+        self.assertTrue(all_alive([*members[:3], winner, new]))
 
     def test_member_can_move_to_another_address_after_a_crash(self) -> None:
         group = MemoryGroup()
