@@ -257,12 +257,14 @@ def note_report(transaction: Transaction, agent: AgentRecord, report: Report) ->
 def _catch_up(transaction: Transaction, agent: AgentRecord, said: Statement, record: UpdateRecord) -> bool:
     """Take an agent into a rollout that goes back from its version, unless a later rollout has chosen the agent.
 
-    An agent that is in that rollout already is taken in again if outdated records have given it a wrong target.
+    An agent that is in such a rollout already is taken in again if outdated records have given it a wrong target.
     """
     has_right_target = record.version == said.update.previous
     first = record.rollout + 1 if has_right_target else record.rollout
-    condition = f"id >= ? AND back = {ALL_GO_BACK} AND version = ? AND tenant IN ('', ?) AND state <> 'choosing'"
-    for rollout in select_rollouts(transaction, f"{condition} ORDER BY id DESC", first, said.running, agent.tenant):
+    takes_agent = f"(back = {ALL_GO_BACK} OR (back <> 0 AND id = ?))"
+    condition = f"{takes_agent} AND id >= ? AND version = ? AND tenant IN ('', ?) AND state <> 'choosing'"
+    values = (record.rollout, first, said.running, agent.tenant)
+    for rollout in select_rollouts(transaction, f"{condition} ORDER BY id DESC", *values):
         scope = Endpoints(transaction.decode(rollout.scope, list[str], f"the rollout {rollout.id}"))
         if all(each in scope for each in agent.endpoints):
             enrol(transaction, rollout, [agent], lambda update, _: said.update.previous)

@@ -157,15 +157,31 @@ class StepTests(SynchronousTestCase):
         self.world.work(4)
         self.assertEqual((self.states, machine.version), (["applied"], NEW))
 
-    def test_agent_goes_back_to_its_previous_version_if_outdated_records_have_suggested_another(self):
+    def go_back_with_outdated_records(self, back):
         [machine] = self.start(1)
         self.world.work(4)
         self.roll_out(NEWER, [machine])
         self.world.work(4)
-        self.choose(NEWER, [machine], back=rollouts.ALL_GO_BACK, target=lambda update, said: INSTALLED)
+        self.choose(NEWER, [machine], back=back, target=lambda update, said: INSTALLED)
         self.steer("running")
         self.world.work(4)
+        return machine
+
+    def test_agent_goes_back_to_its_previous_version_if_outdated_records_have_suggested_another(self):
+        machine = self.go_back_with_outdated_records(rollouts.ALL_GO_BACK)
         self.assertEqual((self.states, machine.version), (["applied"], NEW))
+
+    def test_rollback_that_takes_no_later_agents_also_corrects_an_outdated_target(self):
+        machine = self.go_back_with_outdated_records(back=1)
+        self.assertEqual((self.states, machine.version), (["applied"], NEW))
+
+    def test_rollback_that_takes_no_later_agents_leaves_other_agents_alone(self):
+        chosen, other = self.start(2)
+        self.world.work(4)
+        self.choose(NEW, [chosen], back=1, target=lambda update, said: INSTALLED)
+        self.steer("running")
+        self.world.work(4)
+        self.assertEqual((chosen.version, other.version), (INSTALLED, NEW))
 
     def test_agent_that_fails_to_go_back_is_not_asked_again(self):
         [machine] = self.start(1)
