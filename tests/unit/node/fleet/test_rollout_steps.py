@@ -180,6 +180,7 @@ class StepTests(SynchronousTestCase):
         self.world.work(4)
         self.choose(NEW, [chosen], back=1, target=lambda update, said: INSTALLED)
         self.steer("running")
+        other.check_in()
         self.world.work(4)
         self.assertEqual((chosen.version, other.version), (INSTALLED, NEW))
 
