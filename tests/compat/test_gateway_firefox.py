@@ -26,7 +26,9 @@ class FirefoxTests(SystemTestCase):
     def navigate(self, script: str) -> None:
         """Run a script that leaves the page, and wait for the next page."""
         self.firefox.evaluate(f"void (document.body.id = 'former', setTimeout(() => {{ {script} }}))")
-        has_loaded = "document.readyState == 'complete' && document.body.id != 'former'"
+        # After a page with Cross-Origin-Opener-Policy, Firefox briefly shows about:blank.
+        is_next = "location.href != 'about:blank' && document.body.id != 'former'"
+        has_loaded = f"document.readyState == 'complete' && {is_next}"
         eventually(lambda: self.firefox.evaluate(has_loaded), "the next page")
 
     def assert_shows(self, heading: str, url: str) -> None:
