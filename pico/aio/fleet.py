@@ -135,7 +135,7 @@ class FleetListener(Listener):
             self._extend(tunnel)
         has_moved = self._moves != self._joined.moves
         self._moves = self._joined.moves
-        if has_moved or (self._tunnel is None and self._attempt is None):
+        if has_moved or self._plan.is_waiting_to_reconnect:
             super()._token_renewed()
 
     async def _dial(self) -> None:

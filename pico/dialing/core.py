@@ -139,6 +139,11 @@ class TunnelPlan:
         self.serving = Serving.NOTHING
         self.state = TunnelState.STOPPED
 
+    @property
+    def is_waiting_to_reconnect(self) -> bool:
+        """Whether the tunnel is missing or has to be replaced, and the next attempt has not begun yet."""
+        return self.state is TunnelState.WAITING and self.serving is not Serving.TUNNEL
+
     def start(self) -> None:
         """Keep a tunnel connected from now on."""
         if self.state is TunnelState.STOPPED:

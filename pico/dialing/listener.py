@@ -161,12 +161,13 @@ class ReconnectingTunnel:
             self._follow_plan()
 
     def extend(self, token: str) -> None:
-        """Send a fleet's new token over the open tunnels, including those that drain. If there is no tunnel, dial soon,
-        because the old token may be the reason.
+        """Send a fleet's new token over the open tunnels, including those that drain. If a tunnel or its
+        replacement is missing, dial soon, because the old token may be the reason.
         """
         for link in filter(None, (self._link, self._dialling, *self._draining)):
             link.extend(token)
-        if self._dialling is None and (self.tunnel is None or RENEW not in self.tunnel.capabilities):
+        keeps_old_token = self.tunnel is not None and RENEW not in self.tunnel.capabilities
+        if self._plan.is_waiting_to_reconnect or (keeps_old_token and self._dialling is None):
             self.replace()
 
     def suspend(self, problem: str) -> None:

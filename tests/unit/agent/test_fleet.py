@@ -17,12 +17,14 @@ from pico.dialing.identity import read_identity
 from pico.errors import ConfigError
 from pico.node.tokens.keys import sign_token
 from pico.runtime.sources import gather
-from pico.wire.fleet import InvitationText
+from pico.wire.fleet import RENEW, InvitationText
 from tests.scrape import value_of
+from tests.unit.agent.managed.support import ManagedTestCase, endpoint_of, service
 from tests.unit.node.server.support import ADMIN, UPSTREAM, Network, Service, load_node, request_bytes
 
 KEY = "a-secret-that-is-long-and-random-enough"
 URL = f"http://node:{UPSTREAM}"
+NEW_URL = f"http://10.0.0.1:{UPSTREAM}"
 HOUR = 3600
 
 
@@ -187,6 +189,26 @@ class RenewalTests(FleetTestCase):
         self.assert_serves("f")
         self.assertEqual(sorted(event.endpoint for event in self.events(AgentConnected)), ["e", "f", "f"])
 
+    def change_the_record_during_a_move(self, **settings):
+        """Outdate the token just after a renewal, when the agent is about to dial the fleet's new address."""
+        self.start(self.invite(name="a", endpoints=["e", "f", "g"]), **settings)
+        moved = msgspec.structs.replace(self.identity, url=NEW_URL)
+        self.file.write_bytes(msgspec.json.encode(moved))
+        self.call("PATCH", "/fleet/agents/a", endpoints=["e", "f"])
+        self.assertNotEqual(self.identity.token, moved.token)
+        self.call("PATCH", "/fleet/agents/a", endpoints=["e"])
+        self.net.advance(10)
+
+    def test_refused_move_of_a_shared_connection_is_repeated_with_the_next_token(self):
+        self.change_the_record_during_a_move()
+        self.assertEqual(self.events(AgentConnected)[-1].url, NEW_URL)
+        self.assert_serves()
+
+    def test_refused_move_of_a_separate_tunnel_is_repeated_with_the_next_token(self):
+        self.change_the_record_during_a_move(shared_tunnels="false")
+        self.assertEqual(self.events(AgentConnected)[-1].url, NEW_URL)
+        self.assert_serves()
+
     def test_endpoint_that_is_not_permitted_causes_no_further_attempts(self):
         self.start(self.invite(), "e/4000,f/4000,g/4000", keepalive_interval="0")
         self.net.advance(HOUR)
@@ -203,3 +225,29 @@ class RenewalTests(FleetTestCase):
         self.net.advance(30)
         self.assert_serves()
         self.assertEqual(len(self.events(AgentConnected)), 1)
+
+
+class OlderNodeTests(ManagedTestCase):
+    """The node cannot take a new token over an open tunnel."""
+
+    def setUp(self):
+        super().setUp()
+        self.node.lacks.add(RENEW.encode())
+        self.start()
+        self.grant_new_token(seconds=30)
+
+    def grant_new_token(self, seconds):
+        self.instruct(service("db", "tcp://10.0.0.3:5432"), seconds=seconds)
+
+    def test_new_token_replaces_the_tunnel(self):
+        former = self.tunnel("db")
+        self.grant_new_token(seconds=30)
+        self.assertIsNot(self.tunnel("db"), former)
+
+    def test_further_token_does_not_cancel_a_slow_replacement(self):
+        self.node.refusals["db"] = b"HTTP/1.1 "  # The rest of the response is late.
+        self.node.requests.clear()
+        self.grant_new_token(seconds=2)
+        self.grant_new_token(seconds=2)
+        dialled = [endpoint_of(request) for request in self.node.requests]
+        self.assertEqual(dialled.count("db"), 1)

@@ -193,6 +193,20 @@ class TunnelPlanTests(SynchronousTestCase):
             found = [(event, run.handle(event), expected) for event, expected in steps]
             self.assertEqual([each for each in found if each[2] not in ("", each[1])], [], name)
 
+    def test_only_a_missing_or_old_tunnel_waits_to_reconnect(self) -> None:
+        for events, expected in (
+            (["refused 401"], True),
+            (["at a", "goaway", "timer", "refused 401"], True),
+            (["at a", "goaway", "timer"], False),
+            (["at a"], False),
+            (["at shared"], False),
+            (["stop"], False),
+        ):
+            run = Run()
+            for event in events:
+                run.handle(event)
+            self.assertEqual(run.plan.is_waiting_to_reconnect, expected, events)
+
     def test_searches_for_a_different_node_become_rare(self) -> None:
         run = Run(jitter=1 - 2**-53)
         waits = []
