@@ -71,11 +71,16 @@ class CertificateTests(SystemTestCase):
         """The number of certificates that all nodes have ordered."""
         return sum(node.program.log.count("got a certificate for") for node in self.nodes)
 
+    def assert_orders(self, *allowed: int) -> None:
+        """Check the number of orders. A node may serve a certificate before it has written the line to its log."""
+        eventually(lambda: self.orders() >= min(allowed), "the orders to be logged")
+        self.assertIn(self.orders(), allowed)
+
     def test_each_certificate_is_ordered_once_and_served_by_all_nodes(self) -> None:
         self.start()
         for host in ("web.example.com", "api.example.com"):
             self.assertEqual(len({self.get(node, host) for node in self.nodes}), 1)
-        self.assertEqual(self.orders(), 2)
+        self.assert_orders(2)
         with self.assertRaisesRegex(ssl.SSLError, "(?i)unrecognized.name"):
             self.connect(self.nodes[0], "unknown.example.com")
 
@@ -86,13 +91,14 @@ class CertificateTests(SystemTestCase):
         eventually((self.testbed.directory / "node-1/certificates/web.example.com.pem").exists, "it has a copy")
         self.nodes[0].program.kill()
         self.testbed.agent(new, "web", self.service.port)
-        self.assertEqual((self.get(new, "web.example.com"), self.orders()), (certificate, 1))
+        self.assertEqual(self.get(new, "web.example.com"), certificate)
+        self.assert_orders(1)
 
     def test_wildcard_is_proved_by_the_name_servers_of_the_nodes(self) -> None:
         self.start(challenge="dns-01")
         hosts = ("web.example.com", "api.example.com")
         self.assertEqual(len({self.get(node, host) for node in self.nodes for host in hosts}), 1)
-        self.assertEqual(self.orders(), 1)
+        self.assert_orders(1)
 
     def test_no_request_fails_while_a_certificate_is_renewed_and_then_the_authority_is_down(self) -> None:
         self.start(lifetime=_SHORT)
@@ -100,7 +106,7 @@ class CertificateTests(SystemTestCase):
         renewed = self.drive(lambda found: all(each != before for each in found), "all nodes have renewed it")
         self.assertEqual(len(set(renewed)), 1)
         # For such short lifetimes, Pebble may suggest to renew a new certificate at once.
-        self.assertIn(self.orders(), (2, 3))
+        self.assert_orders(2, 3)
         self.pebble.program.kill()
         self.drive(lambda _: any("trying again" in node.program.log for node in self.nodes), "an attempt has failed")
 
