@@ -27,7 +27,6 @@ from tests.system.parent_program import MAX_MESSAGE, Condition, open_files
 from tests.system.processes import DEADLINE, ROOT, clean_environment, eventually
 
 #: States in proc_pid_stat(5).
-_SLEEPING = "S"
 _PAUSED = "T"
 _ENDED = "Z"
 
@@ -41,6 +40,17 @@ def _state_of(pid: int) -> str:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
     except (FileNotFoundError, ProcessLookupError):
         return _ENDED
+
+
+def _is_idle(pid: int) -> bool:
+    """Return whether a process is paused, has ended, or waits for events.
+
+    The state "sleeping" is not enough: Linux also reports it during a ``waitpid`` that does not block.
+    """
+    if _state_of(pid) in (_PAUSED, _ENDED):
+        return True
+    waits_in = Path(f"/proc/{pid}/wchan").read_text()
+    return "poll" in waits_in
 
 
 def inode_of(kept: socket.socket) -> int:
@@ -216,7 +226,7 @@ class Parent:
 
     def settle(self) -> None:
         """Wait until the parent has nothing to do. An event wakes the parent before the sender's call returns."""
-        _wait_until(lambda: _state_of(self.pid) in (_SLEEPING, _PAUSED, _ENDED), "the parent to become idle")
+        _wait_until(lambda: _is_idle(self.pid), "the parent to become idle")
 
     def arrange(self, condition: Condition) -> None:
         (self._directory / condition.name).touch()
