@@ -85,6 +85,7 @@ class Soak:
             print(f"{time.strftime('%T')} {name}", flush=True)
             await asyncio.to_thread(change)
             self._changes[name] += 1
+            await asyncio.to_thread(self._cluster.wait_for_shared_connections)
 
     async def _sample(self) -> None:
         for count in itertools.count(1):

@@ -31,6 +31,9 @@ USER = "ada@example.com"
 _ENDPOINTS = ("shop", "wiki", "stream", "datagrams")
 _JOINED = ("steady-agent", "second-agent")
 
+#: The steady agent has two shared connections. The second agent and the managed agent have one each.
+_SHARED_CONNECTIONS_OF_AGENTS = 4
+
 
 class Cluster:
     """Three nodes behind HAProxy, six agents, two SSH clients, a gateway, an identity provider and the service.
@@ -114,6 +117,19 @@ class Cluster:
 
     def check_events(self) -> list[str]:
         return self._fleet.check_events()
+
+    def wait_for_shared_connections(self) -> None:
+        """Fail if a joined agent or the gateway has fallen back to separate connections, which clients cannot see."""
+        eventually(
+            lambda: self._sum_of_metric("pico_upstreams_shared_connections") >= _SHARED_CONNECTIONS_OF_AGENTS,
+            f"the joined agents to have {_SHARED_CONNECTIONS_OF_AGENTS} shared connections",
+            interval=1,
+        )
+        eventually(
+            lambda: self._sum_of_metric("pico_proxy_shared_connections") > 0,
+            "the gateway to have a shared connection",
+            interval=1,
+        )
 
     def replace_process_of_node(self) -> None:
         # Only a new process can apply this setting.
@@ -289,6 +305,9 @@ class Cluster:
     def _wait_for_database(self) -> None:
         for node in self._nodes.values():
             eventually(lambda node=node: node.metrics().get("pico_database_up") == 1, "the database", interval=0.5)
+
+    def _sum_of_metric(self, name: str) -> float:
+        return sum(node.metrics()[name] for node in self._nodes.values())
 
     def _knows_all_endpoints(self, node: Node) -> bool:
         members = node.status("/status/cluster/nodes")
