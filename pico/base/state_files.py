@@ -18,6 +18,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -63,6 +64,8 @@ _MISSING: Final = (FileNotFoundError, NotADirectoryError)
 #: The state directories whose format version is recorded at the next write. Reading changes nothing, because some
 #: commands only check a configuration.
 _directories: set[Path] = set()
+
+_is_dry_run: Final = ContextVar("is_dry_run", default=False)
 
 
 class StateFile(Generic[_T]):
@@ -121,6 +124,8 @@ class StateFile(Generic[_T]):
         :param change: returns ``None`` to leave the file as it is.
         :raises OSError: the file cannot be read or written right now. It is then unchanged.
         """
+        if _is_dry_run.get():
+            return
         with locked(self.path.parent):
             # A file can change twice within one tick of the file system's clock, so its time proves nothing here.
             content = change(self._read_again())
@@ -265,12 +270,27 @@ def record_format(directory: Path) -> None:
         _log.warn("state_dir: {path}: {reason}; they stay as they are", path=str(directory), reason=error.strerror)
 
 
+@contextmanager
+def dry_run() -> Iterator[None]:
+    """Let :func:`write_private` and :class:`StateFile` succeed without changing the disk, in this thread.
+
+    A configuration is checked by building its program, which stores the keys that it generates.
+    """
+    token = _is_dry_run.set(True)
+    try:
+        yield
+    finally:
+        _is_dry_run.reset(token)
+
+
 def write_private(path: Path, content: bytes) -> None:
     """Atomically create or replace a file that only its owner can read, creating parent directories as needed.
 
     :raises OSError: if the file cannot be written, or if it is in a state directory whose files were written in the
         format of a newer version of Pico. The file is then unchanged.
     """
+    if _is_dry_run.get():
+        return
     # The directory above may have a file of another program with the same name.
     unmarked = [directory for directory in _directories & {*path.parents} if not _check_format(directory)]
     make_directory(path.parent)

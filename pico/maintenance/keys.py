@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from msgspec.structs import replace
 from twisted.internet.task import Clock
 
-from pico.base.state_files import Saver, is_missing, write_private
+from pico.base.state_files import Saver, dry_run, is_missing, write_private
 from pico.config.cluster import FormerKeys
 from pico.config.keys import keys_of
 from pico.config.server import ServerConfig
@@ -98,7 +98,8 @@ class Secrets:
             self._state,
             lambda history: KeyHistory(rotated=history.rotated, retired=time.time(), certificates=certificates),
         )
-        config, _ = with_own_keys(self._config(), keep=False)
+        with dry_run():
+            config, _ = with_own_keys(self._config())
         if config.upstream.auth.own_keys:
             write_agent_command(config, time.time())
         # This comes last, so that an interrupted call leaves something to retire.

@@ -236,14 +236,14 @@ def check_server(config: ServerConfig) -> None:
     """
     from twisted.internet.testing import MemoryReactorClock
 
+    from pico.base.state_files import dry_run
     from pico.node.server.node import make_server
-    from pico.node.server.own_keys import with_own_keys
 
     try:
         _check_log_file(config.log.path)
-        complete, _ = with_own_keys(config, keep=False)
         reactor = MemoryReactorClock()
-        make_server(complete, reactor, clock=reactor)
+        with dry_run():
+            make_server(config, reactor, clock=reactor)
     except ConfigError as error:
         # The error names only the first fault, so check each section separately.
         faults = {str(error): None}

@@ -141,8 +141,10 @@ def _check_start(config: msgspec.Struct) -> None:
     if isinstance(config, AgentConfig) and config.listeners:
         from pico.agent.assembly import make_agent
         from pico.agent.options import DialOptions, Runtime
+        from pico.base.state_files import dry_run
 
-        make_agent(config, Runtime(reactor, reactor), dial=DialOptions(environment=os.environ))
+        with dry_run():
+            make_agent(config, Runtime(reactor, reactor), dial=DialOptions(environment=os.environ))
     elif isinstance(config, ForwardConfig):
         from pico.dialing.node_client import make_dial_settings
         from pico.dialing.token import make_token

@@ -42,11 +42,10 @@ _SUBJECT = "first-start"
 _VALID = 365 * 86400
 
 
-def with_own_keys(config: ServerConfig, in_use: Sequence[str] = (), *, keep: bool = True) -> tuple[ServerConfig, bool]:
+def with_own_keys(config: ServerConfig, in_use: Sequence[str] = ()) -> tuple[ServerConfig, bool]:
     """Add the node's own keys for agents' tokens to a configuration that sets ``domain`` but no upstream keys.
 
     :param in_use: the keys of the running node, which may have lost the privilege to read the key file again.
-    :param keep: whether to write a new key to the key file.
     :return: the configuration, and whether agents need a new token. They do at the first start, and after the cluster's
         secret has changed.
     :raises ConfigError: the key cannot be read or written.
@@ -76,7 +75,7 @@ def with_own_keys(config: ServerConfig, in_use: Sequence[str] = (), *, keep: boo
         key = known[0] if known else secrets.token_hex(32)
         if in_use and stored is None:
             stored = key  # Someone has deleted the file to get rid of the key; see explain_deleted_key.
-        elif keep:
+        else:
             if keys and stored:
                 keep_own_keys(directory, stored)
             if key != stored:

@@ -10,7 +10,7 @@ from unittest import SkipTest
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.base.state_files import FORMAT, FORMAT_FILE, json_file, locked, record_format, write_private
+from pico.base.state_files import FORMAT, FORMAT_FILE, dry_run, json_file, locked, record_format, write_private
 from tests.log_events import keep_log_events
 from tests.unit.base.faulty_disk import FaultyDisk
 
@@ -112,3 +112,16 @@ class StateFileTests(SynchronousTestCase):
         (directory / "key.pem").mkdir(parents=True)
         self.assertRaises(OSError, write_private, directory / "key.pem", b"one")
         self.assertEqual([path.name for path in directory.iterdir()], ["key.pem"])
+
+
+class DryRunTests(SynchronousTestCase):
+    def test_files_are_read_but_not_written_until_the_dry_run_ends(self) -> None:
+        file = json_file(Path(self.mktemp()), int)
+        file.update(lambda _: 1)
+        with self.assertRaises(KeyError), dry_run():
+            file.update(lambda _: 2)
+            write_private(file.path, b"3")
+            self.assertEqual(file.read(), 1)
+            raise KeyError
+        file.update(lambda stored: stored + 10)
+        self.assertEqual(file.path.read_bytes(), b"11")

@@ -39,6 +39,22 @@ class CheckTests(SynchronousTestCase):
             result = invoke("check", *arguments, environment=environment)
             self.assertEqual((result.status, result.stdout, result.stderr), (0, text, ""), arguments)
 
+    def test_checking_creates_no_file(self) -> None:
+        home = Path(self.mktemp()).absolute()
+        home.mkdir()
+        password = "[{password: a long enough password}]"
+        for text in [
+            "domain: example.com",
+            f"{{domain: example.com, cluster: {{secret_keys: [{'k' * 40}]}}}}",
+            f"access: [{{endpoint_id: a, rules: {password}}}]",
+            f"{{ssh: {{enabled: true}}, log: {{path: {home}/log}}, database: {{url: 'sqlite://{home}/fleet.db'}}}}",
+            f"listeners: [{{endpoint_id: a, addr: 80, access: {password}}}]",
+            "ports: [80/a]",
+        ]:
+            result = invoke("check", self._file(text), environment={"HOME": str(home)})
+            self.assertEqual(result.status, 0, result.stderr)
+            self.assertEqual(list(home.iterdir()), [], text)
+
     def test_tenants_of_piko_are_checked_like_a_node_does(self) -> None:
         key = f"auth: {{hmac_secret_key: {'x' * 32}}}"
         for text, status, problem in [
