@@ -37,12 +37,14 @@ def backup(file: str, node: NodeSetup) -> None:
     """Write everything that rebuilds this node into one file, while the node runs.
 
     The archive has the configuration and the files that it names, the state, the fleet's database and the releases. It
-    contains all secrets of the node, so encrypt it, and keep it on another machine.
+    contains all secrets of the node, so encrypt it, and keep it on another machine. The second example replaces the
+    previous backup only if both programs have succeeded.
 
     \b
     Examples:
       sudo pico backup pico.backup
-      sudo pico backup - | age -r age1... > pico.backup.age
+      bash -o pipefail -c 'sudo pico backup - | age -r age1... > new.age' \\
+        && mv new.age pico.backup.age
     """
     from pico.maintenance.backup import Archiver
 
