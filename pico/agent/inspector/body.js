@@ -16,7 +16,7 @@ const FAILURE = /^(error|message|detail)$/;
 export function parse(text) {
   if (text.length > PARSED) return undefined;
   try {
-    return JSON.parse(text, (key, value, context) =>
+    return JSON.parse(text, (_key, value, context) =>
       typeof value === "number" && context ? { [RAW]: context.source } : value,
     );
   } catch {
@@ -90,10 +90,13 @@ function Members({ value, reveal, failed, depth }) {
 export const Json = ({ value, reveal, failed }) =>
   html`<div class="json"><${Node} value=${value} reveal=${reveal} failed=${failed} end="" depth=${0} /></div>`;
 
+function FormValue({ name, value, reveal }) {
+  if (typeof value !== "string") return `${value.name || "file"}, ${size(value.size)}`;
+  return value === MASK ? html`<${Hidden} name=${name} reveal=${reveal} />` : shortened(value);
+}
+
 const Form = ({ fields, reveal }) => html`<table class="fields"><tbody>${fields.slice(0, 5 * MORE).map(
-  ([name, value]) => html`<tr><th scope="row">${name}</th><td>${typeof value !== "string"
-    ? `${value.name || "file"}, ${size(value.size)}`
-    : value === MASK ? html`<${Hidden} name=${name} reveal=${reveal} />` : shortened(value)}</td></tr>`,
+  ([name, value]) => html`<tr><th scope="row">${name}</th><td><${FormValue} name=${name} value=${value} reveal=${reveal} /></td></tr>`,
 )}</tbody></table>${fields.length > 5 * MORE && html`<p class="warn">and ${plural(fields.length - 5 * MORE, "more field")}</p>`}`;
 
 function Page({ url, text }) {

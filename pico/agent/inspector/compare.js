@@ -13,18 +13,23 @@ function Cell({ line, changed }) {
 
 function Row({ row }) {
   const [minus, plus] = SIGNS[row.kind];
-  const look = row.kind === "noise" ? "noise" : row.kind === "same" ? "" : "change";
+  const look = { noise: "noise", same: "" }[row.kind] ?? "change";
   return html`<tr class=${look}>
     <td class="n">${row.was_number || ""} ${minus}</td><${Cell} line=${row.was} changed="was" />
     <td class="n">${row.now_number || ""} ${plus}</td><${Cell} line=${row.now} changed="now" />
   </tr>`;
 }
 
+function describeChange({ was, now }) {
+  if (was && now) return `was ${was}, now ${now}`;
+  return now ? `is new: ${now}` : `is gone: ${was}`;
+}
+
 function Summary({ found }) {
   const [first, ...others] = found.differences;
   if (!first && found.incomplete) return html`<strong class="warn"><${Icon} name="warn" /> No difference in the part that was compared</strong>`;
   if (!first) return html`<strong><${Icon} name="ok" /> The same</strong>${found.noise > 0 && " except for what is ignored"}`;
-  const change = first.was && first.now ? `was ${first.was}, now ${first.now}` : first.now ? `is new: ${first.now}` : `is gone: ${first.was}`;
+  const change = describeChange(first);
   return html`<strong>${plural(found.differences.length, "difference")}:</strong> <code>${first.where}</code> ${change}${others.length > 0 &&
   `, and in ${others.slice(0, 3).map((each) => each.where).join(", ")}${others.length > 3 ? " …" : ""}`}`;
 }

@@ -105,8 +105,11 @@ function Messages({ entry, secrets, copy }) {
       );
   }, [count, entry.number]);
   const selected = messages.find((each) => each.number === chosen) ?? messages.at(-1);
-  const who = (each) => (each.own ? "you" : each.from_client ? "client" : "service");
-  const value = selected?.text != null ? parse(selected.text.replace(/^[^]*?^data: ?/m, "")) : undefined;
+  const who = (each) => {
+    if (each.own) return "you";
+    return each.from_client ? "client" : "service";
+  };
+  const value = selected?.text != null ? parse(selected.text.replace(/^.*?^data: ?/ms, "")) : undefined;
   const missing = messages.length ? messages[0].number - 1 : 0;
   return html`<div class="pair">
     <section aria-labelledby="messages">
@@ -183,10 +186,15 @@ function Editor({ entry, secrets, send, cancel }) {
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) event.currentTarget.requestSubmit();
     if (event.key === "Escape") cancel();
   };
+  const focusOnce = (field) => {
+    if (!field || field.dataset.ready) return;
+    field.dataset.ready = "1";
+    field.focus();
+  };
   const headers = entry.request.headers.filter(([name]) => name !== "content-length");
   return html`<form class="editor" onSubmit=${submit} onKeyDown=${keys}>
     <div><label>Method <input name="method" value=${entry.method} size="8" required /></label>
-      <label class="grow">Path <input name="target" value=${entry.target} required ref=${(field) => field && !field.dataset.ready && (field.dataset.ready = "1") && field.focus()} /></label></div>
+      <label class="grow">Path <input name="target" value=${entry.target} required ref=${focusOnce} /></label></div>
     <label>Headers <textarea name="headers" rows=${headers.length + 1} spellcheck=${false}>${headers.map(([name, value]) => `${name}: ${value}`).join("\n")}</textarea></label>
     ${body !== undefined && html`<label>Body <textarea name="body" rows="12" spellcheck=${false}>${body}</textarea></label>`}
     ${body === undefined && html`<p class="dim">The body is binary or incomplete, so it cannot be edited.</p>`}
@@ -207,7 +215,10 @@ export function Detail({ entry, find, secrets, reveal, editing, act, copy }) {
           <button onClick=${act.edit} aria-pressed=${editing}>Edit <kbd>e</kbd></button>`}
         ${open && html`<button class=${editing ? "" : "main"} onClick=${act.edit} aria-pressed=${editing}>Send a message <kbd>e</kbd></button>`}
         <span class="joined"><button onClick=${act.copy}>Copy as curl <kbd>c</kbd></button><select aria-label="Copy as something else"
-          onChange=${(event) => (act.copyAs(event.currentTarget.value), (event.currentTarget.value = ""))}>
+          onChange=${(event) => {
+            act.copyAs(event.currentTarget.value);
+            event.currentTarget.value = "";
+          }}>
           <option value="" hidden></option>${FORMS.map((form) => html`<option value=${form}>${form}</option>`)}</select></span>
         ${!upgraded && !refused && html`<button onClick=${act.compare}>Compare <kbd>d</kbd></button>`}
         <button aria-pressed=${secrets} onClick=${reveal}>Show secrets</button>

@@ -4,7 +4,7 @@ import { ask } from "./ask.js";
 import { Compare } from "./compare.js";
 import { Detail } from "./detail.js";
 import { List, Peaks } from "./list.js";
-import { Icon, isOpenSocket, mebibytes, plural } from "./words.js";
+import { Icon, isOpenSocket, mebibytes } from "./words.js";
 
 const KEYS = [
   ["/", "search"], ["j", "next request"], ["k", "previous request"], ["r", "replay"], ["e", "edit, then replay"],
@@ -111,7 +111,10 @@ function Bar({ search }) {
     <a class="mark ${lost ? "needs" : ""}" href="#"><span aria-hidden="true">p<i></i>co</span><span class="vh">Pico, ${lost ? "not connected" : "connected"}</span></a>
     <h1 class="vh">Requests to ${name}</h1>
     <label class="vh" for="endpoint">Endpoint</label>
-    <select id="endpoint" value=${state.endpoint} onChange=${(event) => (changed({ endpoint: event.currentTarget.value, shown: 0, searching: true }), listen())}>
+    <select id="endpoint" value=${state.endpoint} onChange=${(event) => {
+      changed({ endpoint: event.currentTarget.value, shown: 0, searching: true });
+      listen();
+    }}>
       ${endpoints.length !== 1 && html`<option value="">All endpoints</option>`}
       ${endpoints.map((each) => html`<option value=${endpoints.length === 1 ? "" : each.name}>${host(each)} → ${each.service.replace("http://", "")}</option>`)}
     </select>
@@ -256,7 +259,10 @@ function App() {
     return () => removeEventListener("keydown", pressed);
   });
   useEffect(() => {
-    const left = () => (moved({}), changed({ notice: "" }));
+    const left = () => {
+      moved({});
+      changed({ notice: "" });
+    };
     addEventListener("hashchange", left);
     document.addEventListener("visibilitychange", listen);
     return () => removeEventListener("hashchange", left);

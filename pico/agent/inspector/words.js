@@ -20,7 +20,9 @@ export function duration(seconds) {
 
 export function size(bytes) {
   if (bytes < 1000) return `${bytes} B`;
-  const unit = bytes < 999500 ? "KB" : bytes < 999.5e6 ? "MB" : "GB";
+  let unit = "GB";
+  if (bytes < 999500) unit = "KB";
+  else if (bytes < 999.5e6) unit = "MB";
   const number = bytes / { KB: 1e3, MB: 1e6, GB: 1e9 }[unit];
   return `${number < 9.95 ? number.toFixed(1).replace(".0", "") : Math.round(number)} ${unit}`;
 }

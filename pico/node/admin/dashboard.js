@@ -48,7 +48,8 @@ function update(old, made) {
   const rows = new Map([...old.children].filter(each => each.id).map(each => [each.id, each]))
   let place = old.firstChild
   for (const node of [...made.childNodes]) {
-    const same = node.id ? rows.get(node.id) : place && !place.id ? place : null
+    const unnamed = place?.id ? null : place
+    const same = node.id ? rows.get(node.id) : unnamed
     if (!same) {
       old.insertBefore(node, place)
       continue

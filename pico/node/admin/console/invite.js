@@ -168,6 +168,7 @@ function Invitation({ id, created }) {
 function Progress({ agent, asked, result }) {
   const sign = (name) => html`<${Sign} name=${name} />`;
   const sorted = (targets) => split(targets.join(), /[\s,]/).sort().join();
+  const stateAfterCheck = ({ problem }) => (problem ? ["fail", `down: ${problem}`] : ["ok", "works"]);
   const hasReported = agent.state === "online" || agent.targets.length > 0;
   const hasChanged = asked && hasReported && sorted(asked.length ? asked : ["localhost"]) !== sorted(agent.targets);
   return html`
@@ -177,7 +178,7 @@ function Progress({ agent, asked, result }) {
       ${agent.targets.length ? html`<${Targets} targets=${agent.targets} />` : "none"}<//>`}
     ${agent.services.map((service) => {
       const own = result?.endpoint === service.endpoint && result;
-      const [name, words] = own ? (own.problem ? ["fail", `down: ${own.problem}`] : ["ok", "works"]) : stateOf(agent, service);
+      const [name, words] = own ? stateAfterCheck(own) : stateOf(agent, service);
       return html`<${Step} sign=${sign(name)}><strong>${service.endpoint}${name === "ok" ? " " : ": "}${words}</strong>
         ${own.status > 0 && html` <${Dim}>HTTP ${own.status} in ${own.milliseconds ?? 0} ms<//>`}
         ${name === "refuse" && html`<${Refusal} agent=${agent} service=${service} />`}<//>`;
@@ -192,7 +193,7 @@ function Lines({ tenant, install, invitation, targets, explanation }) {
   const flags = (targets.length ? targets : ["localhost"]).map((each) => command` --target ${each}`).join("");
   const line = install?.[system] ?? `${command`pico join ${invitation}`} && pico agent managed${flags}`;
   // The customer's limits are the last arguments of each line.
-  const [, start, limits, end] = /^(.*?)('?--target\b.*?)(\)| \} finally .*|)$/s.exec(line) ?? [, line];
+  const [start, limits, end] = /^(.*?)('?--target\b.*?)(\)| \} finally .*|)$/s.exec(line)?.slice(1) ?? [line];
   return html`
     <div class="outcome">
       <h2 tabindex="-1" ref=${heading}>Send this command to ${tenant || "the customer"}'s administrator</h2>

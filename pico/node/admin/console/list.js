@@ -149,7 +149,9 @@ function AgentRow({ agent }) {
   const { update, serves } = agent;
   const hasFailed = FAILED.includes(update?.state);
   const progress = update && !["updated", "pending", "offline"].includes(update.state) && (UPDATE_WORDS[update.state] ?? update.state);
-  const updateSign = hasFailed ? "fail" : update?.state === "unable" ? "off" : "again";
+  let updateSign = "again";
+  if (hasFailed) updateSign = "fail";
+  else if (update?.state === "unable") updateSign = "off";
   return html`<tr>
     <td><a href=${agentLink(agent)}><${Name} ...${agent} /></a><${AgentKind} agent=${agent} /></td>
     <td>${hasFailed && state === "updating"

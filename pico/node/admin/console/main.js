@@ -6,7 +6,9 @@ import { InvitePage } from "./invite.js";
 import { ListPage } from "./list.js";
 import { Missing } from "./parts.js";
 
-const Page = query.has("id") ? AgentPage : query.has("invite") || query.has("invitation") ? InvitePage : ListPage;
+let Page = ListPage;
+if (query.has("id")) Page = AgentPage;
+else if (query.has("invite") || query.has("invitation")) Page = InvitePage;
 
 const Console = ({ children }) => html`
   <header class="bar">

@@ -183,7 +183,9 @@ function Connect({ agent, service: { endpoint, address }, url, gateway }) {
   }
   const [, port] = hostAndPort(address);
   // Only root may listen on a low port.
-  const local = port === 22 ? 2222 : port < 1024 ? port + 8000 : port;
+  let local = port;
+  if (port === 22) local = 2222;
+  else if (port < 1024) local = port + 8000;
   const host = port === 22 && settings.ssh && agent.hostnames[endpoint];
   const kind = /^(udp|http)/.exec(address)?.[0] ?? "tcp";
   return html`<div class="line">
@@ -211,8 +213,9 @@ function AgentFacts({ id, rtt_ms, clock_error = 0, warnings = [] }) {
     rtt_ms != null && `round trip is ${Math.round(rtt_ms)} ms`,
     Math.abs(clock_error) < 2 ? "clock is right" : `clock is ${duration(Math.abs(clock_error))} ${clock_error > 0 ? "ahead" : "behind"}`,
   ];
+  times[id] ??= clock(Date.now());
   return html`
-    <p class="dim">Checked at ${(times[id] ??= clock(Date.now()))} UTC. The agent's ${facts.filter(Boolean).join(", and its ")}.</p>
+    <p class="dim">Checked at ${times[id]} UTC. The agent's ${facts.filter(Boolean).join(", and its ")}.</p>
     ${warnings.length > 0 && html`<details><summary class="dim">${plural(warnings.length, "recent warning")} of the agent</summary>
       ${warnings.map((each) => html`<p>${each}</p>`)}</details>`}`;
 }
@@ -224,10 +227,11 @@ function Diagnosis({ endpoint, results, isPart, ...facts }) {
   const steps = Object.keys(STEPS).filter((step) => has[step] !== false || step === result.step);
   const last = steps.indexOf(result.step);
   const outcome = `${result.status ? ` ${result.status}` : ""} in ${result.milliseconds ?? 0} ms`;
-  const step = (name, index) =>
-    index > last ? html`<${Dim}><${Sign} name="off">${STEPS[name]}<//><//>`
-    : index === last && result.problem ? html`<strong><${Sign} name="fail">${STEPS[name]}<//></strong>`
-    : html`<${Sign} name="ok">${STEPS[name]}${index === last && outcome}<//>`;
+  const step = (name, index) => {
+    if (index > last) return html`<${Dim}><${Sign} name="off">${STEPS[name]}<//><//>`;
+    if (index === last && result.problem) return html`<strong><${Sign} name="fail">${STEPS[name]}<//></strong>`;
+    return html`<${Sign} name="ok">${STEPS[name]}${index === last && outcome}<//>`;
+  };
   return html`
     <ol class="line steps">${steps.map((name, index) => html`<li>${step(name, index)}</li>`)}</ol>
     ${result.problem && html`<p>${explain(result)}
