@@ -1,21 +1,18 @@
-# Jobs of .ci/run: first `parallel`, then `sequential`. To run a single one: make -f .ci/jobs.mk ci/lint
+# The jobs of .ci/run. To run a single one: make -f .ci/jobs.mk ci/lint
 include Makefile
 
-# System tests that run with compiled modules do not run without them, too.
-UNCOMPILED := $(filter-out $(patsubst compiled-%,system-%,$(COMPILED_JOBS)) $(LATE_JOBS),$(SYSTEM_JOBS))
-ALL := lint types test docs simulation $(UNCOMPILED) compiled $(COMPILED_JOBS)
-# Start the longest jobs first, so that none of them runs alone at the end.
-LONG := compiled $(addprefix system-test_,manual replace) test compiled-units compiled-test_bodies \
-  $(addprefix system-test_,daemon every_command rolling cluster) types
+# The longest jobs come first, so that none of them runs alone at the end.
+ALL := compiled test-slow types test simulation $(addprefix system-test_,$(MAIN_JOB_TESTS)) $(COMPILED_JOBS) \
+  $(addprefix system-test_,$(GUARD_TESTS)) docs lint
 
 .PHONY: parallel sequential
-parallel: $(addprefix ci/,$(LONG) $(filter-out $(LONG),$(ALL)))
-sequential: $(addprefix ci/,$(SYSTEM_ALONE))
+parallel: $(addprefix ci/,$(filter-out $(ALONE),$(ALL)))
+sequential: $(addprefix ci/,$(filter $(ALONE),$(ALL)))
 
 # Jobs run in separate makes, so prerequisites that they share must be built by .ci/run or declared here.
 $(addprefix ci/,$(COMPILED_JOBS)): ci/compiled
 
-# The other simulations take minutes.
+# The other simulations take minutes, and run in "make compat".
 ci/simulation: SIMULATIONS := tests.simulation.test_rebalance.TenNodesTests.test_new_node_gets_its_share_with_seed_0 \
   $(addprefix tests.simulation.test_rebalance.TenNodesTests.test_new_node_gets_its_share_with_seed_,1 2) \
   tests.simulation.test_years tests.simulation.test_server_years

@@ -1,5 +1,4 @@
-"""The maintainers' tools: benchmarks, generators and the release. The Makefile runs them, and ``tests/unit/dev`` tests
-them.
+"""The maintainers' tools, which ``dev/README.md`` describes. Their tests are in ``tests/repository/dev``.
 
 They are not installed with Pico, and may use the helpers of ``tests`` that start processes.
 """

@@ -16,12 +16,11 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
-from importlib import import_module
-from pathlib import Path
 
 from twisted.trial.reporter import Reporter
 
 from tests.seeds import Simulation
+from tests.tiers import import_modules_with
 
 #: Seconds after which a single run counts as hung.
 TIME_LIMIT = 900
@@ -34,10 +33,7 @@ _MAX_SEED = 2**32 - 1
 
 def find_simulations() -> list[Simulation]:
     """Import the test modules that declare simulations, and return the simulations."""
-    here = Path(__file__).parent
-    for path in sorted(here.rglob("test_*.py")):
-        if "\n    @seeded(" in path.read_text(encoding="utf-8"):
-            import_module(".".join(("tests", *path.relative_to(here).with_suffix("").parts)))
+    import_modules_with("\n    @seeded(")
     return list(Simulation.known)
 
 

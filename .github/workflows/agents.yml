@@ -29,7 +29,7 @@ jobs:
       - name: Run the tests of agents and the SDK
         run: |
           # shellcheck disable=SC2046  # one argument for each module
-          python -m tests.trial $(python -m tests.units agents | tr -d '\r')
+          python -m tests.trial $(python -m tests.tiers agents | tr -d '\r')
       - name: Start and end an agent without a node
         run: pico agent http my-endpoint 3000 --ttl 5s
       - name: Send a request through a node

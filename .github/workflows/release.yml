@@ -1,4 +1,4 @@
-# Publishes a release when its tag is pushed. This workflow has never run; see "Publishing" in CONTRIBUTING.md.
+# Publishes a release when its tag is pushed. This workflow has never run; see "Publishing" in dev/releases.md.
 name: release
 
 on:

@@ -27,6 +27,7 @@ from pico.tools.bench.processes import cpu_seconds, resident_bytes
 from pico.tools.bench.programs import Node, start_nginx, start_node, wait_for
 from pico.wire.fleet import InvitationText
 from tests.executables import tool
+from tests.home import USER_ENVIRONMENT
 from tests.system.processes import Program
 from tests.unit.net.tls import Authority
 
@@ -42,7 +43,11 @@ def prepare(bench: Bench) -> None:
     """Build the load generator, and start the service."""
     directory = bench.testbed.directory
     if not (directory / "agents").exists():
-        subprocess.run([tool("go", "golang"), "build", "-o", directory / "agents", HERE / "agents.go"], check=True)
+        subprocess.run(
+            [tool("go", "golang"), "build", "-o", directory / "agents", HERE / "agents.go"],
+            env=USER_ENVIRONMENT,
+            check=True,
+        )
         Authority().write_files(directory, "fleet")
         bench.origin = bench.origin or start_nginx(bench, "service", "location / { return 200; }").port
 

@@ -29,7 +29,7 @@ from tests.system.customers import token
 from tests.system.postgres import PASSWORD, PostgreSQL
 from tests.system.processes import Program, eventually
 from tests.unit.net.tls import Authority
-from tests.unit.node.tokens.support import SECRET
+from tests.unit.node.tokens.signed_tokens import SECRET
 
 #: The round trip of the line on which round trips are counted. It is so long that CPU time does not change the count.
 _COUNTED_RTT = 0.2

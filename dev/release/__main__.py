@@ -1,4 +1,4 @@
-"""Builds the files of a release in ``dist``, installs each of them, and serves a request through it.
+"""Puts the files of a release into ``dist``, installs each of them, and serves a request through it.
 
 ``SHA256SUMS`` is written last, so a ``dist`` without that file must not be published.
 """
@@ -9,16 +9,16 @@ import argparse
 import shutil
 import signal
 import sys
-import tempfile
 from collections.abc import Mapping, Sequence
 from datetime import date
 from pathlib import Path
 from unittest import SkipTest
 
-from dev.release import checks, install
-from dev.release.build import Builder
+from dev.release import build, checks, install
+from dev.release.bill_of_materials import write_bill_of_materials
 from dev.release.checksums import write_checksums
 from dev.release.contents import require_support, summarize
+from dev.release.standalone import PLATFORMS, RELEASED, read_versions
 from dev.release.steps import Interpreter, ReleaseError, announce, find_interpreters, run
 from pico import __version__
 from tests.system.processes import ROOT
@@ -27,59 +27,61 @@ DIST = ROOT / "dist"
 
 
 def release(
-    interpreters: Sequence[Interpreter], clean_root: Path, helm: str, pull: bool, scratch: Path
+    interpreters: Sequence[Interpreter], debian_python: Interpreter, helm: str, pull: bool
 ) -> Mapping[str, Mapping[str, str]]:
-    """Build and try each file. Cheap steps come first, so that a mistake shows early.
+    """Put each file into ``dist``, and try it there. Cheap steps come first, so that a mistake shows early.
 
-    :return: see :attr:`.Builder.contents`.
+    :return: for each file that bundles libraries, by its name, the versions of those libraries.
     """
-    announce("installing the tools for building")
-    builder = Builder(scratch, DIST, interpreters[0])
-    announce("building the source archive")
-    source = builder.source_archive()
-    announce("packaging the Helm charts")
-    charts = builder.charts(helm)
-    announce(f"installing {source.name}")
-    install.try_python_package(source, interpreters[0], compiled=False)
-
-    announce(f"building wheels for Python {', '.join(each.version for each in interpreters)}")
-    plain, compiled = builder.wheels(interpreters)
-    announce(f"installing {plain.name}")
-    install.try_python_package(plain, interpreters[-1], compiled=False)
+    nodes_chart, agents_chart = _package_charts(helm)
+    install.try_python_package(_ship(build.source_archive()), interpreters[0], compiled=False)
+    install.try_python_package(_ship(build.wheel(interpreters[0], compiled=False)), interpreters[-1], compiled=False)
     for interpreter in interpreters:
-        announce(f"installing {compiled[interpreter.version].name}")
-        install.try_python_package(compiled[interpreter.version], interpreter, compiled=True)
+        install.try_python_package(_ship(build.wheel(interpreter)), interpreter, compiled=True)
 
-    announce("building the Debian package")
-    package = builder.debian_package(compiled[checks.DEBIAN_PYTHON], clean_root)
-    announce(f"installing {package.name} in a clean root")
-    install.try_debian_package(package, clean_root)
+    package = _ship(build.debian_package(debian_python))
+    install.try_debian_package(package, build.CLEAN_ROOT)
     announce("writing the software bill of materials")
-    builder.bill_of_materials(package)
+    contents = {package.name: write_bill_of_materials(package, debian_python, DIST / f"pico-{__version__}.cdx.json")}
 
-    announce("building the standalone programs")
-    install.try_standalone(builder.standalone_programs())
-    for name, versions in builder.contents.items():
+    programs = build.standalone_programs()
+    announce("trying the standalone program")
+    shutil.copytree(programs, DIST, ignore=shutil.ignore_patterns("SHA256SUMS"), dirs_exist_ok=True)
+    install.try_standalone(DIST / PLATFORMS["linux-amd64"].archive)
+    for platform in RELEASED:
+        archive = DIST / PLATFORMS[platform].archive
+        contents[archive.name] = read_versions(archive)
+    for name, versions in contents.items():
         require_support(name, versions, date.today())
 
-    announce("building the image")
-    image = builder.image(None if pull else clean_root)
-    announce(f"running {image.name} in Docker")
+    image = _ship(build.image(pull=pull))
     install.try_image(image)
-    announce(f"installing {' and '.join(chart.name for chart in charts)} in Kubernetes")
-    install.try_charts(charts[0], charts[1], image)
+    announce(f"trying {nodes_chart.name} and {agents_chart.name} in Kubernetes")
+    install.try_charts(nodes_chart, agents_chart, image)
 
     checks.require_clean_tree(ROOT)
     write_checksums(DIST)
     # The image installs the same locked packages as the Debian package.
-    return {**builder.contents, image.name: builder.contents[package.name]}
+    return {**contents, image.name: contents[package.name]}
+
+
+def _ship(built: Path) -> Path:
+    """Copy a file to ``dist``, and return the copy, which the caller tries."""
+    announce(f"trying {built.name}")
+    return Path(shutil.copy(built, DIST))
+
+
+def _package_charts(helm: str) -> list[Path]:
+    """Return the chart of nodes and the chart of agents."""
+    names = ("pico", "pico-agent")
+    with build.unpacked_source() as source:
+        for name in names:
+            run(helm, "package", f"--destination={DIST}", source / "etc" / "helm" / name)
+    return [DIST / f"{name}-{__version__}.tgz" for name in names]
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m dev.release", description=__doc__)
-    parser.add_argument(
-        "--clean-root", type=Path, required=True, help="the Makefile's archive of Debian 12 with Python"
-    )
     parser.add_argument("--helm", default="helm", help="the helm command")
     parser.add_argument("--pull", action="store_true", help="pull the real base image, as a published image requires")
     parser.add_argument("--tag", help="the Git tag that is being published, which must match the version")
@@ -89,14 +91,14 @@ def main() -> None:
     try:
         checks.require_clean_tree(ROOT)
         checks.require_version(ROOT, __version__, options.tag)
-        checks.require_programs(options.pythons, options.helm, has_clean_root=options.clean_root.exists())
+        roots = (build.CLEAN_ROOT, build.BARE_ROOT)
+        checks.require_programs(options.pythons, options.helm, has_clean_root=all(map(Path.exists, roots)))
         interpreters = find_interpreters(options.pythons)
-        checks.require_debian_python(interpreters)
-        run("make", options.clean_root, cwd=ROOT)
+        debian_python = checks.find_debian_python(options.pythons)
+        run("make", *(each.relative_to(ROOT) for each in roots), cwd=ROOT)
         shutil.rmtree(DIST, ignore_errors=True)
         DIST.mkdir()
-        with tempfile.TemporaryDirectory(prefix="pico-release-") as scratch:
-            contents = release(interpreters, options.clean_root.absolute(), options.helm, options.pull, Path(scratch))
+        contents = release(interpreters, debian_python, options.helm, options.pull)
     except (ReleaseError, AssertionError, SkipTest) as error:
         sys.exit(f"the release has failed: {error}")
     announce(f"Pico {__version__} is in {DIST}:")

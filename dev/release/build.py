@@ -1,122 +1,162 @@
-"""Builds the files of a release.
+"""Builds the large files of a release in ``.clean-root/release``: ``python -m dev.release.build KIND PYTHON...``.
 
-The source archive is built from the commit. The wheels, the Debian package and the charts are built from that archive,
-which proves that it is complete. The image is built by ``make image`` in the clean tree.
+``make compat`` tests these files, and ``make release`` copies them to ``dist``. Each function builds its file only if
+the sources of that file have changed. The wheels and the Debian package are built from the source archive, which proves
+that the archive is complete. The image and the standalone programs are built with the commands that users type.
 """
 
 from __future__ import annotations
 
-import json
+import argparse
 import os
 import shutil
-from collections.abc import Mapping, Sequence
+import signal
+import sys
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
+from unittest import SkipTest
 
-from dev.release.contents import find_packages
-from dev.release.standalone import PLATFORMS, build_all, read_versions
-from dev.release.steps import Interpreter, ReleaseError, run
+from dev.release.checks import find_debian_python
+from dev.release.kept import copy_sources, fingerprint, keep
+from dev.release.steps import Interpreter, ReleaseError, announce, find_interpreters, run
 from pico import __version__
 from tests.containers.image import build_image
 from tests.deploy.clean_root import Root
+from tests.platforms.readme import build_server
 from tests.system.processes import ROOT
 
-#: The name and tag of the image, which the charts use by default.
-IMAGE = f"pico:{__version__}"
+#: Debian 12 with and without Python. The Makefile creates these archives.
+CLEAN_ROOT = ROOT / ".clean-root/bookworm.tar"
+BARE_ROOT = ROOT / ".clean-root/no-python.tar"
 
-_TOOLS = ("build", "cyclonedx-bom >= 7")
+_BUILT = ROOT / ".clean-root/release"
 
-#: The variables with which this machine reaches package indexes.
-_INDEX_VARIABLES = ("PIP_CERT", "PIP_INDEX_URL", "http_proxy", "https_proxy", "no_proxy")
+#: The sources of each kind of file. Every file contains the Python package.
+_PYTHON_PACKAGE = ("pico", "twisted", "LICENSE", "MANIFEST.in", "README.md", "pyproject.toml", "setup.cfg", "setup.py")
+_WHEEL = (*_PYTHON_PACKAGE, "etc/wheels")
+_DEBIAN_PACKAGE = (*_PYTHON_PACKAGE, "etc", "CHANGELOG.md")
+_IMAGE = (*_PYTHON_PACKAGE, "etc/docker", "Dockerfile", ".dockerignore", "tests/containers/image.py")
+_STANDALONE = (
+    *_PYTHON_PACKAGE,
+    "Makefile",
+    "dev/make/environment.mk",
+    "dev/release/checksums.py",
+    "dev/release/contents.py",
+    "dev/release/standalone.py",
+    "dev/release/steps.py",
+    "etc/docker",
+    "etc/standalone",
+    "tests/platforms/readme.py",
+)
 
 
-class Builder:
-    """Writes files to ``dist``. Call :meth:`source_archive` first.
+def source_archive() -> Path:
+    def build(folder: Path) -> None:
+        with tempfile.TemporaryDirectory(prefix="pico-build-") as tree:
+            copy_sources(ROOT, Path(tree))
+            run(sys.executable, "-P", "-m", "build", "--sdist", f"--outdir={folder}", tree, variables=_commit_time())
 
-    :ivar contents: for each built file that bundles libraries, by its name, the versions of those libraries.
+    return _only_file(_kept("source", ["."], build))
+
+
+@contextmanager
+def unpacked_source() -> Iterator[Path]:
+    """Unpack the source archive into a temporary folder."""
+    with tempfile.TemporaryDirectory(prefix="pico-source-") as folder:
+        run("tar", "-xf", source_archive(), "--strip-components=1", cwd=Path(folder))
+        yield Path(folder)
+
+
+def wheel(interpreter: Interpreter, *, compiled: bool = True) -> Path:
+    def build(folder: Path) -> None:
+        variables = {**_commit_time(), "PICO_COMPILE": f"{compiled:d}"}
+        with unpacked_source() as source:
+            run(source / "etc/wheels/build", folder, interpreter.path, variables=variables)
+
+    tag = interpreter.tag if compiled else "py3"
+    return _only_file(_kept(f"wheel-{tag}", _WHEEL, build))
+
+
+def debian_package(interpreter: Interpreter) -> Path:
+    """Build the package in the clean root, so that it needs that system's Python and glibc, not this machine's."""
+
+    def build(folder: Path) -> None:
+        compiled = wheel(interpreter)
+        with tempfile.TemporaryDirectory(prefix="pico-build-") as scratch, unpacked_source() as source:
+            root = Root.unpacked(CLEAN_ROOT, Path(scratch, "root"))
+            root.use_package_indexes()
+            root.variables.update(_commit_time(), PICO_WHEEL=f"/tmp/{compiled.name}")
+            shutil.copy(compiled, root.inside("/tmp"))
+            shutil.copytree(source, root.inside("/source"))
+            package = root.run(["/source/etc/debian/build", "/dist"]).splitlines()[-1]
+            shutil.copy(root.inside(package), folder)
+
+    return _only_file(_kept("package", _DEBIAN_PACKAGE, build))
+
+
+def standalone_programs() -> Path:
+    """Return the folder with the programs for all platforms, which the README's commands build on a fresh system."""
+    return _kept("standalone", _STANDALONE, lambda folder: build_server(BARE_ROOT, folder)) / "dist"
+
+
+def image(*, pull: bool) -> Path:
+    """:param pull: whether to use the real base image. Its substitute contains this machine's settings for package
+    indexes, so the name of the archive then warns against publishing it.
     """
+    architecture = run("dpkg", "--print-architecture").strip()
+    warning = "" if pull else "-do-not-publish"
+    name = f"pico-image-{__version__}-{architecture}{warning}.tar"
 
-    def __init__(self, scratch: Path, dist: Path, interpreter: Interpreter) -> None:
-        self.contents: dict[str, Mapping[str, str]] = {}
-        self._scratch = scratch
-        self._dist = dist
-        self._interpreter = interpreter
-        self._source = scratch / f"pico_proxy-{__version__}"
-        self._tools = interpreter.create_environment(scratch / "tools", *_TOOLS)
-        self._variables = {"SOURCE_DATE_EPOCH": run("git", "log", "-1", "--format=%ct", cwd=ROOT).strip()}
+    def build(folder: Path) -> None:
+        build_image(folder / name, base_root=None if pull else CLEAN_ROOT)
+        (folder / name).chmod(0o644)
 
-    def source_archive(self) -> Path:
-        commit = self._scratch / "commit"
-        run("git", "archive", "--prefix=commit/", f"--output={commit}.tar", "HEAD", cwd=ROOT)
-        run("tar", "-xf", f"{commit}.tar", cwd=self._scratch)
-        run(self._tools / "pyproject-build", "--sdist", f"--outdir={self._dist}", commit, variables=self._variables)
-        archive = self._built(f"{self._source.name}.tar.gz")
-        run("tar", "-xf", archive, cwd=self._scratch)
-        return archive
+    return _only_file(_kept("image", _IMAGE, build, variant=name))
 
-    def charts(self, helm: str) -> list[Path]:
-        """Return the chart of nodes and the chart of agents."""
-        names = ("pico", "pico-agent")
-        for name in names:
-            run(helm, "package", f"--destination={self._dist}", self._source / "etc" / "helm" / name)
-        return [self._built(f"{name}-{__version__}.tgz") for name in names]
 
-    def wheels(self, interpreters: Sequence[Interpreter]) -> tuple[Path, dict[str, Path]]:
-        """Return the wheel that is not compiled, and the compiled wheels by Python version."""
-        paths = [each.path for each in interpreters]
-        run(self._source / "etc" / "wheels" / "build", self._dist, *paths, variables=self._variables)
-        compiled = {each.version: self._built(f"*-{each.tag}-{each.tag}-manylinux*.whl") for each in interpreters}
-        return self._built("*-py3-none-any.whl"), compiled
+def _kept(name: str, sources: Sequence[str], build: Callable[[Path], object], variant: str = "") -> Path:
+    def describe_inputs() -> str:
+        digest = fingerprint(ROOT, [*sources, "dev/release/build.py"])
+        return f"{digest} {variant} {os.environ.get('README_LINKS', '')}"
 
-    def debian_package(self, wheel: Path, clean_root: Path) -> Path:
-        """Build the package in the clean root, so that it needs that system's Python and glibc, not this machine's."""
-        root = Root.unpacked(clean_root, self._scratch / "debian")
-        root.variables.update({name: os.environ[name] for name in _INDEX_VARIABLES if name in os.environ})
-        root.variables.update(self._variables, PICO_WHEEL=f"/tmp/{wheel.name}")
-        shutil.copy(wheel, root.inside("/tmp"))
-        shutil.copytree(self._source, root.inside("/source"))
-        package = root.run(["/source/etc/debian/build", "/dist"]).splitlines()[-1]
-        return Path(shutil.copy(root.inside(package), self._dist))
+    def announce_and_build(folder: Path) -> None:
+        announce(f"building {folder.relative_to(ROOT)}")
+        build(folder)
 
-    def standalone_programs(self) -> Path:
-        """Build the archives for all platforms, and return the one that runs on this machine."""
-        for archive in build_all(self._source, self._dist):
-            self.contents[archive.name] = read_versions(archive)
-        return self._built(PLATFORMS["linux-amd64"].archive)
+    keep(_BUILT / name, describe_inputs, announce_and_build)
+    return _BUILT / name
 
-    def bill_of_materials(self, package: Path) -> Path:
-        """List the Python packages in the Debian package, in CycloneDX format. The image has the same versions."""
-        unpacked = self._scratch / "package"
-        environment = self._scratch / "described"
-        run("dpkg-deb", "--extract", package, unpacked)
-        run(self._interpreter.path, "-m", "venv", "--without-pip", environment)
-        (packages,) = unpacked.glob("opt/pico/lib/*/site-packages")
-        self.contents[package.name] = find_packages(packages)
-        (empty,) = environment.glob("lib/*/site-packages")
-        empty.rmdir()
-        empty.symlink_to(packages)
-        describe = ["environment", "--output-reproducible", str(environment)]
-        bill = json.loads(run(self._tools / "cyclonedx-py", *describe, cwd=environment))
-        # The tool takes the subject of the document only from a [project] table, which pyproject.toml does not have.
-        (pico,) = (each for each in bill["components"] if each["name"] == "pico-proxy")
-        bill["components"].remove(pico)
-        bill["metadata"]["component"] = {**pico, "type": "application"}
-        path = self._dist / f"pico-{__version__}.cdx.json"
-        path.write_text(f"{json.dumps(bill, indent=2)}\n", encoding="utf-8")
-        return path
 
-    def image(self, base_root: Path | None) -> Path:
-        """:param base_root: the substitute for the base image. It contains this machine's settings for package indexes,
-        so the name of the archive warns against publishing it.
-        """
-        architecture = run("dpkg", "--print-architecture").strip()
-        warning = "" if base_root is None else "-do-not-publish"
-        path = self._dist / f"pico-image-{__version__}-{architecture}{warning}.tar"
-        build_image(path, name=IMAGE, base_root=base_root)
-        path.chmod(0o644)
-        return path
+def _only_file(folder: Path) -> Path:
+    (path,) = folder.iterdir()
+    return path
 
-    def _built(self, pattern: str) -> Path:
-        found = list(self._dist.glob(pattern))
-        if len(found) != 1:
-            raise ReleaseError(f"expected one file {pattern} in {self._dist}, but found {len(found)}")
-        return found[0]
+
+def _commit_time() -> dict[str, str]:
+    return {"SOURCE_DATE_EPOCH": run("git", "log", "-1", "--format=%ct", cwd=ROOT).strip()}
+
+
+def main() -> None:
+    builders: dict[str, Callable[[], object]] = {
+        "source": source_archive,
+        "wheels": lambda: [wheel(each) for each in find_interpreters(options.pythons)],
+        "package": lambda: debian_package(find_debian_python([*options.pythons, sys.executable])),
+        "standalone": standalone_programs,
+        "image": lambda: image(pull=options.pull),
+    }
+    parser = argparse.ArgumentParser(prog="python -m dev.release.build", description=__doc__)
+    parser.add_argument("--pull", action="store_true", help="pull the real base image")
+    parser.add_argument("kind", choices=builders)
+    parser.add_argument("pythons", nargs="*", metavar="PYTHON", help="a command or a path")
+    options = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        builders[options.kind]()
+    except (ReleaseError, AssertionError, SkipTest) as error:
+        sys.exit(f"cannot build the {options.kind}: {error}")
+
+
+if __name__ == "__main__":
+    main()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from unittest import SkipTest
 
@@ -46,9 +47,14 @@ def require_version(root: Path, version: str, tag: str | None = None) -> None:
                 raise ReleaseError(f"{path.relative_to(root)}: {key} is {chart.get(key)}; set it to {version}")
 
 
-def require_debian_python(interpreters: Sequence[Interpreter]) -> None:
-    if DEBIAN_PYTHON not in {each.version for each in interpreters}:
-        raise ReleaseError(f"the Debian package needs the wheel for Python {DEBIAN_PYTHON}; add it to PYTHONS")
+def find_debian_python(commands: Sequence[str]) -> Interpreter:
+    """Return the first interpreter that works and has the version for the Debian package."""
+    for command in commands:
+        with suppress(ReleaseError):
+            (interpreter,) = find_interpreters([command])
+            if interpreter.version == DEBIAN_PYTHON:
+                return interpreter
+    raise ReleaseError(f"the Debian package needs the wheel for Python {DEBIAN_PYTHON}; add it to PYTHONS")
 
 
 def require_programs(pythons: Sequence[str], helm: str, *, has_clean_root: bool) -> None:

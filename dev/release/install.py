@@ -12,11 +12,11 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
-from dev.release.build import IMAGE
 from dev.release.smoke import serve_request, smoke_test
 from dev.release.steps import Interpreter, ReleaseError, in_new_network, run
 from pico import __version__
 from tests.containers.engine import Engine
+from tests.containers.image import PICO_IMAGE
 from tests.deploy.clean_root import Root
 from tests.executables import tool
 from tests.kubernetes.installation import Installation
@@ -54,7 +54,7 @@ def try_image(archive: Path) -> None:
 
 def try_charts(nodes_chart: Path, agents_chart: Path, image_archive: Path) -> None:
     """Install both charts in a new cluster, and wait until clients in the cluster get responses from a service."""
-    with closing(LocalCluster(image_archive, IMAGE)) as cluster:
+    with closing(LocalCluster(image_archive)) as cluster:
         cluster.start()
         installation = Installation(cluster, nodes_chart, agents_chart)
         try:
@@ -67,7 +67,7 @@ def _serve_with_image(archive: str) -> None:
     with closing(Engine()) as engine:
         engine.start()
         engine.docker("load", f"--input={archive}")
-        pico = [tool("docker", "docker.io"), f"--host={engine.host}", "run", "--rm", "--network=host", IMAGE]
+        pico = [tool("docker", "docker.io"), f"--host={engine.host}", "run", "--rm", "--network=host", PICO_IMAGE]
         _require_build(*pico, compiled=True)
         serve_request(pico)
 

@@ -1,33 +1,39 @@
-"""Runs the unit tests, and serves a request, with each of the given Python interpreters."""
+"""Installs the compiled wheel for each given interpreter, serves a request with it, and runs the quick tests."""
 
 from __future__ import annotations
 
 import argparse
+import shutil
 import subprocess
 import sys
-import tempfile
-from pathlib import Path
 
+from dev.release.build import unpacked_source, wheel
 from dev.release.smoke import smoke_test
-from dev.release.steps import Interpreter, ReleaseError, announce, find_interpreters
+from dev.release.steps import Interpreter, ReleaseError, announce, find_interpreters, run
+from tests.recorded import FAILURES
 from tests.system.processes import ROOT
-from tests.units import units
 
 
 def _passes(interpreter: Interpreter, trial_options: list[str]) -> bool:
-    with tempfile.TemporaryDirectory(prefix="pico-python-") as folder:
+    with unpacked_source() as tree:
+        # Python would import the source instead of the installed wheel.
+        for package in ("pico", "twisted"):
+            shutil.rmtree(tree / package)
+        FAILURES.mkdir(exist_ok=True)
+        (tree / FAILURES).symlink_to(FAILURES.absolute())
+        environment = tree / ".venv"
         try:
-            announce(f"Python {interpreter.version}: installing Pico and the packages for tests")
-            editable = ("--config-settings", "editable_mode=compat", "--editable", f"{ROOT}[test]")
-            programs = interpreter.create_environment(Path(folder), *editable)
+            announce(f"Python {interpreter.version}: installing the wheel and the packages for tests")
+            run(interpreter.path, "-m", "venv", environment)
+            run(ROOT / "dev/install-packages", environment, f"{wheel(interpreter)}[test]")
             announce(f"Python {interpreter.version}: serving a request")
-            smoke_test(programs / "pico")
+            smoke_test(environment / "bin/pico")
         except ReleaseError as error:
             print(error, flush=True)
             return False
-        announce(f"Python {interpreter.version}: running the unit tests")
-        trial = [str(programs / "python"), "-m", "tests.recorded", "test-pythons", *trial_options]
-        return subprocess.run([*trial, "--jobs=auto", "--reporter=text", *units()], cwd=ROOT).returncode == 0
+        announce(f"Python {interpreter.version}: running the quick tests")
+        trial = [str(environment / "bin/python"), "-m", "tests.recorded", "test-pythons", *trial_options]
+        return subprocess.run([*trial, "--jobs=auto", "--reporter=text", "tests.unit"], cwd=tree).returncode == 0
 
 
 def main() -> int:

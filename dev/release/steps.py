@@ -12,6 +12,8 @@ from pathlib import Path
 
 import attrs
 
+from tests.home import USER_ENVIRONMENT
+
 _DESCRIBE = "import sys; print('%d.%d' % sys.version_info[:2]); print(sys.executable)"
 
 
@@ -29,7 +31,9 @@ def run(*command: str | Path, cwd: Path | None = None, variables: Mapping[str, s
     :raises ReleaseError: if the command fails; the message contains the end of its output.
     """
     words = list(map(str, command))
-    environment = {name: value for name, value in os.environ.items() if name not in ("PYTHONPATH", "PICO_COMPILE")}
+    environment = {
+        name: value for name, value in USER_ENVIRONMENT.items() if name not in ("PYTHONPATH", "PICO_COMPILE")
+    }
     environment.update({"PIP_DISABLE_PIP_VERSION_CHECK": "1", **(variables or {})})
     try:
         done = subprocess.run(words, cwd=cwd, env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True)

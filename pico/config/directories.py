@@ -32,6 +32,9 @@ _STATE: Final = _Files("XDG_STATE_HOME", "LOCALAPPDATA", ".local/state/pico", ("
 #: The name of an agent's default configuration file in the configuration directory.
 AGENT_FILE: Final = "agent.yaml"
 
+#: The state directory of root, and of the unit in ``etc/systemd``.
+SYSTEM_STATE: Final = "/var/lib/pico"
+
 _MACOS: Final = "Library/Application Support/pico"
 
 
@@ -58,7 +61,7 @@ def state_directory(
     if first:
         return first, "STATE_DIRECTORY"
     if platform == "linux" and environment.get("HOME") == "/root":
-        return "/var/lib/pico", "HOME"
+        return SYSTEM_STATE, "HOME"
     return _find(_STATE, environment, exists, platform)
 
 

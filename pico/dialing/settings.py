@@ -223,12 +223,12 @@ IDENTITY_CREDENTIAL = "identity"
 def identity_path(environment: Mapping[str, str]) -> str:
     """Return the default path of the user's identity file; empty if the user has no home directory."""
     directory, variable = directories.state_directory(environment, os.path.exists)
-    if (directory, variable) == ("/var/lib/pico", "HOME"):
+    if (directory, variable) == (directories.SYSTEM_STATE, "HOME"):
         return SYSTEM_IDENTITY
     return os.path.join(directory, "identity.json") if directory else ""
 
 
-def identity_of_another_user(path: str, environment: Mapping[str, str], system: str = SYSTEM_IDENTITY) -> list[str]:
+def identity_of_another_user(path: str, environment: Mapping[str, str], system: str) -> list[str]:
     """Return a warning if ``pico join`` was run with sudo and this command without it, or the other way round.
 
     :param path: this user's identity file, which is missing.
@@ -265,7 +265,7 @@ def with_identity(
     is_passed = bool(copies) and os.path.isfile(credential) and os.path.getsize(credential) > 1
     if not (connect.identity or connect.invitation or is_passed or os.path.exists(path)):
         if not (connect.token or connect.token_command or "connect.url" in loaded.origins):
-            loaded.warnings.extend(identity_of_another_user(path, environment))
+            loaded.warnings.extend(identity_of_another_user(path, environment, SYSTEM_IDENTITY))
         return loaded
     from pico.dialing.identity import own_copy, use_identity  # loads Twisted
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import subprocess
 import sys
@@ -14,8 +13,9 @@ from websockets.sync.client import ClientConnection, connect
 from websockets.typing import Origin, Subprotocol
 
 from tests.executables import tool
+from tests.home import USER_ENVIRONMENT
 from tests.system.case import Settings, SystemTestCase
-from tests.system.processes import DEADLINE
+from tests.system.processes import DEADLINE, ROOT
 
 
 class InstallingTestCase(SystemTestCase):
@@ -30,9 +30,8 @@ class InstallingTestCase(SystemTestCase):
 
     def pip_install(self, *packages: str) -> Path:
         """Install Python packages, and return the directory of their commands."""
-        self.run_command([sys.executable, "-m", "venv", "--without-pip", "venv"])
-        pip = [sys.executable, "-m", "pip", "--python=venv", "--disable-pip-version-check"]
-        self.run_command([*pip, "install", *packages])
+        self.run_command([sys.executable, "-m", "venv", "venv"])
+        self.run_command([ROOT / "dev/install-packages", "venv", *packages])
         return self.directory / "venv" / "bin"
 
     def npm_install(self, *packages: str) -> Path:
@@ -46,7 +45,7 @@ class InstallingTestCase(SystemTestCase):
         done = subprocess.run(
             command,
             cwd=self.directory,
-            env={**os.environ, **environment},  # with settings for access to package indexes
+            env={**USER_ENVIRONMENT, **environment},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

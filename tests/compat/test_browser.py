@@ -9,7 +9,7 @@ from tests.executables import tool
 from tests.system.case import SystemTestCase
 from tests.system.processes import eventually
 from tests.system.services import HTTPService, WebSocketEcho
-from tests.system.test_http2 import start
+from tests.system.tls_node import start
 
 #: Reports what it has seen as the path of a request.
 _PAGE = """HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nConnection: close\r\n\r\n<script>

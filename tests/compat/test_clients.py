@@ -8,7 +8,8 @@ from tests.compat.case import InstallingTestCase
 from tests.executables import tool
 from tests.system.case import run
 from tests.system.customers import CUSTOMERS, DATABASE_LOGIN, Company, recipe, token
-from tests.system.test_ssh_connect import ALL_CUSTOMERS, LARGE, NamedEcho
+from tests.system.raw_services import LARGE, NamedEcho
+from tests.system.ssh_connect import ALL_CUSTOMERS
 
 _ARTIFACTS = (
     "org.postgresql:postgresql:42.7.15",

@@ -6,7 +6,7 @@ from tests.compat.firefox import Firefox
 from tests.system.case import SystemTestCase
 from tests.system.customers import Company
 from tests.system.processes import eventually
-from tests.system.test_gateway_browser import INSTALL_WORKER, QUESTION, Device
+from tests.system.web_device import INSTALL_WORKER, QUESTION, Device
 
 
 class FirefoxTests(SystemTestCase):

@@ -8,8 +8,8 @@ from tests.compat.case import InstallingTestCase
 from tests.executables import tool
 from tests.system.case import pico
 from tests.system.fleets import ask
-from tests.unit.node.fleet.support import OPERATOR, Device
-from tests.unit.node.tokens.support import SECRET
+from tests.unit.node.fleet.memory_fleet import OPERATOR, Device
+from tests.unit.node.tokens.signed_tokens import SECRET
 
 PROGRAM = """package main
 

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from tests.containers.engine import Engine
-from tests.containers.image import image_archive
+from tests.containers.image import PICO_IMAGE, image_archive
 from tests.system.case import SharedTestbedTestCase, Testbed
 from tests.system.processes import eventually
 
@@ -19,6 +19,7 @@ class ImageTestCase(SharedTestbedTestCase):
         archive = image_archive()
         cls.engine = testbed.run(Engine())
         cls.engine.docker("load", f"--input={archive}")
+        cls.engine.docker("tag", PICO_IMAGE, "pico:latest")  # The manual and the demo use this tag.
 
     def inspect(self, name: str) -> Any:
         """Return what the engine knows about a container or an image."""

@@ -17,11 +17,12 @@ from io import BytesIO
 from pathlib import Path
 from unittest import SkipTest
 
+from pico import __version__
 from tests.containers.engine import Engine
 from tests.system.processes import ROOT
 
-#: The name that ``make image`` gives to the image.
-PICO_IMAGE = "pico:latest"
+#: The name and tag of the image of a release, which the charts use by default.
+PICO_IMAGE = f"pico:{__version__}"
 
 _AUTHORITIES = "/etc/ssl/certs/ca-certificates.crt"
 

@@ -14,6 +14,17 @@ import attrs
 #: Files that programs need to access the network.
 _BORROWED = ("etc/resolv.conf", "etc/hosts", "etc/pip.conf", "etc/ssl/certs/ca-certificates.crt")
 
+#: The variables with which this machine reaches package indexes.
+_INDEX_VARIABLES = (
+    "PIP_CERT",
+    "PIP_INDEX_URL",
+    "UV_INDEX_URL",
+    "SSL_CERT_FILE",
+    "http_proxy",
+    "https_proxy",
+    "no_proxy",
+)
+
 #: The environment of a container's first process.
 _ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 
@@ -53,6 +64,10 @@ class Root:
                 (path / name).unlink(missing_ok=True)
                 shutil.copy(Path("/", name), path / name)
         return cls(path)
+
+    def use_package_indexes(self) -> None:
+        """Let the commands reach package indexes in the same way as this machine does."""
+        self.variables.update({name: os.environ[name] for name in _INDEX_VARIABLES if name in os.environ})
 
     def command(self, words: Sequence[str]) -> list[str]:
         """Wrap a command so that it runs in this root."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from configparser import RawConfigParser
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -49,15 +50,13 @@ class DockerfileTests(SynchronousTestCase):
 
     def test_lock_files_cover_setup_cfg(self) -> None:
         runtime, build = (_locked(name) for name in ("requirements.txt", "build-requirements.txt"))
-        setup = (ROOT / "setup.cfg").read_text(encoding="utf-8")
+        setup = RawConfigParser()
+        setup.read(ROOT / "setup.cfg", encoding="utf-8")
         windows = (ROOT / "etc/standalone/windows-requirements.txt").read_text(encoding="utf-8")
-        wanted = re.search(r"^install_requires =\n((?:    .*\n)+)", setup, re.MULTILINE)
-        assert wanted is not None
-        for line in wanted[1].split("\n"):
-            name = re.split(r"[\[ >]", line.strip())[0]
-            if name not in ("", "#"):
-                self.assertIn(f"\n{_normal(name)}==", f"\n{windows}")
-                self.assertEqual(_normal(name) in runtime, "win32" not in line, name)
+        for line in setup["options"]["install_requires"].strip().splitlines():
+            name = re.split(r"[\[ >]", line)[0]
+            self.assertIn(f"\n{_normal(name)}==", f"\n{windows}")
+            self.assertEqual(_normal(name) in runtime, "win32" not in line, name)
         self.assertLessEqual({"psycopg", "psycopg-binary"}, runtime.keys())
         for name in ("mypy", "mypy-zope", "setuptools", "wheel"):
             self.assertIn(name, build)

@@ -21,7 +21,7 @@ from pico.forwarder.web import Nodes
 from pico.installer.fleets import FLEET_FILE, FleetInstallation, status_lines
 from pico.node.server.key_history import TOKEN_KEY
 from pico.node.server.own_keys import REFUSED_RIGHTS, read_refused_rights
-from tests.unit.node.server.support import Network
+from tests.unit.node.server.network import Network
 
 _INSTALLATION = FleetInstallation("example-com", is_system=False)
 _APPROVAL = Approval(id="a", target="db:22", start=Moment(1000, 50), end=2000)

@@ -60,16 +60,16 @@ from pico.wire.websocket.connection import ByteStream, Side
 from pico.wire.yamux import session as yamux
 from pico.wire.yamux.stream import ACK, FIN, RST, SYN
 from tests.fuzz import stored_files
-from tests.unit.net.http.support import Peer
-from tests.unit.net.http2 import support as http2
-from tests.unit.node.acme.test_dns import query
-from tests.unit.node.ssh.support import Wire
-from tests.unit.wire import test_client_hello as tls
-from tests.unit.wire import test_proxy_protocol as proxied
+from tests.unit.net.http.intermediary import Peer
+from tests.unit.net.http2 import clients as http2
+from tests.unit.node.acme.dns_queries import query
+from tests.unit.node.ssh.clients import Wire
+from tests.unit.wire import client_hellos as tls
+from tests.unit.wire import proxy_headers as proxied
 from tests.unit.wire.http1.oracles import fetch, serve
-from tests.unit.wire.websocket import support as websockets
-from tests.unit.wire.websocket.support import BINARY, CLOSE, CONT, PING, TEXT, frame
-from tests.unit.wire.yamux import support as streams
+from tests.unit.wire.websocket import frames as websockets
+from tests.unit.wire.websocket.frames import BINARY, CLOSE, CONT, PING, TEXT, frame
+from tests.unit.wire.yamux import sessions as streams
 
 Pieces = Sequence[bytes]
 

@@ -7,15 +7,13 @@ import subprocess
 from pathlib import Path
 
 from tests.deploy.clean_root import Root
+from tests.home import USER_ENVIRONMENT
 from tests.system.case import Node, SharedTestbedTestCase, Testbed
 from tests.system.processes import ROOT
 from tests.system.services import HTTPService
 
 #: Tar file of a Debian system with Python.
 CLEAN_ROOT = os.environ.get("CLEAN_ROOT", "")
-
-#: Variables for access to package indexes.
-_INDEX = ("PIP_CERT", "PIP_INDEX_URL", "UV_INDEX_URL", "http_proxy", "https_proxy", "no_proxy")
 
 _PREPARE = """
 apt-get update -qq && apt-get install -y -qq --no-install-recommends git >/dev/null
@@ -40,10 +38,11 @@ class InstallTests(SharedTestbedTestCase):
     def set_scene(cls, testbed: Testbed) -> None:
         cls.service = testbed.run(HTTPService("s"))
         cls.root = Root.unpacked(Path(CLEAN_ROOT), testbed.directory / "root")
-        cls.root.variables.update({name: os.environ[name] for name in _INDEX if name in os.environ}, HOME="/root")
+        cls.root.use_package_indexes()
+        cls.root.variables["HOME"] = "/root"
         cls.root.variables["PATH"] += ":/opt/tools/bin"
         cls.root.variables["SSL_CERT_FILE"] = "/etc/ssl/certs/ca-certificates.crt"
-        subprocess.run(["git", "clone", "-q", ROOT, cls.root.inside("/src/pico")], check=True)
+        subprocess.run(["git", "clone", "-q", ROOT, cls.root.inside("/src/pico")], env=USER_ENVIRONMENT, check=True)
         cls.root.run(["sh", "-ec", _PREPARE])
 
     def check(self, install: str, program: str = "/root/.local/bin/pico") -> None:

@@ -12,6 +12,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from tests.home import USER_ENVIRONMENT
 from tests.interop.access import check_access
 from tests.interop.piko import check_tcp
 from tests.system.case import Testbed
@@ -43,7 +44,7 @@ def main() -> None:
     try:
         program = str(testbed.directory / "interop")
         print("building the Go program ...", flush=True)
-        subprocess.run(["go", "build", "-o", program, "."], cwd=Path(__file__).parent, check=True)
+        subprocess.run(["go", "build", "-o", program, "."], cwd=Path(__file__).parent, env=USER_ENVIRONMENT, check=True)
         address = f"127.0.0.1:{testbed.run(HTTPService()).port}"
 
         node = testbed.node()

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 from collections.abc import Sequence
 from typing import Any
 from unittest import SkipTest
 
 from tests.containers.sandbox import output_of
+from tests.home import USER_ENVIRONMENT
 
 
 def program(name: str) -> str:
@@ -58,4 +58,4 @@ class Cluster:
         self.kubectl(f"--namespace={namespace}", "apply", "--filename=-", data=document.encode())
 
     def _run(self, command: Sequence[str], data: bytes) -> str:
-        return output_of(command, data, os.environ)
+        return output_of(command, data, USER_ENVIRONMENT)

@@ -106,11 +106,9 @@ class LocalCluster(Cluster):
     :ivar sandbox: the cluster's machine.
     """
 
-    def __init__(self, archive: Path, image: str = PICO_IMAGE) -> None:
-        """:param archive: Pico's image, as ``docker save`` writes it.
-        :param image: the name and tag of the image in the archive.
-        """
-        super().__init__(_CONTEXT, image)
+    def __init__(self, archive: Path) -> None:
+        """:param archive: Pico's image, as ``docker save`` writes it."""
+        super().__init__(_CONTEXT, PICO_IMAGE)
         self._archive = archive.absolute()
         for name in PROGRAMS.split():
             program(name)

@@ -81,8 +81,8 @@ class LinkTests(SynchronousTestCase):
 
     def test_links_in_the_readme_and_the_pages_beside_it_resolve(self) -> None:
         self.assert_resolve(
-            page.name + link if link.startswith("#") else link
-            for page in _ROOT.glob("*.md")
+            f"{page}{link}" if link.startswith("#") else f"{page.parent}/{link}"
+            for page in (*_ROOT.glob("*.md"), *_ROOT.glob("dev/*.md"))
             for link in re.findall(r"\]\(([^):\s]+)\)", page.read_text(encoding="utf-8"))
         )
 

@@ -7,8 +7,11 @@ import re
 import shutil
 from pathlib import Path
 
+from dev.release.kept import copy_sources
+from pico import __version__
 from tests.deploy.clean_root import Root, StepFailed
 from tests.system.case import SystemTestCase
+from tests.system.processes import ROOT
 
 #: Tar file of a Debian system with Python.
 CLEAN_ROOT = os.environ.get("CLEAN_ROOT", "")
@@ -59,6 +62,14 @@ class PackageTests(SystemTestCase):
     def mode(self, name: str) -> str:
         """Return owner and mode of a file."""
         return self.root.run(["stat", "--format=%U:%G %a", name]).strip()
+
+    def test_package_can_be_built_without_a_wheel(self) -> None:
+        copy_sources(ROOT, self.root.inside("/source"))
+        self.root.use_package_indexes()
+        quickly = ["PICO_COMPILE=0", "DPKG_DEB_COMPRESSOR_TYPE=none"]
+        package = self.root.run(["env", *quickly, "/source/etc/debian/build", "/dist"]).splitlines()[-1]
+        self.dpkg("--install", package)
+        self.assertIn(f"pico {__version__}", self.root.run(["pico", "version"]))
 
     def test_installation_brings_a_working_command_and_starts_nothing(self) -> None:
         self.dpkg("--install", "/tmp/pico.deb")

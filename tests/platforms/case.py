@@ -19,7 +19,7 @@ from tests.system.services import HTTPService
 from tests.unit.net.tls import Authority
 
 FILES = ROOT / ".clean-root"
-STANDALONE = FILES / "standalone"
+STANDALONE = FILES / "release/standalone/dist"
 
 #: Seconds for each step. On a busy machine, Wine takes 20 seconds to start Pico, and one step may start it four times.
 TIMEOUT = 180

@@ -1,13 +1,10 @@
 """Reads the README's path from an empty server to a customer's service, and runs the part that needs package indexes.
 
-``python -m tests.platforms.readme BASE DISK`` unpacks a fresh system, gives it a user with a clone, follows the
-README's prerequisites, and runs its first command. It saves the result as the tar file DISK, from which
-:mod:`tests.platforms.test_readme` boots the server.
+That part builds the standalone programs of a release; :mod:`tests.platforms.test_readme` runs the rest.
 """
 
 from __future__ import annotations
 
-import os
 import re
 import shutil
 import subprocess
@@ -15,14 +12,12 @@ import sys
 import tempfile
 from pathlib import Path
 
+from dev.release.kept import copy_sources
 from dev.release.steps import announce
 from tests.deploy.clean_root import Root
 from tests.system.processes import ROOT
 
 USER, HOME = "ada", "/home/ada"
-
-#: The variables with which this machine reaches package indexes.
-_INDEX_VARIABLES = ("PIP_CERT", "PIP_INDEX_URL", "SSL_CERT_FILE", "http_proxy", "https_proxy", "no_proxy")
 
 
 def read_path() -> tuple[str, list[tuple[str, str]]]:
@@ -41,34 +36,26 @@ def add_user(root: Root) -> None:
     root.inside("/etc/sudoers.d/cloud").write_text(f"{USER} ALL=(ALL) NOPASSWD:ALL\n")
 
 
-def _clone(target: Path) -> None:
-    """Copy the files that a clone would have if the working tree were committed."""
-    listed = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
-    for name in subprocess.run(listed, cwd=ROOT, capture_output=True, text=True, check=True).stdout.split("\0"):
-        if name and os.path.lexists(ROOT / name):
-            (target / name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(ROOT / name, target / name, follow_symlinks=False)
+def build_server(base: Path, folder: Path) -> None:
+    """Unpack a fresh system, give it a user with a clone, follow the README's prerequisites, and run its first command.
 
-
-def build(base: Path, disk: Path) -> None:
+    :param folder: receives the built programs as ``dist``, and the whole system as ``server.tar``.
+    """
     prerequisites, ((_, first), *_) = read_path()
     micromamba = shutil.which("micromamba") or sys.exit("micromamba is missing; see mamba.readthedocs.io")
     with tempfile.TemporaryDirectory(prefix="pico-readme-") as scratch:
         root = Root.unpacked(base, Path(scratch, "root"))
         add_user(root)
-        _clone(root.inside(f"{HOME}/pico"))
+        copy_sources(ROOT, root.inside(f"{HOME}/pico"))
         root.run(["chown", "--recursive", f"{USER}:", HOME])
         shutil.copy(micromamba, root.inside("/usr/local/bin"))
-        root.variables.update({name: os.environ[name] for name in _INDEX_VARIABLES if name in os.environ})
+        root.use_package_indexes()
         root.directory = f"{HOME}/pico"
         for command in (prerequisites, first):
             announce(command)
             root.run(["runuser", "-u", USER, "--", "bash", "-c", command])
         caches = [f"--exclude=.{HOME}/{name}" for name in (".cache", ".local/share/mamba", "micromamba", ".mamba")]
-        subprocess.run(["tar", "--numeric-owner", *caches, "-cf", f"{disk}.part", "-C", root.path, "."], check=True)
-    os.replace(f"{disk}.part", disk)
-    announce(f"saved {disk}")
-
-
-if __name__ == "__main__":
-    build(*map(Path, sys.argv[1:]))
+        subprocess.run(
+            ["tar", "--numeric-owner", *caches, "-cf", folder / "server.tar", "-C", root.path, "."], check=True
+        )
+        shutil.copytree(root.inside("dist"), folder / "dist")

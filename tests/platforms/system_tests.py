@@ -1,21 +1,23 @@
-"""Runs the system tests against another build of Pico: ``make test-standalone-system``.
+"""Runs a module of system tests against the standalone program: ``make standalone-test_NAME``.
 
-``python -m tests.platforms.system_tests`` prints the modules that have tests which apply. With a module's name and
-trial's options, it runs those tests with the program in ``SYSTEM_TEST_PICO``. Every test applies unless it is listed
-here, so a new test runs against the standalone program by itself.
+The arguments are the module's name and trial's options. The tests that are listed here run against the source instead,
+so a new test runs against the standalone program by itself.
 """
 
 from __future__ import annotations
 
+import os
+import subprocess
 import sys
-from collections.abc import Iterator
+import tempfile
+from collections.abc import Iterator, Sequence
 from importlib import import_module
 from unittest import TestSuite
 
 from twisted.trial.runner import TestLoader
 
-from tests import trial
-from tests.system.processes import ROOT
+from tests.home import USER_ENVIRONMENT
+from tests.platforms.case import STANDALONE
 
 _PACKAGE = "tests.system."
 
@@ -76,18 +78,31 @@ def _names_in(suite: TestSuite) -> Iterator[str]:
             yield each.id()
 
 
-def applicable_modules() -> list[str]:
-    modules = sorted(path.stem for path in ROOT.glob("tests/system/test_*.py"))
-    return [module for module in modules if not _is_listed(module)]
+def _passes(arguments: Sequence[str], **variables: str) -> bool:
+    command = [sys.executable, "-m", "tests.trial", *arguments]
+    with subprocess.Popen(command, env={**USER_ENVIRONMENT, **variables}) as trial:
+        try:
+            return trial.wait() == 0
+        finally:
+            trial.wait()  # After an interrupt, the current test has to stop its programs.
 
 
-def applicable_tests(module: str) -> list[str]:
-    suite = TestLoader().loadModule(import_module(_PACKAGE + module))
-    return [name for name in _names_in(suite) if not _is_listed(name.removeprefix(_PACKAGE))]
+def main(module: str, *options: str) -> int:
+    names = list(_names_in(TestLoader().loadModule(import_module(_PACKAGE + module))))
+    if not names:
+        sys.exit(f"{module} has no tests")
+    listed = [name for name in names if _is_listed(name.removeprefix(_PACKAGE))]
+    applicable = [name for name in names if name not in listed]
+    results = []
+    if applicable:
+        with tempfile.TemporaryDirectory(prefix="pico-program-") as folder:
+            os.chmod(folder, 0o755)  # Some tests run the program with other accounts.
+            subprocess.run(["tar", "-xzf", STANDALONE / "pico-linux-amd64.tar.gz", "-C", folder], check=True)
+            results.append(_passes([*options, *applicable], SYSTEM_TEST_PICO=f"{folder}/pico/pico"))
+    if listed:
+        results.append(_passes([*options, *listed]))
+    return 0 if all(results) else 1
 
 
 if __name__ == "__main__":
-    if len(sys.argv) == 1:
-        print(*applicable_modules())
-    else:
-        sys.exit(trial.main([*sys.argv[2:], *applicable_tests(sys.argv[1])]))
+    sys.exit(main(*sys.argv[1:]))

@@ -20,7 +20,7 @@ _CUSTOMER = "192.0.2.20"
 class ReadmeTests(WorldTestCase):
     def test_nine_commands_lead_to_the_private_service_of_a_customer_which_stays_up_through_an_upgrade(self):
         self.start_world()
-        server = self.boot("readme-server.tar", SERVER)
+        server = self.boot("release/standalone/server.tar", SERVER)
         customer = self.boot("no-python.tar", _CUSTOMER)
         add_user(customer.root)
         self.start_private_service(customer, "acme")

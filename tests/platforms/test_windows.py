@@ -24,10 +24,10 @@ from tests.platforms.companies import Company, echoes, start_network
 from tests.platforms.releases import Operator, for_windows
 from tests.system.case import pico
 from tests.system.http_client import fetch
+from tests.system.install_line import PROGRAM, LineTestCase
 from tests.system.processes import ROOT, eventually, free_port
-from tests.system.test_releases import PROGRAM, LineTestCase
+from tests.tiers import agent_modules
 from tests.unit.net.tls import Authority
-from tests.units import agent_units
 
 _WINE = "/usr/lib/wine"
 _PICO = "C:\\Program Files\\Pico\\pico.exe"
@@ -93,7 +93,7 @@ class WineTestCase(PlatformTestCase):
 
 class UnitTests(WineTestCase):
     def test_unit_tests_of_the_agent_and_the_sdks_pass(self):
-        output = self.python("-m", "tests.trial", "--reporter=text", *agent_units(), timeout=3000)
+        output = self.python("-m", "tests.trial", "--reporter=text", *agent_modules(), timeout=3000)
         print(*re.findall(r"^(?:Ran \d+ tests|PASSED).*", output, re.MULTILINE), sep="\n")
         self.assertRegex(output, r"PASSED .*successes=\d{3}")
 

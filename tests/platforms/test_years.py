@@ -93,7 +93,8 @@ class YearsTests(WorldTestCase):
             self.add_login(first)
             self.sign_in(_OLD)
             recipient = first.type("age-keygen -o key.txt").split()[-1]
-            first.type(f"sudo pico backup - | age -r {recipient} > pico.backup.age")
+            pipe = f"sudo pico backup - | age -r {recipient} > new.age"
+            first.type(f"bash -o pipefail -c '{pipe}' && mv new.age pico.backup.age")
             self.paste(self.invite(first, "globex"), "globex")
             self.wait_for(token, "globex")
 

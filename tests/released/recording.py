@@ -29,7 +29,7 @@ from tests.system.http_client import Client, Response, fetch, request_bytes
 from tests.system.pebble import Pebble, Resolver
 from tests.system.processes import PICO, Program, clean_environment, eventually
 from tests.system.services import HTTPService
-from tests.unit.node.server.support import ADMIN, GOSSIP, PROXY, UPGRADE, UPSTREAM
+from tests.unit.node.server.network import ADMIN, GOSSIP, PROXY, UPGRADE, UPSTREAM
 
 _SERVICE_PORT, _PROVIDER_PORT, _SSH_PORT = 4000, 9400, 2222
 _PASSWORD = "correct horse battery"

@@ -17,8 +17,8 @@ from tests.system.case import Testbed, pico
 from tests.system.http_client import fetch
 from tests.system.postgres import PostgreSQL
 from tests.system.processes import PICO, Program, eventually
-from tests.unit.node.server.support import UPSTREAM
-from tests.unit.node.tokens.support import SECRET
+from tests.unit.node.server.network import UPSTREAM
+from tests.unit.node.tokens.signed_tokens import SECRET
 
 
 def record_fleet(testbed: Testbed, folder: Path, service_port: int) -> None:

@@ -17,8 +17,8 @@ from tests.released.samples import GATEWAY_PORT, PERMANENT_TARGET, TIMED_TARGET,
 from tests.system.case import Testbed
 from tests.system.http_client import fetch
 from tests.system.processes import PICO, eventually
-from tests.unit.node.server.support import PROXY, UPSTREAM
-from tests.unit.node.tokens.support import SECRET
+from tests.unit.node.server.network import PROXY, UPSTREAM
+from tests.unit.node.tokens.signed_tokens import SECRET
 
 #: Runs a command as an ordinary user of a machine without systemd, so that it installs only into the home directory.
 _AS_USER = ("unshare", "--mount", "sh", "-c", 'mount -t tmpfs none /run && exec unshare --map-user=1000 "$@"', "sh")

@@ -37,7 +37,7 @@ from pathlib import Path
 import jwt
 import msgspec
 
-from tests.unit.node.tokens.support import SECRET
+from tests.unit.node.tokens.signed_tokens import SECRET
 
 SAMPLES = Path(__file__).with_name("samples")
 
@@ -99,3 +99,7 @@ class ObservedFleet(msgspec.Struct, frozen=True):
     records: dict[str, list[dict[str, object]]]
     invitation: str = ""
     former_token: str = ""
+
+
+def contents(directory: Path) -> dict[str, bytes]:
+    return {str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*") if path.is_file()}

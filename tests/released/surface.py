@@ -29,7 +29,7 @@ from pico.config.kinds import Kind
 from pico.config.server import Admin, ServerConfig
 from pico.node.admin.routes import ROUTES as ADMIN_ROUTES
 from tests.unit.cli.invoking import commands
-from tests.unit.node.server.support import ADMIN, PROXY, Network, Service, request_bytes
+from tests.unit.node.server.network import ADMIN, PROXY, Network, Service, request_bytes
 
 RECORD = Path(__file__).with_name("surface.json")
 

@@ -18,12 +18,12 @@ from pico.config.auth import ClientAuth
 from pico.config.connect import Connect
 from pico.config.proxy import Proxy
 from pico.installer.fleets import FleetInstallation, status_lines
+from tests.released.recorded_fleet import RecordedFleet, open_samples
 from tests.released.samples import PERMANENT_TARGET, TIMED_TARGET, client_token
-from tests.released.test_fleet_samples import RecordedFleet, open_samples
 from tests.unit.cli.invoking import invoke
-from tests.unit.node.fleet.support import json_of
-from tests.unit.node.server.support import UPSTREAM, Service
-from tests.unit.node.tokens.support import SECRET
+from tests.unit.node.fleet.memory_fleet import json_of
+from tests.unit.node.server.network import UPSTREAM, Service
+from tests.unit.node.tokens.signed_tokens import SECRET
 
 
 class InstallationSampleTests(SynchronousTestCase):

@@ -31,11 +31,10 @@ from pico.node.server.own_keys import with_own_keys
 from pico.node.server.ssh import load_host_key
 from pico.node.upstream.known_endpoints import KnownEndpoints
 from tests.log_events import keep_log_events
-from tests.released.samples import AGENT_STATE, AUTHORITY, DOMAIN, PROFILES, SAMPLES, Observed
-from tests.released.test_state_directory import contents
+from tests.released.samples import AGENT_STATE, AUTHORITY, DOMAIN, PROFILES, SAMPLES, Observed, contents
 from tests.system.pebble import ISSUER
 from tests.unit.cli.invoking import invoke
-from tests.unit.node.server.support import PROXY, UPSTREAM, Network, Service, load_node
+from tests.unit.node.server.network import PROXY, UPSTREAM, Network, Service, load_node
 
 
 class Installation:

@@ -17,12 +17,9 @@ from pico.node.server.key_history import HISTORY
 from pico.node.server.own_keys import with_own_keys
 from pico.node.upstream.known_endpoints import KnownEndpoints
 from tests.log_events import keep_log_events
+from tests.released.samples import contents
 
 SAVED = Path(__file__).parent / "state"
-
-
-def contents(directory: Path) -> dict[str, bytes]:
-    return {str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
 class StateDirectoryTests(SynchronousTestCase):

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.node.gossip.state import Joined, PeerStatus
 from pico.testing import MemoryGroup, PropagationMeasurement
 from tests.seeds import seeded
-from tests.unit.node.gossip.support import all_agree, all_alive, all_see
+from tests.unit.node.gossip.peers import all_agree, all_alive, all_see
 
 
 class DisseminationTests(SynchronousTestCase):

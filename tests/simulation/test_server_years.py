@@ -16,9 +16,9 @@ from pico.errors import ConfigError
 from pico.node.fleet.database.backup import copy_database
 from pico.node.fleet.membership.ledger import CHECK_INTERVAL
 from tests.seeds import seeded
-from tests.unit.node.fleet.support import DAY, Device, FleetTestCase, json_of
-from tests.unit.node.server.test_years import FIRST, PublicFleet
-from tests.unit.node.tokens.support import NOW
+from tests.unit.node.fleet.memory_fleet import DAY, Device, FleetTestCase, json_of
+from tests.unit.node.server.public_fleet import FIRST, PublicFleet
+from tests.unit.node.tokens.signed_tokens import NOW
 
 
 class Customer:

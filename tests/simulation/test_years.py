@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from pico.dialing.identity import read_identity
 from tests.seeds import seeded
-from tests.unit.node.fleet.support import DAY, Fleet, FleetTestCase, json_of
+from tests.unit.node.fleet.memory_fleet import DAY, Fleet, FleetTestCase, json_of
 
 YEAR = 365 * DAY
 STEP = DAY / 2

@@ -11,7 +11,7 @@ from tests.system.case import Testbed
 from tests.system.http_client import fetch
 from tests.system.processes import eventually, free_port
 from tests.system.ssh_clients import SSHFiles
-from tests.system.test_ssh_connect import ssh
+from tests.system.ssh_connect import ssh
 
 #: The name with which each customer's service answers, so that a client notices a wrong customer.
 SERVICES = {"acme": "main", "globex": "api"}

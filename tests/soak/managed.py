@@ -12,8 +12,8 @@ from tests.soak.fleet import UPDATED, Fleet
 from tests.soak.verdict import wrong_records
 from tests.system.case import Testbed
 from tests.system.processes import DEADLINE, eventually
-from tests.system.test_updates import ARCHIVE, INSTALLED, standalone_program
-from tests.unit.agent.update.support import tar
+from tests.system.standalone_script import ARCHIVE, INSTALLED, standalone_program
+from tests.unit.agent.update.archives import tar
 from tests.unit.node.fleet.releases import publish
 
 #: The private endpoint that stays open for the whole test.

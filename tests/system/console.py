@@ -7,9 +7,9 @@ import re
 from playwright.sync_api import Locator, Page, expect
 
 from tests.system.case import SystemTestCase, pico
+from tests.system.page_layout import FAULTS
 from tests.system.processes import PICO, Program
-from tests.system.test_dashboard_layout import FAULTS
-from tests.system.test_gateway_browser import Device
+from tests.system.web_device import Device
 from tests.unit.testing.browser import Visitor
 
 

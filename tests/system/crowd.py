@@ -1,7 +1,7 @@
 """Many clients that never retry, and compare every byte: short requests, event streams and WebSockets.
 
-They need less CPU than those of :mod:`tests.system.load`, so that one process can send a thousand requests per second.
-They also record when failed requests started.
+One process can send a thousand requests per second. The service has to echo the body of ``POST /echo``, and to answer
+a GET with ``NAME: GET TARGET`` or ``GET TARGET``. Event streams and WebSockets need :mod:`tests.system.lean_service`.
 """
 
 from __future__ import annotations
@@ -12,11 +12,21 @@ import ssl
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
-from typing import cast
+from typing import Any, cast
 
 import attrs
 from websockets.asyncio.client import connect
 from websockets.exceptions import WebSocketException
+
+#: Minimum number of requests in tests of rolling upgrades. ``make compat`` sends 100,000.
+REQUESTS = int(os.environ.get("ROLLING_REQUESTS", "1000"))
+IS_LARGE = REQUESTS >= 100_000
+
+#: Requests per second of each crowd; 0 = unlimited. Small tests leave CPU time to those that run at the same time.
+RATE = 0 if IS_LARGE else 100
+
+#: Number of responses to each crowd between two steps of a plan.
+RESPONSES = 200 if IS_LARGE else 50
 
 #: Number and interval (in seconds) of the events of a stream, and of the messages of a WebSocket.
 TICKS = 30
@@ -52,10 +62,10 @@ class _Connection(asyncio.Protocol):
     :ivar closing: whether it cannot be used for another request.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, is_strict: bool) -> None:
+        self._is_strict = is_strict
         self._buffer = bytearray()
         self._answer: asyncio.Future[bytes] | None = None
-        self._on_piece: Callable[[bytes], None] | None = None
         self._transport: asyncio.Transport
         self.closing = False
 
@@ -63,7 +73,8 @@ class _Connection(asyncio.Protocol):
         self._transport = cast(asyncio.Transport, transport)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self.closing = True
+        if self._is_strict and (self._answer is None or self._answer.done()):
+            return  # The next request fails.
         self._fail(f"the connection ended: {exc!r}, {len(self._buffer)} bytes of an answer")
 
     def data_received(self, data: bytes) -> None:
@@ -99,6 +110,8 @@ class _Connection(asyncio.Protocol):
 
         :raises Failed: if there is no response with status 200.
         """
+        if self._transport.is_closing():
+            raise Failed("the connection ended before the request, although no response had announced that")
         self._answer = asyncio.get_running_loop().create_future()
         self._transport.write(request)
         return await self._answer
@@ -135,12 +148,14 @@ class Crowd:
         self,
         port: int,
         *,
+        host: str = "127.0.0.1",
         clients: int = 32,
         streams: int = 8,
         websockets: int = 8,
         endpoints: Sequence[str] = ("e",),
         keep_alive: bool = True,
-        only_posts: bool = False,
+        is_strict: bool = False,
+        methods: Sequence[str] = ("GET", "GET", "POST"),
         max_failures: int = 20,
         rate: float = 0.0,
         tls: ssl.SSLContext | None = None,
@@ -149,17 +164,20 @@ class Crowd:
     ) -> None:
         """:param endpoints: used in turn. Each has a counterpart for WebSockets, whose name ends with ``-ws``.
         :param keep_alive: whether clients reuse connections.
-        :param only_posts: send no GETs, which load balancers repeat if a connection fails.
+        :param is_strict: whether it is a failure if an idle connection ends without ``Connection: close``.
+        :param methods: used in turn. Nodes and load balancers may repeat a GET if a connection fails, but no POST.
         :param max_failures: stop after this many failures.
         :param rate: GET and POST requests per second; 0 = unlimited.
         :param authorization: returns the header for the next request.
         :param name: begins the targets of requests, so that a service can tell several crowds apart.
         """
+        self._host = host
         self._port = port
         self._sizes = (clients, streams, websockets)
         self._endpoints = endpoints
         self._keep_alive = keep_alive
-        self._only_posts = only_posts
+        self._is_strict = is_strict
+        self._methods = methods
         self._max_failures = max_failures
         self._interval = clients / rate if rate else 0.0
         self._tls = tls
@@ -171,6 +189,19 @@ class Crowd:
         self.seconds = 0.0
         #: The seconds that the slowest GET or POST has taken.
         self.slowest = 0.0
+        #: The longest time without a successful GET or POST, in seconds.
+        self.gap = 0.0
+        self._last_success = 0.0
+
+    @classmethod
+    def of_requests(cls, port: int, clients: int, rate: float = RATE, **options: Any) -> Crowd:
+        """Return a strict crowd without event streams and WebSockets."""
+        return cls(port, clients=clients, streams=0, websockets=0, is_strict=True, rate=rate, **options)
+
+    @property
+    def wrong(self) -> list[str]:
+        """The failed requests, each with its reason."""
+        return [failure.what for failure in self.failures]
 
     @property
     def size(self) -> int:
@@ -190,6 +221,7 @@ class Crowd:
     async def run(self, plan: Callable[[], Awaitable[None]], at_least: int) -> None:
         """Send requests while ``plan`` runs, and then until ``at_least`` have succeeded."""
         began = time.monotonic()
+        self._last_success = began
         clients, streams, websockets = self._sizes
         tasks = [
             *(asyncio.create_task(self._client(number)) for number in range(clients)),
@@ -237,12 +269,15 @@ class Crowd:
             return False
         self.counts[kind] += 1
         if kind in ("get", "post"):
-            self.slowest = max(self.slowest, time.monotonic() - began)
+            now = time.monotonic()
+            self.slowest = max(self.slowest, now - began)
+            self.gap = max(self.gap, now - self._last_success)
+            self._last_success = now
         return True
 
     async def _connect(self) -> _Connection:
         _, connection = await asyncio.get_running_loop().create_connection(
-            _Connection, "127.0.0.1", self._port, ssl=self._tls
+            lambda: _Connection(self._is_strict), self._host, self._port, ssl=self._tls
         )
         return connection
 
@@ -258,33 +293,38 @@ class Crowd:
     async def _client(self, number: int) -> None:
         connection: _Connection | None = None
         count = 0
-        began = time.monotonic()
+        # The clients take turns, so that requests are in flight at all times.
+        began = time.monotonic() + self._interval * number / self._sizes[0]
         while not self._stopping and not self.has_given_up:
             await asyncio.sleep(max(0.0, began + count * self._interval - time.monotonic()))
+            method = self._methods[count % len(self._methods)]
             count += 1
             endpoint = self._endpoints[(number + count) % len(self._endpoints)]
             name = f"{self._name}{number}-{count}"
-            head = self._head(f"/{name}", endpoint)
+            head = self._head(f"/{name}" if method == "GET" else f"/echo?{name}", endpoint)
             if not self._keep_alive:
                 head += "Connection: close\r\n"
-            if count % 3 and not self._only_posts:
+            if method == "GET":
                 kind = "get"
                 request = f"GET {head}\r\n".encode()
                 expected = f"GET /{name}\n".encode()
             else:
                 kind = "post"
-                size = 1 + (count * 977) % 20_000 if count % 9 else 10
+                size = 1 + (count * 977) % 30_000 if count % 9 else 10
                 expected = _RANDOM[number : number + size]
                 request = f"POST {head}Content-Length: {size}\r\n\r\n".encode() + expected
 
-            async def once(request: bytes = request, expected: bytes = expected) -> None:
+            async def once(request: bytes = request, expected: bytes = expected, kind: str = kind) -> None:
                 nonlocal connection
                 if connection is None or connection.closing:
                     connection = await self._connect()
-                if await connection.ask(request) != expected:
+                body = await connection.ask(request)
+                if kind == "get":
+                    body = body.split(b": ", 1)[-1]
+                if body != expected:
                     raise Failed("unexpected body")
 
-            if not await self._try(kind, f"{kind} {name} of {endpoint}", once) and connection is not None:
+            if not await self._try(kind, f"{method} {name} of {endpoint}", once) and connection is not None:
                 connection.close()
             if not self._keep_alive and connection is not None:
                 connection.close()
@@ -303,7 +343,7 @@ class Crowd:
 
     async def _websocket(self, endpoint: str) -> None:
         async with connect(
-            f"{'ws' if self._tls is None else 'wss'}://127.0.0.1:{self._port}/",
+            f"{'ws' if self._tls is None else 'wss'}://{self._host}:{self._port}/",
             ssl=self._tls,
             additional_headers=self._headers(f"{endpoint}-ws"),
             compression=None,
@@ -317,3 +357,22 @@ class Crowd:
                 if await websocket.recv() != message:
                     raise Failed("unexpected message")
                 await asyncio.sleep(EVERY)
+
+
+def under_load(plan: Callable[[], Awaitable[None]], *crowds: Crowd) -> None:
+    """Run all crowds while ``plan`` runs."""
+
+    async def run() -> None:
+        ended = asyncio.Event()
+
+        async def wait() -> None:
+            await ended.wait()
+
+        running = [asyncio.create_task(crowd.run(wait, at_least=0)) for crowd in crowds]
+        try:
+            await plan()
+        finally:
+            ended.set()
+            await asyncio.gather(*running)
+
+    asyncio.run(run())

@@ -14,7 +14,7 @@ from tests.system.case import Node, Settings, Testbed, flags, pico
 from tests.system.http_client import Response, fetch
 from tests.system.postgres import PASSWORD, PostgreSQL
 from tests.system.processes import PICO, Program, free_port
-from tests.unit.node.tokens.support import SECRET, sign
+from tests.unit.node.tokens.signed_tokens import SECRET, sign
 
 CUSTOMERS = ("acme", "globex")
 

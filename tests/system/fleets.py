@@ -11,8 +11,8 @@ from tests.system.case import Node, pico
 from tests.system.http_client import Response, fetch
 from tests.system.processes import eventually
 from tests.system.rolling import RollingTestCase
-from tests.unit.node.fleet.support import Device
-from tests.unit.node.tokens.support import SECRET
+from tests.unit.node.fleet.memory_fleet import Device
+from tests.unit.node.tokens.signed_tokens import SECRET
 
 
 def post(node: Node, path: str, body: bytes = b"") -> Response:
@@ -26,7 +26,7 @@ def ask(node: Node, device: Device, *, joins: bool = False) -> Response:
     return post(node, JOIN_PATH if joins else TOKEN_PATH, device.proof(challenge, joins=joins))
 
 
-class FleetTestCase(RollingTestCase):
+class SystemFleetTestCase(RollingTestCase):
     def start_nodes(self, database: str, count: int = 3, pico: Sequence[str] = ()) -> list[Node]:
         """Start nodes that each have a state directory of their own, and wait until they know each other."""
         self.node_settings.update({"upstream.auth.hmac_secret_key": SECRET, "database.url": database})

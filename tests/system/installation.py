@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import functools
+import os
 import shutil
 import subprocess
 import sys
@@ -12,6 +13,8 @@ import tempfile
 import venv
 from pathlib import Path
 
+from dev.release.kept import copy_sources, keep
+from dev.release.steps import run
 from tests.system.processes import ROOT
 
 #: The commit of the latest release that nodes are upgraded from.
@@ -25,17 +28,28 @@ _PIP = (sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check")
 
 @functools.cache
 def wheel_of(version: str) -> Path:
-    """Build the wheel of a commit, or of :data:`CURRENT`. Building needs the package index."""
-    folder = Path(tempfile.mkdtemp(prefix="pico-wheel-"))
-    atexit.register(shutil.rmtree, folder, ignore_errors=True)
-    source = folder / "source"
-    source.mkdir()
-    export = f"git archive {version}" if version != CURRENT else "git ls-files -z | tar --null -T - -c"
-    archive = subprocess.run(export, shell=True, cwd=ROOT, capture_output=True, check=True).stdout
-    subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
-    subprocess.run([*_PIP, "wheel", "--no-deps", "--wheel-dir", folder, source], check=True)
+    """Return the wheel of a commit, or of :data:`CURRENT`. Building needs the package index.
+
+    The wheels of commits are kept in the folder that the Makefile names in ``FORMER_BUILDS``.
+    """
+    builds = os.environ.get("FORMER_BUILDS")
+    if version == CURRENT or not builds:
+        builds = tempfile.mkdtemp(prefix="pico-wheel-")
+        atexit.register(shutil.rmtree, builds, ignore_errors=True)
+    folder = ROOT / builds / version / "wheel"
+    keep(folder, lambda: version, functools.partial(_build_wheel, version))
     (wheel,) = folder.glob("*.whl")
     return wheel
+
+
+def _build_wheel(version: str, folder: Path) -> None:
+    with tempfile.TemporaryDirectory(prefix="pico-source-") as source:
+        if version == CURRENT:
+            copy_sources(ROOT, Path(source))
+        else:
+            run("git", "archive", f"--output={source}/source.tar", version, cwd=ROOT)
+            run("tar", "-xf", "source.tar", cwd=Path(source))
+        run(*_PIP, "wheel", "--no-deps", "--wheel-dir", folder, source)
 
 
 class Installation:

@@ -271,3 +271,6 @@ class MemorySampler:
             self.samples += 1
             for program in self._programs:
                 self._peak[program.pid] = max(self._peak[program.pid], program.rss)
+
+
+TWISTD = (str(Path(sys.executable).with_name("twistd")), "-n", "--pidfile=", "pico")

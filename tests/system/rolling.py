@@ -10,9 +10,8 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from tests.system.balancers import Backend
 from tests.system.case import Node, Settings, SystemTestCase, flags
-from tests.system.crowd import Crowd
+from tests.system.crowd import IS_LARGE, Crowd
 from tests.system.http_client import AsyncClient, Broken, Malformed
-from tests.system.load import IS_LARGE
 from tests.system.processes import PICO, Program, eventually, free_port
 
 #: Number of responses between two steps of a plan, and how often all nodes are restarted.
@@ -201,7 +200,7 @@ class RollingTestCase(SystemTestCase):
 
     def assert_nothing_failed(self, crowd: Crowd, monitor: RoutingMonitor | None, at_least: int) -> None:
         """Check that no request failed, and that every node always knew all endpoints."""
-        self.assertEqual([failure.what for failure in crowd.failures], [])
+        self.assertEqual(crowd.wrong, [])
         self.assertGreaterEqual(crowd.served, at_least)
         for kind in ("stream", "websocket"):
             self.assertGreater(crowd.counts[kind], 0)

@@ -14,8 +14,8 @@ from pico.node.tokens.keys import sign_token
 from tests.system.case import SystemTestCase, pico
 from tests.system.processes import ROOT, eventually, free_port
 from tests.system.services import HTTPService
-from tests.system.test_updates import ARCHIVE, standalone_program
-from tests.unit.agent.update.support import tar
+from tests.system.standalone_script import ARCHIVE, standalone_program
+from tests.unit.agent.update.archives import tar
 from tests.unit.node.fleet.releases import publish
 
 NEW = "9.0.0"

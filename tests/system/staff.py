@@ -17,7 +17,7 @@ from tests.system.case import SystemTestCase, Testbed, pico
 from tests.system.console import Journey
 from tests.system.http_client import fetch
 from tests.system.processes import PICO, Program, eventually, free_port
-from tests.unit.node.tokens.support import SECRET
+from tests.unit.node.tokens.signed_tokens import SECRET
 from tests.unit.testing.browser import Visitor, visit
 
 EVERYTHING = ["connect", "status", "fleet", "expose", "update"]

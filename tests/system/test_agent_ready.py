@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from tests.system.case import Node
+from tests.system.crowd import Crowd
 from tests.system.http_client import Client
-from tests.system.load import Load
 from tests.system.processes import Program, eventually, free_port
 from tests.system.services import HTTPService
 from tests.system.two_nodes import TwoNodesTestCase
@@ -28,7 +28,7 @@ class ReadyTests(TwoNodesTestCase):
 
     def test_replacing_agents_by_readiness_loses_no_request(self) -> None:
         service = self.testbed.run(HTTPService("s"))
-        loads = [Load(node.proxy, 8) for node in self.nodes]
+        loads = [Crowd.of_requests(node.proxy, 8) for node in self.nodes]
         running = self.agent(self.nodes[1], service)
         self.wait_until_served()
 

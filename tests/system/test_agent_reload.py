@@ -68,7 +68,7 @@ class ReloadTests(SystemTestCase):
             await crowd.until(50)
 
         asyncio.run(crowd.run(plan, 0))
-        self.assertEqual([failure.what for failure in crowd.failures], [])
+        self.assertEqual(crowd.wrong, [])
         self.assertEqual(self.agent.log.count("e-ws: connected to"), 1)
 
     def test_protected_listener_cannot_return_without_rules(self):

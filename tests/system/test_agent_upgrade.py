@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from tests.system.case import Node, Settings, SystemTestCase
-from tests.system.load import RESPONSES, Load, under_load
+from tests.system.crowd import RESPONSES, Crowd, under_load
 from tests.system.processes import Program, eventually, free_port
 from tests.system.services import HTTPService
 
@@ -74,7 +74,7 @@ class UpgradeTestCase(SystemTestCase):
 class AgentUpgradeTests(UpgradeTestCase):
     def upgrade(self, connections: int) -> None:
         """Replace an agent several times under load, and print the results."""
-        loads = [Load(node.proxy, CLIENTS) for node in self.nodes]
+        loads = [Crowd.of_requests(node.proxy, CLIENTS) for node in self.nodes]
         self.running = self.agent(self.nodes, connections)
         self.wait_until_served()
 
@@ -110,9 +110,9 @@ class AtOnceTests(UpgradeTestCase):
     #: Slow gossip makes some requests wait, for as long as a new process may need to start on a slow machine.
     settings = {"cluster.gossip.interval": "1s", "proxy.wait-for-upstream": "20s"}
 
-    def drive(self, what: str, replace: Callable[[int], None]) -> Sequence[Load]:
+    def drive(self, what: str, replace: Callable[[int], None]) -> Sequence[Crowd]:
         """Replace the only agent of an endpoint several times under load, and print the results."""
-        loads = [Load(node.proxy, CLIENTS, max_failures=1000) for node in self.nodes]
+        loads = [Crowd.of_requests(node.proxy, CLIENTS, max_failures=1000) for node in self.nodes]
         self.running = self.agent(self.nodes[:1], 1)
         self.wait_until_served()
 

@@ -7,9 +7,8 @@ import sys
 from pathlib import Path
 
 from tests.system.case import SystemTestCase, pico, run
-from tests.system.processes import DEADLINE, PICO, Program, eventually, free_port
+from tests.system.processes import DEADLINE, PICO, TWISTD, Program, eventually, free_port
 from tests.system.services import HTTPService
-from tests.system.test_daemon import TWISTD
 from tests.unit.config.planted import AGENT_FAULTS, AGENT_FILE, NODE_FAULTS, NODE_FILE
 
 _READY = r"ready: proxy \S*:(\d+), upstream \S*:(\d+), admin \S*:(\d+)"

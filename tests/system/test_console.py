@@ -21,10 +21,10 @@ from tests.system.fleets import ask, post
 from tests.system.http_client import fetch
 from tests.system.processes import PICO, eventually, free_port
 from tests.system.staff import Desk, StaffCluster, choose_account, start_provider
-from tests.system.test_gateway_browser import Device
+from tests.system.web_device import Device
+from tests.unit.node.fleet.memory_fleet import Device as Member
 from tests.unit.node.fleet.releases import ARCHIVE, publish
-from tests.unit.node.fleet.support import Device as Member
-from tests.unit.node.tokens.support import SECRET, sign
+from tests.unit.node.tokens.signed_tokens import SECRET, sign
 from tests.unit.testing.browser import Visitor, visit
 
 MARKUP = "<img src=x onerror=alert(1)>\"'"

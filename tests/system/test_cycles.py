@@ -24,9 +24,8 @@ from pico.net.transport import DirectClient
 from tests.system.case import Node, SystemTestCase, flags
 from tests.system.http_client import Client, request_bytes
 from tests.system.processes import DEADLINE, PICO, eventually, free_port
+from tests.system.raw_services import EchoService, SortingService
 from tests.system.services import HTTPService
-from tests.system.test_tcp_ports import SortingService
-from tests.system.test_udp import EchoService
 
 #: Connections of each kind.
 COUNT = 20

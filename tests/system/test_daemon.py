@@ -25,10 +25,9 @@ from pico.config.server import ServerConfig
 from tests.executables import tool
 from tests.system.case import Node, SystemTestCase, Testbed, flags, pico, run
 from tests.system.http_client import Broken, Client, request_bytes
-from tests.system.processes import PICO, ROOT, Program, eventually, free_port
+from tests.system.processes import PICO, ROOT, TWISTD, Program, eventually, free_port
 from tests.system.services import HTTPService
 
-TWISTD = (str(Path(sys.executable).with_name("twistd")), "-n", "--pidfile=", "pico")
 SERVER = (*PICO, "server")
 
 #: Arranges descriptors and sets LISTEN_PID as systemd does, then executes a program.

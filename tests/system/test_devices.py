@@ -11,8 +11,7 @@ from OpenSSL import SSL
 
 from tests.system.case import SystemTestCase
 from tests.system.processes import DEADLINE
-from tests.unit.agent.http.test_devices import with_malformed_certificate
-from tests.unit.net.tls import Authority
+from tests.unit.net.tls import Authority, with_malformed_certificate
 from tests.unit.testing.browser import visit
 
 SOCKETS = 6

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from contextlib import ExitStack
 
 from tests.system.case import Node, SystemTestCase
-from tests.system.load import Load, under_load
+from tests.system.crowd import Crowd, under_load
 from tests.system.network import Host, Network
 from tests.system.processes import PICO, Program, eventually
 from tests.system.services import HTTPService
@@ -75,8 +75,8 @@ class FaultsTestCase(SystemTestCase):
         eventually(lambda: self.serves(node, endpoint), f"{node.host} to serve {endpoint}", timeout=timeout)
         return time.monotonic() - began
 
-    def load(self, node: Node, endpoint: str, clients: int = 10, **more: object) -> Load:
-        return Load(node.proxy, clients, host=node.host, endpoint=endpoint, max_failures=10_000, **more)
+    def load(self, node: Node, endpoint: str, clients: int = 10, **more: object) -> Crowd:
+        return Crowd.of_requests(node.proxy, clients, host=node.host, endpoints=[endpoint], max_failures=10_000, **more)
 
 
 ACTIVE = {"n1": "active", "n2": "active", "n3": "active"}
@@ -91,7 +91,7 @@ class DeathTests(FaultsTestCase):
         doomed, other = (first, second) if first.tunnels("single") else (second, first)
         for endpoint in ("double", "single"):
             self.wait_until_served(third, endpoint)
-        double, single = self.load(third, "double"), self.load(third, "single", posts=False)
+        double, single = self.load(third, "double"), self.load(third, "single", methods=["GET"])
         killed = 0.0
 
         async def plan() -> None:
@@ -107,10 +107,10 @@ class DeathTests(FaultsTestCase):
         for failure in double.wrong:
             self.assertIn("POST", failure, "an idempotent request goes to the other tunnel")
         self.assertLessEqual(len(double.wrong), 10, double.wrong)
-        for moment in double.failure_times:
-            self.assertLess(moment - killed, 1.0, double.wrong)
+        for failure in double.failures:
+            self.assertLess(failure.ended - killed, 1.0, double.wrong)
         self.assertLess(double.gap, 1.0)
-        gap = max(single.failure_times, default=killed) - killed
+        gap = max((failure.ended for failure in single.failures), default=killed) - killed
         self.assertLess(gap, 3.0, single.wrong[-3:])
         self.assertEqual(other.tunnels("single"), 1)
         dead = f"n{self.nodes.index(doomed) + 1}"
@@ -141,7 +141,7 @@ class DeathTests(FaultsTestCase):
         doomed = self.agent("e", first)
         self.agent("e", second)
         self.wait_until_served(third, "e")
-        load = self.load(third, "e", posts=False)
+        load = self.load(third, "e", methods=["GET"])
 
         async def plan() -> None:
             await load.until(1000)
@@ -212,7 +212,7 @@ class PartitionTests(FaultsTestCase):
         self.agent("e", first)
         self.wait_until_served(second, "e")
         self.network.lose(20)
-        load = self.load(second, "e", 4, posts=False)
+        load = self.load(second, "e", 4, methods=["GET"])
         trouble: list[str] = []
 
         async def plan() -> None:
@@ -237,7 +237,7 @@ class LinkTests(FaultsTestCase):
         first, second, _ = self.nodes
         self.agent("e", first)
         self.wait_until_served(second, "e")
-        load = self.load(second, "e", 20, posts=False)
+        load = self.load(second, "e", 20, methods=["GET"])
         reset = 0
 
         async def plan() -> None:

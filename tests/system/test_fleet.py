@@ -12,14 +12,14 @@ import psycopg
 
 from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH
 from tests.system.case import pico
-from tests.system.fleets import FleetTestCase, ask, post
+from tests.system.fleets import SystemFleetTestCase, ask, post
 from tests.system.http_client import request_bytes
 from tests.system.postgres import PASSWORD, PostgreSQL
 from tests.system.processes import PICO, eventually
-from tests.unit.node.fleet.support import Device
+from tests.unit.node.fleet.memory_fleet import Device
 
 
-class FleetTests(FleetTestCase):
+class FleetTests(SystemFleetTestCase):
     def test_fleet_on_sqlite(self):
         self.run_fleet(f"sqlite://{self.testbed.directory}/fleet.db")
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from tests.system.fleets import FleetTestCase, ask
-from tests.system.load import IS_LARGE
+from tests.system.crowd import IS_LARGE
+from tests.system.fleets import SystemFleetTestCase, ask
 from tests.system.postgres import PostgreSQL
 from tests.system.processes import clean_environment
-from tests.unit.node.fleet.support import OPERATOR, Device
-from tests.unit.node.tokens.support import SECRET
+from tests.unit.node.fleet.memory_fleet import OPERATOR, Device
+from tests.unit.node.tokens.signed_tokens import SECRET
 
 #: Half of the requests name an agent that exists, because generated names never would.
 _CONFIGURATION = """
@@ -21,7 +21,7 @@ values = ["one", "two", "three"]
 """
 
 
-class DescriptionTests(FleetTestCase):
+class DescriptionTests(SystemFleetTestCase):
     def test_api_matches_its_description_on_postgresql(self):
         self.compare(self.testbed.run(PostgreSQL()).url)
 

@@ -9,18 +9,18 @@ import subprocess
 from pico.node.fleet.history.usage import INTERVAL
 from tests.executables import tool
 from tests.system.case import pico
-from tests.system.fleets import FleetTestCase
+from tests.system.fleets import SystemFleetTestCase
 from tests.system.postgres import PostgreSQL
 from tests.system.processes import DEADLINE, PICO, eventually, free_port
 from tests.system.ssh_clients import start_sshd
-from tests.unit.node.tokens.support import SECRET, sign
+from tests.unit.node.tokens.signed_tokens import SECRET, sign
 
 
 def token_of(subject):
     return sign({"sub": subject, "pico": {"tenant": "acme", "endpoints": ["*"], "rights": ["connect"]}}).decode()
 
 
-class ConnectionTests(FleetTestCase):
+class ConnectionTests(SystemFleetTestCase):
     def test_session_is_listed_once_and_no_request_twice(self):
         database, (sshd, options) = self.testbed.run(PostgreSQL()), start_sshd(self.testbed)
         self.node_settings["proxy.auth.hmac_secret_key"] = SECRET

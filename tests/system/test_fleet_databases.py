@@ -17,11 +17,11 @@ from pico.node.fleet.database.connection import make_connection
 from pico.node.fleet.database.transaction import DatabaseUnavailable, Mode
 from tests.released.samples import SAMPLES
 from tests.system.case import pico, run
-from tests.system.fleets import FleetTestCase, ask
+from tests.system.fleets import SystemFleetTestCase, ask
 from tests.system.postgres import PASSWORD, PostgreSQL
 from tests.system.processes import PICO, eventually, free_port
 from tests.unit.net.tls import Authority
-from tests.unit.node.fleet.support import Device
+from tests.unit.node.fleet.memory_fleet import Device
 
 SAMPLE = SAMPLES / "0.2.0/fleet"
 
@@ -35,7 +35,7 @@ def write(url, name="Łódź"):
         return [each for (each,) in transaction.execute("SELECT node FROM reporters")]
 
 
-class PostgreSQLTests(FleetTestCase):
+class PostgreSQLTests(SystemFleetTestCase):
     def setUp(self):
         super().setUp()
         self.server = self.testbed.run(PostgreSQL())
@@ -136,7 +136,7 @@ class PostgreSQLTests(FleetTestCase):
             self.assertEqual((done.returncode, "%25 for %" in done.stderr, password in done.stderr), (2, True, False))
 
 
-class SQLiteTests(FleetTestCase):
+class SQLiteTests(SystemFleetTestCase):
     def test_backup_of_an_earlier_version_is_restored_from_a_read_only_folder_and_stays_unchanged(self):
         folder, target = self.testbed.directory / "backups", self.testbed.directory / "fleet.db"
         folder.mkdir()

@@ -14,21 +14,21 @@ from urllib.parse import quote
 from websockets.sync.client import connect
 
 from tests.system.console import expect
-from tests.system.fleets import FleetTestCase, ask
+from tests.system.fleets import SystemFleetTestCase, ask
 from tests.system.http_client import Client, request_bytes
+from tests.system.page_layout import FAULTS
 from tests.system.postgres import PostgreSQL
 from tests.system.processes import DEADLINE, PICO, eventually, free_port
+from tests.system.raw_services import EchoService
 from tests.system.receiver import JOINED, OFFLINE, ONLINE, SECRET, Receiver
 from tests.system.services import HTTPService, WebSocketEcho
-from tests.system.test_dashboard_layout import FAULTS
-from tests.system.test_udp import EchoService
-from tests.unit.node.fleet.support import Device, admin_token
-from tests.unit.node.server.support import UPGRADE
-from tests.unit.node.tokens.support import SECRET as KEY
+from tests.unit.node.fleet.memory_fleet import Device, admin_token
+from tests.unit.node.server.network import UPGRADE
+from tests.unit.node.tokens.signed_tokens import SECRET as KEY
 from tests.unit.testing.browser import visit
 
 
-class HistoryTestCase(FleetTestCase):
+class HistoryTestCase(SystemFleetTestCase):
     def configure(self, **sections):
         path = self.testbed.directory / "pico.json"
         path.write_text(json.dumps(sections))

@@ -9,13 +9,13 @@ from contextlib import closing
 
 import psycopg
 
-from tests.system.fleets import FleetTestCase, ask
+from tests.system.fleets import SystemFleetTestCase, ask
 from tests.system.postgres import PostgreSQL
-from tests.unit.node.fleet.support import Device
-from tests.unit.node.tokens.support import SECRET, sign
+from tests.unit.node.fleet.memory_fleet import Device
+from tests.unit.node.tokens.signed_tokens import SECRET, sign
 
 
-class LeavingTests(FleetTestCase):
+class LeavingTests(SystemFleetTestCase):
     def token_flag(self, subject, *rights, **grant):
         now = int(time.time())
         claims = {"sub": subject, "iat": now - 60, "exp": now + 600}

@@ -6,15 +6,14 @@ import asyncio
 
 from tests.system.balancers import HAProxy
 from tests.system.case import pico
-from tests.system.crowd import Crowd
-from tests.system.fleets import FleetTestCase
-from tests.system.load import RATE, REQUESTS
+from tests.system.crowd import RATE, REQUESTS, Crowd
+from tests.system.fleets import SystemFleetTestCase
 from tests.system.postgres import PostgreSQL
 from tests.system.processes import eventually
 from tests.system.rolling import STEP
 
 
-class OutageTests(FleetTestCase):
+class OutageTests(SystemFleetTestCase):
     def test_no_request_is_lost_while_postgresql_is_stopped_and_frozen(self):
         database, balancer = self.testbed.run(PostgreSQL()), HAProxy(self.testbed, self.places[:3])
         self.node_settings["fleet.url"] = f"http://127.0.0.1:{balancer.agents}"

@@ -10,22 +10,8 @@ import psycopg
 
 from pico.config.fleet import DatabaseAddress
 from tests.system.postgres import PASSWORD, PostgreSQL
-from tests.unit.node.fleet import (
-    test_api,
-    test_connections,
-    test_delivery,
-    test_erasure,
-    test_failures,
-    test_interleaving,
-    test_joining,
-    test_listing,
-    test_presence,
-    test_removal,
-    test_replicas,
-    test_rollouts,
-    test_services,
-    test_usage,
-)
+from tests.tiers import import_modules_with
+from tests.unit.node.fleet.databases import ON_BOTH_DATABASES
 
 _numbers = count()
 
@@ -111,85 +97,14 @@ class OnPostgreSQL:
         return store
 
 
-class CallerTests(OnPostgreSQL, test_api.CallerTests):
-    pass
+def _add_cases():
+    """Derive a class from each marked test case, such as ``JoiningGuardTests`` from ``test_joining.GuardTests``."""
+    import_modules_with("\n@on_both_databases\n")
+    for case in ON_BOTH_DATABASES:
+        subject = case.__module__.rpartition(".test_")[2]
+        name = subject.title().replace("_", "") + case.__name__
+        assert name not in globals(), name
+        globals()[name] = type(name, (OnPostgreSQL, case), {})
 
 
-class InputTests(OnPostgreSQL, test_api.InputTests):
-    pass
-
-
-class ConnectionTests(OnPostgreSQL, test_connections.ConnectionTests):
-    pass
-
-
-class DeliveryTests(OnPostgreSQL, test_delivery.DeliveryTests):
-    pass
-
-
-class AuthorTests(OnPostgreSQL, test_erasure.AuthorTests):
-    pass
-
-
-class ErasureTests(OnPostgreSQL, test_erasure.ErasureTests):
-    pass
-
-
-class FailureTests(OnPostgreSQL, test_failures.FailureTests):
-    pass
-
-
-class InvitationTests(OnPostgreSQL, test_joining.InvitationTests):
-    pass
-
-
-class GuardTests(OnPostgreSQL, test_joining.GuardTests):
-    pass
-
-
-class ListingTests(OnPostgreSQL, test_listing.ListingTests):
-    pass
-
-
-class PresenceTests(OnPostgreSQL, test_presence.PresenceTests):
-    pass
-
-
-class RemovalTests(OnPostgreSQL, test_removal.RemovalTests):
-    pass
-
-
-class RestoreTests(OnPostgreSQL, test_removal.RestoreTests):
-    pass
-
-
-class SharedServiceTests(OnPostgreSQL, test_replicas.ServiceTests):
-    pass
-
-
-class SharedInvitationTests(OnPostgreSQL, test_replicas.InvitationTests):
-    pass
-
-
-class RolloutTests(OnPostgreSQL, test_rollouts.RolloutTests):
-    pass
-
-
-class ServiceChangeTests(OnPostgreSQL, test_services.ChangeTests):
-    pass
-
-
-class ServiceDiagnosisTests(OnPostgreSQL, test_services.DiagnosisTests):
-    pass
-
-
-class ServiceRestoreTests(OnPostgreSQL, test_services.RestoreTests):
-    pass
-
-
-class UsageTests(OnPostgreSQL, test_usage.UsageTests):
-    pass
-
-
-class StoryTests(OnPostgreSQL, test_interleaving.StoryTests):
-    pass
+_add_cases()

@@ -9,13 +9,13 @@ import select
 import subprocess
 
 from tests.system.case import pico
-from tests.system.fleets import FleetTestCase
+from tests.system.fleets import SystemFleetTestCase
 from tests.system.processes import DEADLINE, PICO, clean_environment, eventually, free_port
 
 SITES = ("hq", "plant")
 
 
-class SharedNameTests(FleetTestCase):
+class SharedNameTests(SystemFleetTestCase):
     def setUp(self):
         super().setUp()
         self.start_nodes(f"sqlite://{self.testbed.directory / 'fleet.db'}", count=1)

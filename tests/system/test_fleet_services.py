@@ -10,17 +10,17 @@ import psycopg
 
 from tests.executables import tool
 from tests.system.case import pico
-from tests.system.fleets import FleetTestCase
+from tests.system.fleets import SystemFleetTestCase
 from tests.system.postgres import PASSWORD, PostgreSQL
 from tests.system.processes import DEADLINE, PICO, eventually, free_port
 from tests.system.ssh_clients import start_sshd
 from tests.unit.net.tls import Authority
-from tests.unit.node.tokens.support import sign
+from tests.unit.node.tokens.signed_tokens import sign
 
 TOKEN = sign({"sub": "support-7", "pico": {"tenant": "acme", "endpoints": ["*"], "rights": ["connect"]}}).decode()
 
 
-class ServiceTests(FleetTestCase):
+class ServiceTests(SystemFleetTestCase):
     def test_database_and_shell_are_exposed_used_and_closed(self):
         database, (sshd, options) = self.testbed.run(PostgreSQL()), start_sshd(self.testbed)
         self.start_nodes(database.url, count=2)

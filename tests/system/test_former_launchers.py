@@ -6,9 +6,9 @@ import asyncio
 import subprocess
 import sys
 
-from tests.system.crowd import Crowd
+from tests.home import USER_ENVIRONMENT
+from tests.system.crowd import RATE, Crowd
 from tests.system.http_client import fetch
-from tests.system.load import RATE
 from tests.system.processes import ROOT, eventually, free_port
 from tests.system.service_states import HEADERS, NEW, ROWS, Row, ServiceStatesTestCase
 
@@ -20,7 +20,11 @@ class FormerLauncherTests(ServiceStatesTestCase):
         folder = self.directory / "source"
         folder.mkdir()
         archive = subprocess.run(
-            ["git", "archive", COMMITS[version], "pico"], cwd=ROOT, capture_output=True, check=True
+            ["git", "archive", COMMITS[version], "pico"],
+            cwd=ROOT,
+            env=USER_ENVIRONMENT,
+            capture_output=True,
+            check=True,
         )
         subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
         return folder
@@ -55,7 +59,7 @@ class FormerLauncherTests(ServiceStatesTestCase):
 
         asyncio.run(crowd.run(lambda: asyncio.to_thread(update_and_go_back), 100))
         print(crowd.summary("an update from 0.4.0, and back"))
-        self.assertEqual([failure.what for failure in crowd.failures], [])
+        self.assertEqual(crowd.wrong, [])
 
     def test_release_that_cannot_resolve_names_is_blamed(self):
         rows = [row._replace(is_used=False) for row in ROWS if row.name == "tcp-works"]

@@ -10,27 +10,26 @@ import sys
 from tests.executables import tool
 from tests.system.balancers import HAProxy
 from tests.system.case import Node, SystemTestCase, pico, run
-from tests.system.crowd import Crowd
+from tests.system.crowd import RATE, REQUESTS, Crowd
 from tests.system.customers import CUSTOMERS, Company, token
-from tests.system.fleets import FleetTestCase, ask
+from tests.system.fleets import SystemFleetTestCase, ask
 from tests.system.http_client import Response, fetch
 from tests.system.installation import CURRENT, RELEASED, Installation
-from tests.system.load import RATE, REQUESTS
+from tests.system.mishap_case import MishapTestCase
+from tests.system.parent_case import ParentTestCase, children
 from tests.system.postgres import PostgreSQL
 from tests.system.processes import DEADLINE, eventually, free_port
+from tests.system.raw_services import NamedEcho, exchange
 from tests.system.receiver import JOINED, REMOVED
+from tests.system.revocation_case import RevocationCase
 from tests.system.rolling import KEY, STEP, RollingTestCase, RoutingMonitor
 from tests.system.services import HTTPService, WebSocketEcho
+from tests.system.sharing_case import FIVE, SharingTestCase
 from tests.system.ssh_clients import SSHFiles
-from tests.system.test_forward import exchange
-from tests.system.test_mishaps import MishapTestCase
-from tests.system.test_replace import ParentTestCase, children
-from tests.system.test_revocation import RevocationCase
-from tests.system.test_shared_tunnels import FIVE, SharingTestCase
-from tests.system.test_ssh_connect import ALL_CUSTOMERS, NamedEcho, ssh, through_ssh
-from tests.unit.node.fleet.support import Device
-from tests.unit.node.server.test_udp import UPGRADE
-from tests.unit.node.tokens.support import SECRET
+from tests.system.ssh_connect import ALL_CUSTOMERS, ssh, through_ssh
+from tests.unit.node.fleet.memory_fleet import Device
+from tests.unit.node.server.udp_echo import UPGRADE
+from tests.unit.node.tokens.signed_tokens import SECRET
 
 #: The commit of version 0.2.0.
 FIRST_WITH_FLEET = "97a6913c"
@@ -90,7 +89,7 @@ class ClusterTests(RollingTestCase):
         self.assert_nothing_failed(crowd, monitor, REQUESTS // 2)
 
 
-class SharedDatabaseTests(FleetTestCase):
+class SharedDatabaseTests(SystemFleetTestCase):
     """The node a runs 0.2.0, whose database the node b migrates."""
 
     def test_nodes_of_two_versions_share_sqlite(self) -> None:
@@ -157,7 +156,7 @@ class SharedDatabaseTests(FleetTestCase):
         self.assertEqual([ask(node, invited, joins=True).status for node in (old, new)], [403, 200])
 
 
-class FleetTests(FleetTestCase):
+class FleetTests(SystemFleetTestCase):
     """All nodes and agents start with a former version. The node a is upgraded by a reload, the others by a restart."""
 
     def test_rolling_upgrade_from_the_first_fleet_loses_no_request_and_no_record(self) -> None:

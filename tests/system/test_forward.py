@@ -9,6 +9,7 @@ import threading
 
 from tests.system.case import Node, SystemTestCase
 from tests.system.processes import DEADLINE, PICO, Program, clean_environment, eventually
+from tests.system.raw_services import exchange
 
 BIG = b"".join(b"%08d\n" % (number * 7919 % 1_000_000) for number in range(200_000))
 
@@ -31,21 +32,6 @@ class SortService:
     def close(self) -> None:
         self._server.shutdown()
         self._server.server_close()
-
-
-def exchange(port: int, data: bytes) -> bytes:
-    """Send everything, end this direction, and return what comes back."""
-    with socket.create_connection(("127.0.0.1", port), DEADLINE) as client:
-
-        def send() -> None:
-            client.sendall(data)
-            client.shutdown(socket.SHUT_WR)
-
-        sender = threading.Thread(target=send)
-        sender.start()
-        received = b"".join(iter(lambda: client.recv(65536), b""))
-        sender.join()
-        return received
 
 
 class ForwardTests(SystemTestCase):

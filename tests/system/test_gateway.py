@@ -8,11 +8,11 @@ from urllib.parse import quote
 
 from tests.system.case import SystemTestCase, pico, run
 from tests.system.customers import Company, Gateway, token
-from tests.system.fleets import FleetTestCase
+from tests.system.fleets import SystemFleetTestCase
 from tests.system.http_client import Client, fetch, request_bytes
 from tests.system.processes import DEADLINE, PICO, eventually, free_port
+from tests.system.raw_services import NamedEcho
 from tests.system.services import HTTPService
-from tests.system.test_ssh_connect import NamedEcho
 
 #: Programs that print the greeting of the endpoint that their arguments name.
 _SDK_CLIENTS = (
@@ -153,7 +153,7 @@ class GatewayTests(SystemTestCase):
         forward.wait_for_log("acme/echo: 502: .*no agent serves this endpoint now")
 
 
-class FleetTests(FleetTestCase):
+class FleetTests(SystemFleetTestCase):
     def test_service_that_the_fleet_has_exposed_gets_its_own_name(self) -> None:
         (node,) = self.start_nodes(f"sqlite://{self.testbed.directory}/fleet.db", 1)
         identity = f"--connect.identity={self.testbed.directory}/identity.json"

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import ClassVar, cast
 from unittest import SkipTest
 
-import trustme
 from twisted.internet.interfaces import ITransport
 from websockets.sync.client import connect
 
@@ -19,7 +18,8 @@ from tests.system.case import Node, SharedTestbedTestCase, SystemTestCase, Testb
 from tests.system.pattern import pattern
 from tests.system.processes import DEADLINE, ROOT, eventually
 from tests.system.services import HTTPService, WebSocketEcho
-from tests.unit.net.http2.support import Answer, HTTP2Client
+from tests.system.tls_node import start
+from tests.unit.net.http2.clients import Answer, HTTP2Client
 
 _H2SPEC = ROOT / ".venv" / "bin" / "h2spec"
 
@@ -63,19 +63,6 @@ class Connection:
 
     def close(self) -> None:
         self._socket.close()
-
-
-def start(testbed: Testbed, service: HTTPService) -> tuple[Node, Path]:
-    """Start a node with a certificate and an agent; return the node and the file of the authority."""
-    authority = trustme.CA()
-    issued = authority.issue_cert("*.example.com")
-    ca, cert, key = (testbed.directory / name for name in ("ca.pem", "cert.pem", "key.pem"))
-    authority.cert_pem.write_to_path(ca)
-    issued.cert_chain_pems[0].write_to_path(cert)
-    issued.private_key_pem.write_to_path(key)
-    node = testbed.node({"proxy.tls.cert": cert, "proxy.tls.key": key})
-    testbed.agent(node, "web", service.port)
-    return node, ca
 
 
 class HTTP2Tests(SharedTestbedTestCase):

@@ -18,9 +18,8 @@ from typing import cast
 from tests.executables import tool
 from tests.system.case import Node, Settings, SystemTestCase, Testbed, flags, pico, run
 from tests.system.http_client import Client, Response, fetch, request_bytes
-from tests.system.processes import PICO, ROOT, Program, eventually, free_port
+from tests.system.processes import PICO, ROOT, TWISTD, Program, eventually, free_port
 from tests.system.services import HTTPService
-from tests.system.test_daemon import TWISTD
 
 Record = dict[str, object]
 

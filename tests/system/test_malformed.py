@@ -8,6 +8,7 @@ connections must remain usable.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import cache
 
 import h11
 
@@ -366,29 +367,33 @@ class MalformedTests(SharedTestbedTestCase):
         self._seen = self._all_requests()
 
     def _all_requests(self) -> list[tuple[bytes, bytes]]:
-        """Parse every complete request on every connection, with an independent parser."""
-        requests = []
-        for connection in list(self.service.connections):
-            reader = h11.Connection(h11.SERVER, max_incomplete_event_size=2_000_000)
-            reader.receive_data(bytes(connection.data))
-            head: h11.Request | None = None
-            while True:
-                event = reader.next_event()
-                if event is h11.NEED_DATA or event is h11.PAUSED:
-                    if event is h11.NEED_DATA:
-                        break
-                    reader.send(h11.Response(status_code=200, headers=[("Content-Length", "0")]))
-                    reader.send(h11.EndOfMessage())
-                    reader.start_next_cycle()
-                elif isinstance(event, h11.Request):
-                    head = event
-                elif isinstance(event, h11.EndOfMessage):
-                    assert head is not None
-                    requests.append((bytes(head.method), bytes(head.target)))
-                    if reader.our_state is h11.SEND_RESPONSE and reader.their_state is h11.DONE:
-                        reader.send(h11.Response(status_code=200, headers=[("Content-Length", "0")]))
-                        reader.send(h11.EndOfMessage())
-                        reader.start_next_cycle()
-                elif isinstance(event, h11.ConnectionClosed):
-                    break
-        return requests
+        return [request for each in list(self.service.connections) for request in _requests_in(bytes(each.data))]
+
+
+@cache
+def _requests_in(data: bytes) -> list[tuple[bytes, bytes]]:
+    """Parse the complete requests of a connection with an independent parser. Few connections change between checks."""
+    requests = []
+    reader = h11.Connection(h11.SERVER, max_incomplete_event_size=2_000_000)
+    reader.receive_data(data)
+    head: h11.Request | None = None
+    while True:
+        event = reader.next_event()
+        if event is h11.NEED_DATA or event is h11.PAUSED:
+            if event is h11.NEED_DATA:
+                break
+            reader.send(h11.Response(status_code=200, headers=[("Content-Length", "0")]))
+            reader.send(h11.EndOfMessage())
+            reader.start_next_cycle()
+        elif isinstance(event, h11.Request):
+            head = event
+        elif isinstance(event, h11.EndOfMessage):
+            assert head is not None
+            requests.append((bytes(head.method), bytes(head.target)))
+            if reader.our_state is h11.SEND_RESPONSE and reader.their_state is h11.DONE:
+                reader.send(h11.Response(status_code=200, headers=[("Content-Length", "0")]))
+                reader.send(h11.EndOfMessage())
+                reader.start_next_cycle()
+        elif isinstance(event, h11.ConnectionClosed):
+            break
+    return requests

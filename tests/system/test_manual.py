@@ -19,8 +19,8 @@ from tests.system.http_client import Client, Response, request_bytes
 from tests.system.manual_shell import Reader
 from tests.system.nginx import nginx
 from tests.system.processes import DEADLINE, ROOT, eventually
+from tests.system.raw_services import ZONE
 from tests.system.services import HTTPService, WebSocketEcho
-from tests.system.test_udp import ZONE
 
 #: Like the system's nginx.conf, but without root.
 _NGINX = """

@@ -12,10 +12,10 @@ import yaml
 
 from pico.tunnel.endpoint import machine_name
 from tests.system.case import Node, flags, pico, run
+from tests.system.cluster_case import KEY, ClusterTestCase
 from tests.system.http_client import fetch
 from tests.system.processes import PICO, eventually, free_port
 from tests.system.services import HTTPService
-from tests.system.test_cluster import KEY, ClusterTestCase
 from tests.unit.net.tls import Authority
 
 

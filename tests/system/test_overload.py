@@ -9,7 +9,7 @@ from tests.executables import tool
 from tests.system.case import Node, SystemTestCase
 from tests.system.http_client import fetch
 from tests.system.processes import DEADLINE, PICO
-from tests.unit.node.server.support import UPGRADE
+from tests.unit.node.server.network import UPGRADE
 
 FILES, AGENTS = 500, 900
 

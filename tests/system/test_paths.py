@@ -17,6 +17,7 @@ from pathlib import Path
 from pico.access.rules import Rules, Verdict, make_rule
 from pico.config.access import AccessRule
 from tests.executables import tool
+from tests.home import USER_ENVIRONMENT
 from tests.system.case import SystemTestCase
 from tests.system.http_client import Client, fetch
 from tests.system.nginx import Nginx
@@ -122,7 +123,9 @@ class PathTests(SystemTestCase):
         directory = self.testbed.directory
         for name, source in {"pages.js": NODE, "pages.php": PHP, "pages.py": FLASK, "pages.go": GO}.items():
             (directory / name).write_text(source)
-        subprocess.run([tool("go", "golang"), "build", "-o", "pages", "pages.go"], cwd=directory, check=True)
+        subprocess.run(
+            [tool("go", "golang"), "build", "-o", "pages", "pages.go"], cwd=directory, env=USER_ENVIRONMENT, check=True
+        )
         port = free_port()
         Nginx(self.testbed, f"error_log /dev/null; server {{ listen 127.0.0.1:{port}; root {root}; }}", port)
         yield "nginx", port

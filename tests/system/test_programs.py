@@ -6,9 +6,9 @@ import sys
 
 from tests.executables import tool
 from tests.system.processes import free_port
+from tests.system.raw_services import ZONE
 from tests.system.rolling_ports import Client, RollingPortsTestCase
 from tests.system.ssh_clients import start_sshd
-from tests.system.test_udp import ZONE
 
 
 class ProgramTests(RollingPortsTestCase):

@@ -12,7 +12,7 @@ from pico import __version__
 from pico.wire.releases import MANIFEST, SIGNATURE
 from tests.signing import Signer
 from tests.system.case import SystemTestCase, pico
-from tests.system.test_releases import LineTestCase
+from tests.system.install_line import LineTestCase
 from tests.unit.node.fleet.releases import ARCHIVE, publish
 
 _TOKENS = {"upstream.auth.hmac_secret_key": "k" * 40}

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 
 from tests.system.case import Node, SystemTestCase
-from tests.system.load import RATE, Load, under_load
+from tests.system.crowd import RATE, Crowd, under_load
 from tests.system.processes import DEADLINE, PICO, eventually, free_port
 from tests.system.services import HTTPService
 
@@ -45,7 +45,10 @@ class RebalanceTests(SystemTestCase):
         path.write_text(f"connect: {{url: {urls}}}\nlisteners:\n{listeners}")
         self.testbed.start("agent", [*PICO, "agent", "start", f"--config.path={path}"])
         eventually(lambda: count(first) == ENDPOINTS, "all tunnels")
-        loads = [Load(first.proxy, 2, endpoint=f"e{number}", rate=RATE / ENDPOINTS) for number in range(ENDPOINTS)]
+        loads = [
+            Crowd.of_requests(first.proxy, 2, endpoints=[f"e{number}"], rate=RATE / ENDPOINTS)
+            for number in range(ENDPOINTS)
+        ]
         second: list[Node] = []
 
         async def plan() -> None:

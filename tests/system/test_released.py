@@ -15,7 +15,7 @@ from tests.system.case import SystemTestCase
 from tests.system.http_client import fetch
 from tests.system.postgres import PostgreSQL
 from tests.system.processes import PICO, ROOT, eventually
-from tests.unit.node.server.support import PROXY
+from tests.unit.node.server.network import PROXY
 
 FILES = ROOT / "tests" / "released"
 

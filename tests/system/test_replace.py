@@ -6,13 +6,11 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import shutil
 import signal
 import socket
 import ssl
-import subprocess
 import sys
 import threading
 import time
@@ -25,13 +23,13 @@ import grpc
 
 from pico.base.systemd import notify
 from tests.system.case import Node, Settings, SystemTestCase, flags, pico
-from tests.system.crowd import Crowd
+from tests.system.crowd import IS_LARGE, Crowd
 from tests.system.grpc_service import LONG, GRPCClient, GRPCService
 from tests.system.http_client import Client, fetch
-from tests.system.load import IS_LARGE
+from tests.system.parent_case import ParentTestCase, children
 from tests.system.processes import PICO, ROOT, Program, eventually, free_port
+from tests.system.raw_services import EchoService
 from tests.system.ssh_clients import SSHFiles
-from tests.system.test_udp import EchoService
 from tests.unit.net.tls import Authority
 
 #: Number of replacements, and of requests per second.
@@ -266,7 +264,7 @@ class ReplacementTests(SystemTestCase):
         finally:
             others.finish()
         print(crowd.summary(f"{REPLACEMENTS} replacements"), dict(others.served))
-        self.assertEqual([failure.what for failure in crowd.failures], [])
+        self.assertEqual(crowd.wrong, [])
         self.assertEqual(others.failures, [])
         self.assertEqual(others.served.keys(), {"TCP", "UDP", "gRPC"})
         self.assertEqual(self._repeated(replaced), 0)
@@ -316,10 +314,6 @@ class ReplacementTests(SystemTestCase):
         with socket.create_connection(("127.0.0.1", replaced.tcp), timeout=LONG) as connection:
             connection.sendall(b"GET /repeated HTTP/1.1\r\n\r\n")
             return int(connection.recv(1000).rpartition(b"\r\n\r\n")[2])
-
-
-def children(program: Program) -> list[int]:
-    return list(map(int, Path(f"/proc/{program.pid}/task/{program.pid}/children").read_text().split()))
 
 
 class ClusterTests(SystemTestCase):
@@ -412,7 +406,7 @@ class ClusterTests(SystemTestCase):
         asyncio.run(main())
         for crowd in crowds:
             print(crowd.summary("clients of a node"))
-            self.assertEqual([failure.what for failure in crowd.failures], [])
+            self.assertEqual(crowd.wrong, [])
         self.assertEqual(fetch(self.service, "/repeated").body, b"0")
         joined = self.join()
         self.assertEqual([joined.fetch(endpoint=name).status for name in _ENDPOINTS], [200] * 3)
@@ -442,61 +436,6 @@ class ClusterTests(SystemTestCase):
         os.kill(children(self.seed.program)[-1], signal.SIGKILL)
         self.wait_for_endpoints(self.nodes, _ENDPOINTS)
         self.assertTrue(download.read())
-
-
-class ParentTestCase(SystemTestCase):
-    """A node whose process can be replaced, under a supervisor."""
-
-    def setUp(self) -> None:
-        super().setUp()
-        self.config = self.testbed.directory / "pico.yaml"
-        self.port = free_port()
-        self.supervisor = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-        self.addCleanup(self.supervisor.close)
-        path = str(self.testbed.directory / "notify")
-        self.supervisor.bind(path)
-        self.supervisor.setblocking(False)
-        self._environment = {"NOTIFY_SOCKET": path}
-        self.configure()
-
-    def start(self, program: Sequence[str] = PICO, cwd: Path = ROOT) -> Program:
-        """Start the node, and wait until it is ready."""
-        ports = {f"{name}.bind_addr": f"127.0.0.1:{free_port()}" for name in ("upstream", "admin")}
-        command = [*program, "server", *flags({"config.path": self.config, "workers": 1, **ports})]
-        node = self.testbed.start("node", command, environment=self._environment, cwd=cwd)
-        eventually(lambda: "READY=1" in self.notifications(), "the node to be ready")
-        return node
-
-    def configure(self, host: str = "127.0.0.1", more: str = "") -> None:
-        self.config.write_text(f"proxy: {{bind_addr: '{host}:{self.port}'}}\n{more}")
-
-    def notifications(self) -> str:
-        """Return what the supervisor has been told since the last call."""
-        received = ""
-        with contextlib.suppress(BlockingIOError):
-            while True:
-                received += f"{self.supervisor.recv(65_536).decode()}\n"
-        return received
-
-    def served(self) -> bool:
-        """Whether a client gets a response."""
-        return fetch(self.port, "/").status == 502
-
-    def install(self, commit: str = "", code: str = "") -> Path:
-        """Install a commit, or else this source tree, for a Python without ``os.memfd_create``, and return its folder.
-
-        :param code: runs at the start of each process.
-        """
-        files = self.testbed.directory / "installed"
-        files.mkdir(exist_ok=True)
-        shutil.rmtree(files / "pico", ignore_errors=True)
-        if commit:
-            subprocess.run(f"git archive {commit} pico | tar -x -C {files}", shell=True, cwd=ROOT, check=True)
-        else:
-            shutil.copytree(ROOT / "pico", files / "pico")
-        with (files / "pico/__init__.py").open("a") as module:
-            module.write(f"import os\nvars(os).pop('memfd_create', None)\n{code}\n")
-        return files
 
 
 class ParentTests(ParentTestCase):

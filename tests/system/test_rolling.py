@@ -11,8 +11,7 @@ from collections import Counter
 
 from tests.system.balancers import HAProxy, NginxBalancer
 from tests.system.case import pico
-from tests.system.crowd import Crowd
-from tests.system.load import RATE, REQUESTS
+from tests.system.crowd import RATE, REQUESTS, Crowd
 from tests.system.rolling import ROUNDS, SLACK, STEP, RollingTestCase, RoutingMonitor
 
 
@@ -73,7 +72,7 @@ class NodeTests(RollingTestCase):
         nginx = NginxBalancer(self.testbed, places, next_upstream="error timeout")
         for _ in range(2):
             self.agent(balancer.agents, "e")
-        crowd = Crowd(nginx.port, streams=1, websockets=1, only_posts=True, rate=RATE)
+        crowd = Crowd(nginx.port, streams=1, websockets=1, methods=["POST"], rate=RATE)
 
         async def plan() -> None:
             for _ in range(ROUNDS):

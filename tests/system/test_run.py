@@ -7,7 +7,7 @@ import os
 import subprocess
 from pathlib import Path
 
-from tests.system.load import Load
+from tests.system.crowd import Crowd
 from tests.system.processes import PICO, Program, eventually
 from tests.system.two_nodes import TwoNodesTestCase
 
@@ -55,7 +55,7 @@ class RunTests(TwoNodesTestCase):
 
     def test_changed_code_replaces_the_old_one_without_a_failed_request(self) -> None:
         program = self.run_app("--reload")
-        loads = [Load(node.proxy, 8) for node in self.nodes]
+        loads = [Crowd.of_requests(node.proxy, 8) for node in self.nodes]
 
         async def plan() -> None:
             for version in ("2", "3"):
@@ -80,7 +80,7 @@ class RunTests(TwoNodesTestCase):
     def test_tunnel_moves_from_a_node_that_restarts_without_a_failed_request(self) -> None:
         self.run_app()
         first, second = self.nodes
-        load = Load(second.proxy, 8)
+        load = Crowd.of_requests(second.proxy, 8)
 
         async def plan() -> None:
             for _ in range(2):

@@ -8,8 +8,7 @@ from __future__ import annotations
 import asyncio
 
 from tests.system.balancers import HAProxy
-from tests.system.crowd import Crowd
-from tests.system.load import RATE, REQUESTS
+from tests.system.crowd import RATE, REQUESTS, Crowd
 from tests.system.processes import Program
 from tests.system.rolling import GRACE_PERIOD, STEP, RollingTestCase, RoutingMonitor
 

@@ -11,8 +11,8 @@ import sys
 from collections.abc import Sequence
 
 from tests.system.case import Node
+from tests.system.crowd import RESPONSES, Crowd
 from tests.system.http_client import request_bytes
-from tests.system.load import RESPONSES, Load
 from tests.system.processes import Program, eventually
 from tests.system.two_nodes import TwoNodesTestCase
 
@@ -34,7 +34,7 @@ class SDKTests(TwoNodesTestCase):
 
     def replace(self, connections: int) -> None:
         """Replace a program several times: start the next one, then stop the previous one."""
-        loads = [Load(node.proxy, 8) for node in self.nodes]
+        loads = [Crowd.of_requests(node.proxy, 8) for node in self.nodes]
         running = self.program(self.nodes, connections)
         self.wait_until_served()
 
@@ -63,7 +63,7 @@ class SDKTests(TwoNodesTestCase):
     def test_tunnel_moves_from_a_draining_node_without_a_failed_request(self) -> None:
         self.program(self.nodes)
         self.wait_until_served()
-        loads = [Load(node.proxy, 8) for node in self.nodes]
+        loads = [Crowd.of_requests(node.proxy, 8) for node in self.nodes]
 
         async def plan() -> None:
             for number in range(4):
@@ -81,7 +81,7 @@ class SDKTests(TwoNodesTestCase):
         self.program(self.nodes)
         self.wait_until_served()
         first, second = self.nodes
-        load = Load(second.proxy, 8)
+        load = Crowd.of_requests(second.proxy, 8)
 
         async def plan() -> None:
             for _ in range(2):

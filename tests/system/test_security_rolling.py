@@ -17,8 +17,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
 from tests.system.balancers import HAProxy
 from tests.system.case import pico
-from tests.system.crowd import Crowd
-from tests.system.load import IS_LARGE, REQUESTS
+from tests.system.crowd import IS_LARGE, REQUESTS, Crowd
 from tests.system.processes import eventually
 from tests.system.rolling import KEY, RollingTestCase, RoutingMonitor
 from tests.unit.net.tls import Authority

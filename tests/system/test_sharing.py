@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable
 
 from tests.system.case import Node, SystemTestCase
-from tests.system.load import REQUESTS, RESPONSES, Load
+from tests.system.crowd import REQUESTS, RESPONSES, Crowd
 from tests.system.processes import Program, eventually
 from tests.system.services import HTTPService
 
@@ -26,7 +26,7 @@ class SharingTests(SystemTestCase):
         node = self._node()
         service = self.testbed.run(HTTPService("s"))
         agents: list[Program] = [self.testbed.agent(node, "e", service.port, connected=n) for n in (1, 2)]
-        load = Load(node.proxy, 40)
+        load = Crowd.of_requests(node.proxy, 40)
 
         async def plan() -> None:
             for round_number in range(4):
@@ -46,7 +46,7 @@ class SharingTests(SystemTestCase):
         services = [self.testbed.run(HTTPService(f"s{n}")) for n in range(2)]
         for number, service in enumerate(services):
             self.testbed.agent(node, "e", service.port, connected=number + 1)
-        load = Load(node.proxy, 10, rate=0)
+        load = Crowd.of_requests(node.proxy, 10, rate=0)
 
         async def plan() -> None:
             pass
@@ -63,7 +63,7 @@ class SharingTests(SystemTestCase):
         self.testbed.agent(node, "e", service.port, connected=1)
         self.testbed.agent(node, "e", port, connected=2)
         program.kill()
-        load = Load(node.proxy, 20, rate=0)
+        load = Crowd.of_requests(node.proxy, 20, rate=0)
 
         async def plan() -> None:
             pass
@@ -76,7 +76,7 @@ class SharingTests(SystemTestCase):
         node = self._node()
         service = self.testbed.run(HTTPService("s"))
         agents = [self.testbed.agent(node, "e", service.port, connected=n) for n in (1, 2)]
-        load = Load(node.proxy, 20, posts=False)
+        load = Crowd.of_requests(node.proxy, 20, methods=["GET"])
 
         async def plan() -> None:
             await load.until(RESPONSES)
@@ -92,7 +92,7 @@ class SharingTests(SystemTestCase):
         node = self._node()
         service = self.testbed.run(HTTPService("s"))
         self.testbed.agent(node, "e", service.port)
-        load = Load(node.proxy, 500, rate=0)
+        load = Crowd.of_requests(node.proxy, 500, rate=0)
 
         async def plan() -> None:
             pass

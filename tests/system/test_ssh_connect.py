@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-import random
 import shlex
 import socket
-import subprocess
 import threading
 from hashlib import sha256
 
@@ -16,52 +13,10 @@ import paramiko
 from tests.executables import tool
 from tests.system.case import SharedTestbedTestCase, Testbed, run
 from tests.system.customers import CUSTOMERS, Company, token
-from tests.system.processes import DEADLINE, MIB, Program, clean_environment, eventually, free_port
-from tests.system.services import LoopThread
+from tests.system.processes import DEADLINE, Program, eventually, free_port
+from tests.system.raw_services import LARGE, NamedEcho, exchange
 from tests.system.ssh_clients import Command, SSHFiles, start_sshd
-from tests.system.test_forward import exchange
-
-#: The options of a key for the endpoint ``echo`` of each customer.
-ALL_CUSTOMERS = ",".join(f'connect="{customer}/echo"' for customer in CUSTOMERS)
-
-#: More than the windows of all clients.
-LARGE = random.Random(0).randbytes(24 * MIB)
-
-
-class NamedEcho(LoopThread):
-    """A TCP service that sends a line with its name, and then whatever it receives.
-
-    :ivar accepted: the number of connections so far.
-    """
-
-    def __init__(self, name: str) -> None:
-        super().__init__()
-        self.accepted = 0
-        self._name = name
-
-    async def listen(self, sock: socket.socket) -> None:
-        await asyncio.start_server(self._echo, sock=sock)
-
-    async def _echo(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self.accepted += 1
-        with contextlib.suppress(OSError, asyncio.CancelledError), contextlib.closing(writer):
-            writer.write(f"{self._name}\n".encode())
-            while data := await reader.read(65_536):
-                writer.write(data)
-                await writer.drain()
-
-
-def ssh(files: SSHFiles, port: int, *arguments: str, password: str = "") -> Command:
-    """Return an ``ssh`` command that forwards no remote port, and logs in with a password or else with the key."""
-    command = files.openssh(port, "", *arguments, "127.0.0.1", token=password)
-    return Command([word for word in command.words if word not in ("-R", "")], command.environment)
-
-
-def through_ssh(command: Command, data: bytes = b"") -> subprocess.CompletedProcess[bytes]:
-    environment = clean_environment(command.environment)
-    return subprocess.run(
-        command.words, input=data, capture_output=True, timeout=DEADLINE, env=environment, check=False
-    )
+from tests.system.ssh_connect import ALL_CUSTOMERS, ssh, through_ssh
 
 
 class ConnectTests(SharedTestbedTestCase):

@@ -16,11 +16,12 @@ from tests.executables import tool
 from tests.system.case import SharedTestbedTestCase, Testbed, run
 from tests.system.customers import token
 from tests.system.processes import DEADLINE, PICO, Program, clean_environment, eventually, free_port
+from tests.system.raw_services import NamedEcho
 from tests.system.services import HTTPService
 from tests.system.ssh_clients import SSHFiles, start_sshd
+from tests.system.ssh_connect import ssh
 from tests.system.staff import RULES, Desk, StaffCluster, check_journey, choose_account, start_provider, status_at
-from tests.system.test_gateway_browser import Device
-from tests.system.test_ssh_connect import NamedEcho, ssh
+from tests.system.web_device import Device
 
 #: What a page of another endpoint tries. Each script results in what the page has learned.
 ATTEMPTS = {

@@ -4,54 +4,17 @@ from __future__ import annotations
 
 import contextlib
 import socket
-import threading
 from functools import partial
 
 from tests.system.case import Node, SystemTestCase, flags
 from tests.system.processes import DEADLINE, PICO, Program, eventually
+from tests.system.raw_services import SortingService
 
 #: Settings of each node, in seconds.
 DRAIN_DELAY = 3
 GRACE_PERIOD = 6
 
 FIXED = 5432
-
-
-class SortingService:
-    """Greets each client with a line, and returns the lines that it has sent, sorted, once it has sent all.
-
-    A line ``echo`` comes back at once.
-    """
-
-    def __init__(self, address: str) -> None:
-        self._listening = socket.create_server((address, 0))
-        self.port = int(self._listening.getsockname()[1])
-
-    def start(self) -> None:
-        threading.Thread(target=self._run, daemon=True).start()
-
-    def close(self) -> None:
-        # Wakes the thread, which a closed socket would not.
-        self._listening.shutdown(socket.SHUT_RDWR)
-        self._listening.close()
-
-    def _run(self) -> None:
-        with contextlib.suppress(OSError):
-            while True:
-                threading.Thread(target=self._serve, args=self._listening.accept()[:1], daemon=True).start()
-
-    def _serve(self, connection: socket.socket) -> None:
-        with contextlib.suppress(OSError), connection, connection.makefile("rwb") as file:
-            file.write(b"hello\n")
-            file.flush()
-            lines = []
-            for line in file:
-                if line == b"echo\n":
-                    file.write(line)
-                    file.flush()
-                else:
-                    lines.append(line)
-            file.writelines(sorted(lines))
 
 
 class TCPClient:

@@ -6,7 +6,7 @@ import asyncio
 import signal
 
 from tests.system.case import Node, SystemTestCase, pico
-from tests.system.load import RESPONSES, Load, under_load
+from tests.system.crowd import RESPONSES, Crowd, under_load
 from tests.system.services import HTTPService
 
 
@@ -28,7 +28,7 @@ class TokensTests(SystemTestCase):
         token.write_text(tokens[0])
         settings = {"connect.token_command": f"cat {token}"}
         agent = self.testbed.agent(node, "e", self.testbed.run(HTTPService("s")).port, settings)
-        load = Load(node.proxy, 4)
+        load = Crowd.of_requests(node.proxy, 4)
 
         async def plan() -> None:
             for number, text in enumerate(tokens[1:], 1):

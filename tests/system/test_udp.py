@@ -4,49 +4,13 @@ from __future__ import annotations
 
 import socket
 import sys
-import threading
 import time
 from functools import partial
 
 from tests.executables import tool
 from tests.system.case import Node, SystemTestCase, run
 from tests.system.processes import DEADLINE, PICO, Program, eventually, free_port
-
-ZONE = """\
-$ORIGIN example.test.
-$TTL 60
-example.test. IN SOA ns.example.test. root.example.test. 1 60 60 60 60
-www IN A 192.0.2.7
-"""
-
-
-class EchoService:
-    """Sends each datagram back to its sender.
-
-    :ivar clients: all senders so far.
-    """
-
-    def __init__(self) -> None:
-        self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        self._socket.bind(("127.0.0.1", 0))
-        self.clients: set[tuple[str, int]] = set()
-        self.port = int(self._socket.getsockname()[1])
-
-    def start(self) -> None:
-        threading.Thread(target=self._run, daemon=True).start()
-
-    def close(self) -> None:
-        # Wakes the thread, which a closed socket would not.
-        self._socket.sendto(b"", self._socket.getsockname())
-
-    def _run(self) -> None:
-        with self._socket:
-            while True:
-                datagram, client = self._socket.recvfrom(65_536)
-                if client == self._socket.getsockname():
-                    return
-                self.clients.add(client)
-                self._socket.sendto(datagram, client)
+from tests.system.raw_services import ZONE, EchoService
 
 
 class Asker:

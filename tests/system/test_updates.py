@@ -23,34 +23,15 @@ from pathlib import Path
 
 from pico import __version__
 from pico.base.standalone import PACKAGES
-from pico.dialing.machine import system_name
 from pico.wire.fleet import CHALLENGE_PATH, TOKEN_PATH
-from pico.wire.releases import MANIFEST, RELEASES_PATH, SIGNATURE, archive_name
+from pico.wire.releases import MANIFEST, RELEASES_PATH, SIGNATURE
 from tests.signing import Signer
 from tests.system.case import SystemTestCase, pico
 from tests.system.http_client import fetch
-from tests.system.processes import DEADLINE, PICO, ROOT, eventually, free_port
+from tests.system.processes import DEADLINE, PICO, eventually, free_port
 from tests.system.services import HTTPService
-from tests.unit.agent.update.support import tar
-
-ARCHIVE = archive_name(system_name())
-INSTALLED = "5.0.0"
-
-
-def standalone_program(directory, version, before="", source=ROOT):
-    """Return a script that runs Pico as the standalone program of a version.
-
-    :param source: the folder that contains the package.
-    """
-    package = directory / f"runtime-{version}" / PACKAGES / "pico"
-    if not package.exists():
-        package.mkdir(parents=True)
-        for each in (source / "pico").iterdir():
-            if each.name == "__init__.py":
-                (package / each.name).write_text(each.read_text().replace(__version__, version))
-            elif each.name != "__pycache__":
-                (package / each.name).symlink_to(each)
-    return f'#!/bin/sh\n{before}\nPYTHONPATH={package.parent} exec {sys.executable} "$@"\n'.encode()
+from tests.system.standalone_script import ARCHIVE, INSTALLED, standalone_program
+from tests.unit.agent.update.archives import tar
 
 
 class TakenOverNode(ThreadingHTTPServer):

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
 from tests.system.case import Node, SystemTestCase, pico
-from tests.system.load import RESPONSES, Load, under_load
+from tests.system.crowd import RESPONSES, Crowd, under_load
 from tests.system.processes import eventually, free_port
 
 
@@ -46,7 +46,7 @@ class TwoNodesTestCase(SystemTestCase):
         for node in self.nodes:
             eventually(lambda node=node: known(node) == tunnels, f"{tunnels} tunnels to be known")
 
-    def drive(self, plan: Callable[[], Awaitable[None]], loads: Sequence[Load], what: str) -> None:
+    def drive(self, plan: Callable[[], Awaitable[None]], loads: Sequence[Crowd], what: str) -> None:
         """Run a plan under load, print the results, and check that no request failed."""
         under_load(plan, *loads)
         served, wrong = sum(load.served for load in loads), [each for load in loads for each in load.wrong]
@@ -58,7 +58,7 @@ class TwoNodesTestCase(SystemTestCase):
         result = pico(command, f"--server.url=http://127.0.0.1:{node.admin}")
         self.assertEqual(result.returncode, 0, result.stderr)
 
-    async def wait_for_responses(self, loads: Sequence[Load]) -> None:
+    async def wait_for_responses(self, loads: Sequence[Crowd]) -> None:
         """Wait for a number of further responses to each load."""
         await asyncio.gather(*(load.until(RESPONSES) for load in loads))
 

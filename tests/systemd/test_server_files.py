@@ -6,7 +6,7 @@ import shutil
 import signal
 
 from tests.system import killing
-from tests.systemd.test_service_command import _PICO, UserCase
+from tests.systemd.case import PICO, UserCase
 from tests.unit.net.tls import Authority
 
 _INSTALL = (
@@ -25,7 +25,7 @@ class ServerFileTests(UserCase):
         self.shell("chown ada /home/ada/*.pem /home/ada/*.key")
 
     def attempt(self, arguments):
-        return self.machine.try_run(f"cd /home/ada; SUDO_UID=1000 {_PICO} {arguments}")
+        return self.machine.try_run(f"cd /home/ada; SUDO_UID=1000 {PICO} {arguments}")
 
     def issue_token(self):
         return self.by_sudo("token issue --all-tenants --endpoint '*' --right connect --right fleet").strip()

@@ -3,67 +3,13 @@
 from __future__ import annotations
 
 import json
-import os
 import shlex
 import shutil
-from pathlib import Path
 
-from uv import find_uv_bin
-
-from tests.system.case import SystemTestCase
-from tests.system.installation import CURRENT, wheel_of
 from tests.system.processes import eventually
-from tests.systemd.machine import Machine
-
-SYSTEMD_ROOT, PACKAGE = os.environ.get("SYSTEMD_ROOT", ""), os.environ.get("PACKAGE", "")
-
-_PICO = "/home/ada/.local/bin/pico"
-
-_SERVICE = """
-mkdir pages && echo hello > pages/hello.txt
-systemd-run --quiet python3 -m http.server 4000 --directory /root/pages
-"""
+from tests.systemd.case import PACKAGE, PICO, MachineCase, UserCase
 
 _AGENT = "listeners: [{endpoint_id: shop, addr: 4000, access: [{password_file: %s}]}%s]\n"
-
-
-class MachineCase(SystemTestCase):
-    if not SYSTEMD_ROOT or not PACKAGE:
-        skip = "needs a clean root with systemd, and the package: make test-systemd"
-
-    def setUp(self):
-        super().setUp()
-        self.machine = Machine(Path(SYSTEMD_ROOT), self.testbed.directory / "machine")
-
-    def boot(self):
-        self.machine.__enter__()
-        self.addCleanup(self.machine.__exit__)
-        self.machine.run(_SERVICE)
-
-    def wait_for(self, status, options="", url="http://shop.localhost:8000/hello.txt"):
-        ask = f"curl -s -o /dev/null -w '%{{http_code}}' {options} {shlex.quote(url)}"
-        eventually(lambda: self.machine.try_run(ask).stdout == str(status), f"status {status} for {url}")
-
-
-class UserCase(MachineCase):
-    def setUp(self):
-        super().setUp()
-        root = self.machine.root
-        shutil.copy(find_uv_bin(), root.inside("/usr/local/bin/uv"))
-        wheel = shutil.copy(wheel_of(CURRENT), root.inside("/opt"))
-        root.run(["useradd", "--create-home", "--uid=1000", "--shell=/bin/bash", "ada"])
-        # The machine has no network once it has booted.
-        install = ["uv", "tool", "install", "--compile-bytecode", f"/opt/{Path(wheel).name}"]
-        root.run(["runuser", "-u", "ada", "--", "env", "HOME=/home/ada", "UV_SYSTEM_CERTS=1", *install])
-        self.boot()
-
-    def as_ada(self, script, check=True):
-        prefix = "cd; export XDG_RUNTIME_DIR=/run/user/1000 PATH=$PATH:~/.local/bin; "
-        command = f"runuser -u ada -- bash -ec {shlex.quote(prefix + script)}"
-        return self.machine.run(command) if check else self.machine.try_run(command)
-
-    def by_sudo(self, arguments):
-        return self.machine.run(f"cd /home/ada; SUDO_UID=1000 {_PICO} {arguments}")
 
 
 class ServiceCommandTests(UserCase):
@@ -123,18 +69,18 @@ class ServiceCommandTests(UserCase):
 
     def test_failed_installation_restores_the_service_and_root_runs_no_user_files(self):
         self.by_sudo("service install server")
-        failed = self.machine.try_run(f"cd /; SUDO_UID=1000 {_PICO} service install server --log.level=loud")
+        failed = self.machine.try_run(f"cd /; SUDO_UID=1000 {PICO} service install server --log.level=loud")
         self.assertIn("'loud' is not valid", failed.stderr)
         self.assertIn("the previous service is restored", failed.stderr)
         self.wait_for(502)
-        refused = self.machine.try_run(f"{_PICO} service install agent 4000")
+        refused = self.machine.try_run(f"{PICO} service install agent 4000")
         self.assertIn("the service would run as root, but another user can change /home/ada", refused.stderr)
         self.assertFalse(self.machine.root.inside("/etc/systemd/system/pico-agent.service").exists())
 
     def test_service_keeps_its_variables_and_secrets_without_its_directory_and_ends_on_purpose(self):
         self.by_sudo("service install server")
         token = shlex.quote("""--connect.token-command=sh -c 'echo "$0" "$HTTPS_PROXY" >~/seen; echo t' 'ot"ter\\$`'""")
-        install = f"HTTPS_PROXY=http://a:otter@proxy:3128 SUDO_UID=1000 {_PICO} service install agent http shop 4000"
+        install = f"HTTPS_PROXY=http://a:otter@proxy:3128 SUDO_UID=1000 {PICO} service install agent http shop 4000"
         run = self.machine.run
         run(f"mkdir /srv/gone; cd /srv/gone; {install} {token}; rmdir /srv/gone; rm -f /home/ada/seen")
         run("systemctl restart pico-agent")
@@ -143,9 +89,9 @@ class ServiceCommandTests(UserCase):
         self.assertNotRegex(self.as_ada("systemctl cat pico-agent; systemctl show pico-agent"), "ot.*ter@|ter.*`")
         self.assertEqual(run("stat -c %a /etc/systemd/system/pico-agent.env"), "600\n")
 
-        self.assertIn("User=ada", run(f"cd /; {_PICO} service install agent http shop 4000"))
+        self.assertIn("User=ada", run(f"cd /; {PICO} service install agent http shop 4000"))
         self.assertIn("a:otter@proxy", run("cat /etc/systemd/system/pico-agent.env"))
-        run(f"cd /; HTTPS_PROXY= {_PICO} service install agent http shop 4000 --ttl 3s")
+        run(f"cd /; HTTPS_PROXY= {PICO} service install agent http shop 4000 --ttl 3s")
         ended = "inactive\n", "failed\n"
         eventually(lambda: self.machine.try_run("systemctl is-active pico-agent").stdout in ended, "the agent to end")
         self.assertEqual(run("systemctl show --value --property=NRestarts pico-agent"), "0\n")

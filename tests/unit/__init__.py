@@ -1,1 +1,6 @@
-"""The tests of single packages. These folders mirror those of ``pico``, and ``dev`` mirrors the maintainers' tools."""
+"""The quick tier: ``trial tests.unit``. Its folders mirror the packages of ``pico``."""
+
+from pico.dialing import settings
+
+# Whatever its home directory is, an agent warns if root has joined a fleet on the same machine.
+settings.SYSTEM_IDENTITY = "/nonexistent/pico-identity/identity.json"

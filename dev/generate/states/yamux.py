@@ -9,7 +9,7 @@ import attrs
 from dev.generate.states.explore import Input, Machine, NotNow
 from pico.wire.yamux.session import Role, YamuxSession
 from pico.wire.yamux.stream import Event, Opening, State, Stream, StreamOpened
-from tests.unit.wire.yamux.support import ack, data, drain, fin, rst, syn
+from tests.unit.wire.yamux.sessions import ack, data, drain, fin, rst, syn
 
 
 @attrs.define

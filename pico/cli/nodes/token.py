@@ -22,6 +22,7 @@ from pico.base.state_files import create_private
 from pico.cli.command import Command, Group, argument, option, output_flag, print_result, read_duration
 from pico.cli.nodes.token_admin import list_tokens, revoke
 from pico.cli.options import warn
+from pico.config.directories import SYSTEM_STATE
 from pico.config.doubts import doubt_endpoint, doubt_tenant
 from pico.config.server import ServerConfig
 from pico.config.text import bare, decode_secret, encode_secret
@@ -344,7 +345,7 @@ def _default_key(name: str) -> str:
     from pico.node.server.key_history import TOKEN_KEY
     from pico.runtime.sources import gather
 
-    directories = (gather({}).load(ServerConfig).config.state_dir, "/var/lib/pico")
+    directories = (gather({}).load(ServerConfig).config.state_dir, SYSTEM_STATE)
     made = [os.path.join(directory, TOKEN_KEY) for directory in directories]
     return next(filter(os.path.exists, (name, *made)), name)
 

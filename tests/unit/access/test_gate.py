@@ -10,7 +10,7 @@ from pico.access.page import MARK
 from pico.access.rules import Rule, Verdict
 from pico.access.sealed import SESSION, Scope, SealedAccess
 from tests.log_events import keep_log_events
-from tests.unit.access.support import BROWSER, COOKIE, FORM, SCRIPT, SEALER, SHOP, START, Door, GateCase, basic, status
+from tests.unit.access.gates import BROWSER, COOKIE, FORM, SCRIPT, SEALER, SHOP, START, Door, GateCase, basic, status
 
 
 class RuleTests(GateCase):

@@ -10,7 +10,7 @@ from pico.access.page import MARK
 from pico.access.sealed import LINK, Scope, SealedAccess
 from pico.access.sessions import SESSION_TIME
 from pico.config.access import AccessRule
-from tests.unit.access.support import ALLOWED, BROWSER, COOKIE, FORM, SEALER, SHOP, START, GateCase, status
+from tests.unit.access.gates import ALLOWED, BROWSER, COOKIE, FORM, SEALER, SHOP, START, GateCase, status
 
 
 class SessionTests(GateCase):

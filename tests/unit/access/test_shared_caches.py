@@ -6,8 +6,8 @@ from pico.access.rules import Rules, make_rule
 from pico.access.shared_caches import private_lines
 from pico.config.access import AccessRule
 from pico.config.listener import ListenerConfig, Redirect
-from tests.unit.node.server.support import Network, Service, load_node
-from tests.unit.node.server.test_auth_methods import KEY, token
+from tests.unit.node.server.credentials import KEY, token
+from tests.unit.node.server.network import Network, Service, load_node
 
 EVERYONE = ("everyone",)
 CACHEABLE = b"HTTP/1.1 200 OK\r\nCache-Control: public, max-age=60\r\nContent-Length: 0\r\n\r\n"

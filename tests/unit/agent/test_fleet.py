@@ -2,92 +2,26 @@
 
 from __future__ import annotations
 
-import json
-from pathlib import Path
-
 import msgspec
-from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.assembly import make_agent
 from pico.agent.events import AgentConnected, AgentRefused
-from pico.agent.options import Observers, Runtime
+from pico.agent.options import Runtime
 from pico.config.agent import AgentConfig
 from pico.config.listener import HealthConfig, ListenerConfig
 from pico.dialing.identity import read_identity
 from pico.errors import ConfigError
-from pico.node.tokens.keys import sign_token
 from pico.runtime.sources import gather
 from pico.wire.fleet import RENEW, InvitationText
-from tests.scrape import value_of
-from tests.unit.agent.managed.support import ManagedTestCase, endpoint_of, service
-from tests.unit.node.server.support import ADMIN, UPSTREAM, Network, Service, load_node, request_bytes
+from tests.unit.agent.joined_agent_case import URL, JoinedAgentTestCase
+from tests.unit.agent.managed.played_node import ManagedTestCase, endpoint_of, service
+from tests.unit.node.server.network import UPSTREAM
 
-KEY = "a-secret-that-is-long-and-random-enough"
-URL = f"http://node:{UPSTREAM}"
 NEW_URL = f"http://10.0.0.1:{UPSTREAM}"
 HOUR = 3600
 
 
-class FleetTestCase(SynchronousTestCase):
-    def setUp(self):
-        self.directory = Path(self.mktemp()).absolute()
-        self.directory.mkdir()
-        self.file = self.directory / "agent" / "identity.json"
-        self.net = Network()
-        self.node = self.net.start_node(self.node_config())
-        self.addCleanup(self.node.stopService)
-        self.host = self.net.host("agent")
-        self.host.listenTCP(4000, Service())
-
-    def node_config(self):
-        auth = f"auth: {{hmac_secret_key: {KEY}}}"
-        return load_node(f"state_dir: {self.directory}/node\nupstream: {{{auth}}}\nadmin: {{{auth}}}")
-
-    def send(self, method, path, **body):
-        rights = ["expose", "fleet", "ports", "status"]
-        token = sign_token({"exp": 2**32, "pico": {"rights": rights, "endpoints": ["*"]}}, KEY)
-        content = json.dumps(body).encode() if body else b""
-        client = self.net.request(request_bytes(method, path, f"Authorization: Bearer {token}", body=content), ADMIN)
-        self.net.advance(0.1)
-        if not client.status:  # A change of services waits for the agent.
-            self.net.advance(2)
-        self.assertIn(client.status, (200, 201), client.received)
-        return client.body.decode()
-
-    def call(self, method, path, **body):
-        return json.loads(self.send(method, path, **body))
-
-    def invite(self, **terms):
-        return self.call("POST", "/fleet/invitations", **{"endpoints": ["e"], "url": URL, **terms})["invitation"]
-
-    def start(self, invitation="", endpoints="e/4000", **settings):
-        flags = {"listeners": endpoints, "connect.invitation": invitation, "connect.identity": str(self.file)}
-        flags |= {f"connect.{name}": value for name, value in settings.items()}
-        config = gather(flags, {}).load(AgentConfig).config
-        agent = make_agent(config, Runtime(self.host, self.host), Observers(self.net.events.append, requests=False))
-        agent.startService()
-        self.net.advance(3)
-        return agent
-
-    def stop(self, agent):
-        agent.stopService()
-        self.net.advance(3)
-
-    @property
-    def identity(self):
-        return read_identity(str(self.file))
-
-    def events(self, kind):
-        return [event for event in self.net.events if isinstance(event, kind)]
-
-    def names(self):
-        return [each["name"] for each in self.call("GET", "/fleet/agents")["agents"]]
-
-    def assert_serves(self, endpoint="e"):
-        self.assertEqual(self.net.get(endpoint=endpoint).body, b"hello")
-
-
-class JoinTests(FleetTestCase):
+class JoinTests(JoinedAgentTestCase):
     def test_agent_joins_at_its_first_start_and_then_needs_no_invitation(self):
         self.stop(self.start(self.invite(name="a")))
         self.assertEqual((self.identity.name, self.file.stat().st_mode & 0o777), ("a", 0o600))
@@ -160,7 +94,7 @@ class JoinTests(FleetTestCase):
         self.assert_serves()
 
 
-class ManagedTests(FleetTestCase):
+class ManagedTests(JoinedAgentTestCase):
     def test_agent_whose_only_tunnel_is_suspended_still_gets_instructions(self):
         flags = {"connect.invitation": self.invite(name="a", endpoints=["e", "f"]), "connect.identity": str(self.file)}
         config = gather({**flags, "targets": "localhost"}, {}).load(AgentConfig).config
@@ -171,7 +105,7 @@ class ManagedTests(FleetTestCase):
         self.assert_serves()
 
 
-class RenewalTests(FleetTestCase):
+class RenewalTests(JoinedAgentTestCase):
     def test_stored_token_that_the_node_refuses_is_renewed(self):
         self.stop(self.start(self.invite()))
         self.file.write_bytes(msgspec.json.encode(msgspec.structs.replace(self.identity, token="a.b.c")))
@@ -208,14 +142,6 @@ class RenewalTests(FleetTestCase):
         self.change_the_record_during_a_move(shared_tunnels="false")
         self.assertEqual(self.events(AgentConnected)[-1].url, NEW_URL)
         self.assert_serves()
-
-    def test_endpoint_that_is_not_permitted_causes_no_further_attempts(self):
-        self.start(self.invite(), "e/4000,f/4000,g/4000", keepalive_interval="0")
-        self.net.advance(HOUR)
-        metrics = self.send("GET", "/metrics")
-        self.assertLessEqual(value_of(metrics, 'pico_fleet_requests_total{route="token",status="200"}'), 1)
-        self.assertLessEqual(value_of(metrics, 'pico_upstreams_refused_total{status="401",reason="endpoint"}'), 4)
-        self.assertEqual(len(self.events(AgentConnected)), 1)
 
     def test_agent_keeps_renewing_if_its_file_cannot_be_used(self):
         self.start(self.invite(name="a", endpoints=["e", "unused"]))

@@ -10,8 +10,8 @@ from pico.agent.http.backend import ServiceBackend
 from pico.agent.port import add_metrics, make_agent_site
 from pico.base.metrics import Metrics
 from pico.testing import MemoryNetwork
-from tests.unit.agent.endpoints.test_status import FakeListener, FakeSession
-from tests.unit.node.admin.support import fetch, serve
+from tests.unit.agent.endpoints.fake_listener import FakeListener, FakeSession
+from tests.unit.node.admin.fake_node import fetch, serve
 
 
 class AgentSiteTests(SynchronousTestCase):

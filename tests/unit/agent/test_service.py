@@ -20,10 +20,10 @@ from pico.tunnel.errors import StreamRefused
 from pico.tunnel.handshake import ProxyAddress
 from pico.wire.backoff import GO_AWAY_SPREAD
 from tests.log_events import keep_log_events
-from tests.unit.agent.support import LISTENER, OK, URL, AgentNetwork, Service, request
-from tests.unit.dialing.support import PICO, Node, refusal
-from tests.unit.node.server.support import Network, request_bytes
-from tests.unit.node.server.support import Service as AnsweringService
+from tests.unit.agent.agent_network import LISTENER, OK, URL, AgentNetwork, Service, request
+from tests.unit.dialing.memory_node import PICO, Node, refusal
+from tests.unit.node.server.network import Network, request_bytes
+from tests.unit.node.server.network import Service as AnsweringService
 
 GET = request(b"GET /")
 

@@ -13,7 +13,7 @@ from pico.wire.http1.headers import HeaderCache
 from pico.wire.http1.server import ServerConnection
 from pico.wire.websocket.connection import END, Bytes, ByteStream, Notice, Side
 from pico.wire.websocket.handshake import check_request, response_lines
-from tests.unit.aio.support import AsyncTestCase
+from tests.unit.aio.event_loop import AsyncTestCase
 
 REFUSED = b"HTTP/1.1 502 Bad Gateway\r\nContent-Type: application/json\r\nContent-Length: 50\r\n\r\n"
 REFUSED += b'{"error":"upstream unreachable","detail":"no way"}'

@@ -15,9 +15,9 @@ from pico.config.addresses import parse_node_url
 from pico.dialing.core import SLOW_NODE_TIMEOUT
 from pico.errors import ConfigError
 from pico.tunnel.handshake import DialError
-from tests.unit.aio.support import AsyncTestCase, open_stream, turns
-from tests.unit.dialing.support import refusal
-from tests.unit.dialing.test_token import NOW, token
+from tests.unit.aio.event_loop import AsyncTestCase, open_stream, turns
+from tests.unit.dialing.memory_node import refusal
+from tests.unit.dialing.unsigned_tokens import NOW, token
 
 REFUSED = refusal(b"401 Unauthorized", b"invalid token")
 DRAINING = refusal(b"503 Service Unavailable", b"draining", b"Retry-After: 3")

@@ -13,9 +13,9 @@ from pico.aio.fleet import FleetListener
 from pico.config.connect import Connect
 from pico.dialing.identity import Identity
 from pico.wire.fleet import RENEW_NOW
-from tests.unit.agent.managed.support import PlayedNode
-from tests.unit.aio.support import AsyncTestCase
-from tests.unit.dialing.support import PORT, refusal
+from tests.unit.agent.managed.played_node import PlayedNode
+from tests.unit.aio.event_loop import AsyncTestCase
+from tests.unit.dialing.memory_node import PORT, refusal
 
 
 class RenewalTests(AsyncTestCase):

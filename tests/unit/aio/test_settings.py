@@ -8,7 +8,7 @@ from pathlib import Path
 from pico.aio.settings import dial_settings
 from pico.config.connect import Connect
 from pico.errors import PicoError
-from tests.unit.aio.support import AsyncTestCase
+from tests.unit.aio.event_loop import AsyncTestCase
 
 
 class TokenTests(AsyncTestCase):

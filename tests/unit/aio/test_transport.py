@@ -12,7 +12,7 @@ from pico.dialing.core import NoticeFilter
 from pico.testing import RecordingProducer
 from pico.tunnel.handshake import OFFERED
 from pico.tunnel.session import TunnelSession
-from tests.unit.aio.support import AsyncTestCase, Client, open_stream, turns
+from tests.unit.aio.event_loop import AsyncTestCase, Client, open_stream, turns
 
 
 class Recorder(asyncio.Protocol):

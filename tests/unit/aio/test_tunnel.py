@@ -10,8 +10,8 @@ from pico.dialing.core import NoticeFilter
 from pico.tunnel.handshake import Accepted
 from pico.wire.websocket.connection import ByteStream, Side
 from pico.wire.yamux.pings import FIRST_PACER_PING
-from tests.unit.aio.support import AsyncTestCase, turns
-from tests.unit.wire.yamux.support import pong, syn
+from tests.unit.aio.event_loop import AsyncTestCase, turns
+from tests.unit.wire.yamux.sessions import pong, syn
 
 SIZE = 250_000
 

@@ -20,7 +20,7 @@ from pico.client import Backoff, Dialer, DialError, DialSettings, Listener, Tunn
 from pico.testing import MemoryGroup, MemoryPipe, PropagationMeasurement
 from pico.tunnel.handshake import ProxyAddress
 from pico.tunnel.session import TunnelSettings
-from tests.unit.dialing.support import RecordingWatcher
+from tests.unit.dialing.memory_node import RecordingWatcher
 
 URL = parse_node_url("https://node")
 

@@ -16,7 +16,7 @@ from pico.config.keys import FILE_LEAVES, keys_of
 from pico.config.kinds import Kind
 from pico.config.server import ServerConfig
 from pico.runtime.sources import gather
-from tests.unit.config.support import compatible, samples, value_at
+from tests.unit.config.valid_values import compatible, samples, value_at
 
 
 def from_twistd(*arguments: str) -> dict[str, str]:

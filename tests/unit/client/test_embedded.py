@@ -7,7 +7,7 @@ from pico.client.embedded import forward, listen
 from pico.errors import ConfigError
 from pico.tunnel.handshake import DialError
 from tests.log_events import keep_log_events
-from tests.unit.node.server.support import Network, Service
+from tests.unit.node.server.network import Network, Service
 
 
 class ForwardTests(SynchronousTestCase):

@@ -21,7 +21,16 @@ from pico.tunnel.errors import StreamRefused
 from pico.tunnel.handshake import DialError
 from pico.tunnel.session import TunnelSettings
 from pico.tunnel.stream import TunnelStream
-from tests.unit.dialing.support import PICO, Echo, Node, RecordingUser, RecordingWatcher, Speaker, make_dialer, refusal
+from tests.unit.dialing.memory_node import (
+    PICO,
+    Echo,
+    Node,
+    RecordingUser,
+    RecordingWatcher,
+    Speaker,
+    make_dialer,
+    refusal,
+)
 from tests.unit.net.tls import Authority
 
 

@@ -14,7 +14,7 @@ from pico.client.functions import ServerEndpoint, connect, listen
 from pico.config.connect import Connect
 from pico.testing import MemoryNetwork
 from pico.tunnel.handshake import DialError
-from tests.unit.dialing.support import PICO, Echo, Node, Speaker, refusal
+from tests.unit.dialing.memory_node import PICO, Echo, Node, Speaker, refusal
 
 
 class EchoFactory(ServerFactory):

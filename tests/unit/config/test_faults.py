@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 import msgspec
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -11,22 +9,8 @@ from pico.config.agent import AgentConfig
 from pico.config.faults import Fault, InvalidConfig, nearest
 from pico.config.load import load
 from pico.config.server import ServerConfig
+from tests.unit.config.faults import faults_of
 from tests.unit.config.planted import AGENT_FAULTS, AGENT_FILE, NODE_FAULTS, NODE_FILE, Planted
-
-
-def faults_of(
-    tree: type[msgspec.Struct],
-    text: str | None = None,
-    *,
-    environment: Mapping[str, str] | None = None,
-    flags: Mapping[str, str] | None = None,
-    expand_env: bool = False,
-) -> list[str]:
-    try:
-        load(tree, yaml_text=text, yaml_source="f", environment=environment, flags=flags, expand_env=expand_env)
-    except InvalidConfig as error:
-        return [str(fault) for fault in error.faults]
-    return []
 
 
 class PlantedTests(SynchronousTestCase):

@@ -10,7 +10,7 @@ from pico.config.forward import ForwardedPort, parse_forward
 from pico.config.kinds import Kind
 from pico.config.listener import parse_listener
 from pico.config.proxy import ClientPort, parse_client_port
-from tests.unit.config.support import SAMPLES
+from tests.unit.config.valid_values import SAMPLES
 
 #: Kinds of lists whose items have a short form.
 SHORT_FORMS = {

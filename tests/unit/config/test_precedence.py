@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.config.fields import Leaf, Path, parse_value, variable_of
 from pico.config.keys import PROGRAMS, Program, keys_of
 from pico.config.load import Loaded, load
-from tests.unit.config.support import compatible, samples, value_at, yaml_of
+from tests.unit.config.valid_values import compatible, samples, value_at, yaml_of
 
 #: The first wins.
 SOURCES = ("flags", "environment", "file")

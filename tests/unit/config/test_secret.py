@@ -10,7 +10,7 @@ from pico.config.fields import variable_of
 from pico.config.load import Loaded, load
 from pico.config.secret_files import SecretFile
 from pico.config.server import ServerConfig
-from tests.unit.config.support import yaml_of
+from tests.unit.config.valid_values import yaml_of
 
 PLAIN, FILE = "PICO_CONNECT__TOKEN", "PICO_CONNECT__TOKEN_FILE"
 

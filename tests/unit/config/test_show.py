@@ -13,7 +13,7 @@ from pico.config.load import Loaded, load
 from pico.config.secret_files import SecretFile
 from pico.config.server import ServerConfig
 from pico.config.show import reference, show_json, show_yaml
-from tests.unit.config.support import compatible, samples, yaml_of
+from tests.unit.config.valid_values import compatible, samples, yaml_of
 
 AGENT = """\
 connect:

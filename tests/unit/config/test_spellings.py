@@ -10,7 +10,7 @@ from pico.config.forward import ForwardConfig
 from pico.config.load import load
 from pico.config.secret_files import SecretFile
 from pico.config.targets import split_targets
-from tests.unit.config.test_faults import faults_of
+from tests.unit.config.faults import faults_of
 
 TOKEN = "eyJhbGciOiJIUzI1NiJ9.e30.c2lnbmF0dXJl"
 

@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.load import load
 from pico.config.server import ServerConfig
-from tests.unit.config.test_faults import faults_of
+from tests.unit.config.faults import faults_of
 
 
 def file_with(**changes):

@@ -16,8 +16,8 @@ from pico.testing import MemoryNetwork
 from pico.tunnel.handshake import DialError
 from pico.tunnel.session import TunnelSettings
 from pico.wire.backoff import Backoff, ReconnectPolicy
-from tests.unit.aio.support import AsyncTestCase
-from tests.unit.dialing.support import Node, RecordingUser, make_dialer
+from tests.unit.aio.event_loop import AsyncTestCase
+from tests.unit.dialing.memory_node import Node, RecordingUser, make_dialer
 
 DAY = 86_400.0
 PORTAL = b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nLog in"

@@ -17,7 +17,7 @@ from pico.dialing.core import (
     TunnelState,
 )
 from pico.wire.backoff import Backoff, ReconnectPolicy
-from tests.unit.dialing.test_token import NOW, token
+from tests.unit.dialing.unsigned_tokens import NOW, token
 
 _SERVING = {Serving.NOTHING: "", Serving.TUNNEL: ", tunnel", Serving.OLD_TUNNEL: ", old tunnel"}
 

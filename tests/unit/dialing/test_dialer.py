@@ -24,7 +24,7 @@ from pico.wire.http1.events import RequestHead
 from pico.wire.websocket.connection import ByteStream, Side
 from pico.wire.websocket.handshake import check_request, response_lines
 from pico.wire.yamux.session import Role, YamuxSession
-from tests.unit.dialing.support import PORT, Node, RecordingUser, Speaker, make_dialer, refusal
+from tests.unit.dialing.memory_node import PORT, Node, RecordingUser, Speaker, make_dialer, refusal
 
 NOT_FOUND = refusal(b"404 Not Found", b"not found")
 

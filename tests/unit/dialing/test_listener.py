@@ -14,7 +14,7 @@ from pico.dialing.token import RenewingToken
 from pico.net.http.headers import header_value
 from pico.testing import MemoryNetwork
 from pico.tunnel.stream import TunnelStream
-from tests.unit.dialing.support import PICO, Balancer, Echo, Node, RecordingWatcher, Speaker, make_dialer, refusal
+from tests.unit.dialing.memory_node import PICO, Balancer, Echo, Node, RecordingWatcher, Speaker, make_dialer, refusal
 
 
 class ListenerCase(SynchronousTestCase):

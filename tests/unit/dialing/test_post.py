@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.config.addresses import parse_node_url
 from pico.dialing.post import MAX_RESPONSE, Answered, Post
 from pico.tunnel.handshake import Refused
-from tests.unit.tunnel.test_handshake import OTHER
+from tests.unit.dialing.memory_node import OTHER
 
 _ERROR = b'{"error": "no", "detail": "a\\u001b[2Jreason"}'
 

@@ -17,7 +17,7 @@ from pico.net.splice import Splice
 from pico.net.waiters import SingleProtocolFactory
 from pico.testing import MemoryHost, MemoryNetwork, MemoryTransport, RecordingProtocol
 from pico.tunnel.handshake import DialError
-from tests.unit.dialing.support import PORT, Node, RecordingUser, make_dialer
+from tests.unit.dialing.memory_node import PORT, Node, RecordingUser, make_dialer
 
 OK = b"HTTP/1.1 200 Connection established\r\n\r\n"
 

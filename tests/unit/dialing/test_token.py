@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import socket
 import sys
 import time
-from base64 import urlsafe_b64encode
 from functools import partial
 
 from twisted.internet.defer import CancelledError, Deferred
@@ -20,15 +18,7 @@ from pico.dialing.settings import TokenCommand
 from pico.dialing.token import RenewingToken, make_token
 from pico.errors import ConfigError, PicoError
 from tests.log_events import keep_log_events
-
-NOW = 1_800_000_000.0
-
-
-def token(name: str, expires: float | None = None, issued: float | None = None) -> str:
-    """A token without a valid signature, with times in seconds after NOW."""
-    times = {"exp": expires, "iat": issued}
-    claims = {"sub": name, **{claim: NOW + value for claim, value in times.items() if value is not None}}
-    return f"e30.{urlsafe_b64encode(json.dumps(claims).encode()).decode().rstrip('=')}.x"
+from tests.unit.dialing.unsigned_tokens import NOW, token
 
 
 class RenewingTokenTests(SynchronousTestCase):

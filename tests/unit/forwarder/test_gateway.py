@@ -10,10 +10,10 @@ from pico.errors import ListenError
 from pico.forwarder.gateway import GatewayService
 from pico.node.fleet.membership.ledger import CHECK_INTERVAL
 from pico.wire.staff import SIGNED_OUT
-from tests.unit.forwarder.support import ALL, PORT, ForwarderTestCase, TwoLoopbacks, token_of
-from tests.unit.node.fleet.support import Device
-from tests.unit.node.server.support import Service
-from tests.unit.node.server.test_logins import location_of
+from tests.unit.forwarder.forwarder_case import ALL, PORT, ForwarderTestCase, TwoLoopbacks, token_of
+from tests.unit.node.fleet.memory_fleet import Device
+from tests.unit.node.server.login_browser import location_of
+from tests.unit.node.server.network import Service
 
 ACME = f"web.acme.localhost:{PORT}"
 TYPED = ("Sec-Fetch-Site: none", "Sec-Fetch-Dest: document")

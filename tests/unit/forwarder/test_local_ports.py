@@ -13,9 +13,9 @@ from pico.config.addresses import Address
 from pico.config.listener import ListenerConfig
 from pico.forwarder.ports import ForwardedPort, ForwardedUDPPort, Forwarder
 from pico.forwarder.web import ForwardedWebPort
-from tests.unit.forwarder.support import PORT, ForwarderTestCase, TwoLoopbacks, token_of
-from tests.unit.node.server.support import DOWNLOAD, Service
-from tests.unit.node.server.test_udp import Echo
+from tests.unit.forwarder.forwarder_case import PORT, ForwarderTestCase, TwoLoopbacks, token_of
+from tests.unit.node.server.network import DOWNLOAD, Service
+from tests.unit.node.server.udp_echo import Echo
 
 KINDS = ("tcp", "http", "udp")
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.unit.forwarder.support import ALL, ForwarderTestCase, token_of
-from tests.unit.node.tokens.support import NOW
+from tests.unit.forwarder.forwarder_case import ALL, ForwarderTestCase, token_of
+from tests.unit.node.tokens.signed_tokens import NOW
 
 WAYS = (("db", "tcp"), ("web", "http"))
 

@@ -9,8 +9,8 @@ from unittest import skipIf
 from twisted.internet.selectreactor import SelectReactor
 
 from pico.forwarder.standard_streams import StandardStreams
-from tests.unit.forwarder.support import LISTENERS, ForwarderTestCase
-from tests.unit.node.server.support import HalfClosingClient, Service
+from tests.unit.forwarder.forwarder_case import LISTENERS, ForwarderTestCase
+from tests.unit.node.server.network import HalfClosingClient, Service
 
 
 @skipIf(sys.platform == "win32", "select does not accept pipes on Windows")

@@ -1,5 +1,6 @@
 """Tests for :mod:`pico.installer.units` and :mod:`pico.installer.ownership`."""
 
+import os
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -78,6 +79,8 @@ class SELinuxTests(SynchronousTestCase):
 
 class OwnershipTests(SynchronousTestCase):
     def test_files_of_the_system_belong_to_root(self):
+        if os.stat("/bin/sh").st_uid != 0:
+            self.skipTest("in this user namespace, no file belongs to root")
         self.assertEqual(find_writable(["/bin/sh", "/etc/missing"]), "")
 
     def test_file_that_all_users_can_write_is_found_behind_a_link_and_in_a_tree(self):

@@ -25,7 +25,7 @@ from pico.base.systemd import (
 from pico.errors import ListenError
 from pico.net.listening import adopt_tcp
 from pico.net.supervisor import STATUS_INTERVAL, STOPPING_INTERVAL, Supervised, SupervisorSocket, inherited_sockets
-from tests.unit.net.support import FakeNotifier
+from tests.unit.net.fakes import FakeNotifier
 
 
 class VariableTests(SynchronousTestCase):

@@ -25,7 +25,7 @@ from pico.net.pinned_keys import hash_of
 from pico.net.tls_endpoint import TLSEndpoint, TLSFailed, make_trust
 from pico.net.tls_server import ServerCertificates, TLSPortFactory
 from pico.testing import MemoryNetwork, MemoryTransport, RecordingProtocol
-from tests.unit.net.support import Echo
+from tests.unit.net.fakes import Echo
 from tests.unit.net.tls import Authority
 
 

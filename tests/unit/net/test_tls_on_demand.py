@@ -20,7 +20,7 @@ from pico.net.tls_on_demand import MAX_WAIT, MAX_WAITING, OnDemandTLSPort, PEMPa
 from pico.net.tls_server import ACME_PROTOCOL, ServerCertificates
 from pico.testing import MemoryNetwork, RecordingProtocol
 from pico.wire.client_hello import ClientHello
-from tests.unit.net.test_tls_server import EchoFactory
+from tests.unit.net.fakes import EchoFactory
 from tests.unit.net.tls import Authority
 
 

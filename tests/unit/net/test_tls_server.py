@@ -26,20 +26,8 @@ from pico.net.tls_endpoint import TLSEndpoint, TLSFailed, make_trust
 from pico.net.tls_server import CHECK_INTERVAL, ServerCertificates, TLSPortFactory
 from pico.testing import MemoryNetwork, MemoryTransport, RecordingProtocol
 from tests.log_events import keep_log_events
-from tests.unit.net.support import Echo
+from tests.unit.net.fakes import EchoFactory
 from tests.unit.net.tls import Authority
-
-
-class CountedEcho(Echo):
-    def connectionMade(self) -> None:
-        self.factory.accepted.append(self)
-
-
-class EchoFactory(ServerFactory):
-    protocol = CountedEcho
-
-    def __init__(self) -> None:
-        self.accepted: list[Echo] = []
 
 
 class Plain(RecordingProtocol):

@@ -30,8 +30,8 @@ from pico.net.transport import (
 from pico.testing import HalfCloseRecordingProtocol, RecordingProducer, RecordingProtocol
 from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http1.headers import HeaderCache
+from tests.unit.net.http.intermediary import MemoryIntermediary, Service
 from tests.unit.net.http.requester import QuietRequester
-from tests.unit.net.http.support import MemoryIntermediary, Service
 from tests.unit.net.poll_reactor import OnSockets, PollReactor
 from tests.unit.testing.transports import TransportTests
 

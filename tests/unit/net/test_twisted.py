@@ -18,7 +18,7 @@ from twisted.protocols.basic import LineReceiver
 from twisted.protocols.tls import TLSMemoryBIOFactory, TLSMemoryBIOProtocol
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.source import SOURCE, syntax_nodes
+from tests.repository.source import SOURCE, syntax_nodes
 from tests.unit.net.poll_reactor import PollReactor
 
 #: Functions that Pico calls or overrides, with their parameters.

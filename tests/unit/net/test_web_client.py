@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.errors import PicoError
 from pico.net.web_client import MAX_REDIRECTS, Document, WebClient
 from pico.testing import MemoryNetwork
-from tests.unit.agent.support import Service
+from tests.unit.agent.agent_network import Service
 from tests.unit.net.tls import Authority
 
 

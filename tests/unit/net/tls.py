@@ -10,6 +10,8 @@ from ssl import DER_cert_to_PEM_cert, PEM_cert_to_DER_cert
 from typing import cast
 
 import trustme
+from OpenSSL import SSL
+from OpenSSL.crypto import FILETYPE_ASN1, load_certificate
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.protocol import ServerFactory
 from twisted.internet.ssl import (
@@ -78,3 +80,9 @@ class Authority:
         """For clients that trust only this authority."""
         root = trustRootFromCertificates([Certificate.loadPEM(self.certificate)])
         return Trust(CertificateOptions(trustRoot=root))
+
+
+def with_malformed_certificate(context: SSL.Context, path: str) -> None:
+    """Give a context the certificate in a file, with a version that only OpenSSL accepts."""
+    encoded = PEM_cert_to_DER_cert(Path(path).read_text()).replace(b"\xa0\x03\x02\x01\x02", b"\xa0\x03\x02\x01\x03", 1)
+    context.use_certificate(load_certificate(FILETYPE_ASN1, encoded))

@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 from pico.testing import RecordingProducer
 from pico.tunnel.stream import HIGH_WATER, TunnelStream
-from tests.unit.tunnel.support import HalfCloser, LoneSession, Recorder, StreamTestCase
-from tests.unit.wire.yamux.support import W, data, fin, rst, syn, window
+from tests.unit.tunnel.sessions import HalfCloser, LoneSession, Recorder, StreamTestCase
+from tests.unit.wire.yamux.sessions import W, data, fin, rst, syn, window
 
 
 class Acting(Recorder):

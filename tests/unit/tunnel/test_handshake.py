@@ -24,6 +24,7 @@ from pico.tunnel.handshake import (
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.websocket.handshake import accept_key, check_request
 from tests.heads import request_head
+from tests.unit.dialing.memory_node import OTHER
 
 KEY = b"dGhlIHNhbXBsZSBub25jZQ=="
 
@@ -32,7 +33,6 @@ SWITCHED = (
     b"Sec-WebSocket-Accept: " + accept_key(KEY) + b"\r\n"
 )
 
-OTHER = "; something other than a node has answered, such as a proxy, a web filter or a login portal"
 
 Outcome = Accepted | Refused | None
 

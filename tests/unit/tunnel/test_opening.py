@@ -8,8 +8,8 @@ from pico.net.http.client import FailureKind
 from pico.tunnel.opening import FAILURES
 from pico.tunnel.stream import TunnelStream
 from pico.wire.link_streams import Answer, Kind, Preamble, Verdict, encode_answer, encode_preamble
-from tests.unit.tunnel.support import HalfCloser, SessionPair
-from tests.unit.tunnel.test_stream_pool import FakePool
+from tests.unit.tunnel.fake_pool import FakePool
+from tests.unit.tunnel.sessions import HalfCloser, SessionPair
 
 PREAMBLE = Preamble(EndpointKey(DEFAULT_TENANT, "e"), Kind.TCP, "192.0.2.1:5")
 

@@ -6,8 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.tunnel.session import TunnelSettings
 from pico.wire.yamux.pings import FIRST_PACER_PING
-from tests.unit.tunnel.support import LoneSession
-from tests.unit.wire.yamux.support import ping, pong
+from tests.unit.tunnel.sessions import LoneSession
+from tests.unit.wire.yamux.sessions import ping, pong
 
 SIZE = 250_000
 

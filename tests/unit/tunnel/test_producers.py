@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 from pico.testing import RecordingProducer
 from pico.tunnel.stream import HIGH_WATER, LOW_WATER, TunnelStream
-from tests.unit.tunnel.support import LoneSession, Producer, Recorder, StreamTestCase
-from tests.unit.wire.yamux.support import W, data, fin, frames, rst, window
+from tests.unit.tunnel.sessions import LoneSession, Producer, Recorder, StreamTestCase
+from tests.unit.wire.yamux.sessions import W, data, fin, frames, rst, window
 
 #: More than the peer's window, so that what is left after a flush pauses the producer.
 TOO_MUCH = b"x" * (W + HIGH_WATER + 1)

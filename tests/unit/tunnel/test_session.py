@@ -17,8 +17,8 @@ from pico.errors import RemoteProtocolError, TunnelBusy, TunnelError
 from pico.tunnel.errors import StreamRefused
 from pico.tunnel.session import TunnelSettings
 from pico.wire.yamux.stream import PING, WINDOW, YamuxLimits
-from tests.unit.tunnel.support import HalfCloser, LoneSession, Producer, Recorder, SessionPair, Side
-from tests.unit.wire.yamux.support import W, ack, data, fin, frames, go_away, ping, pong, rst, syn
+from tests.unit.tunnel.sessions import HalfCloser, LoneSession, Producer, Recorder, SessionPair, Side
+from tests.unit.wire.yamux.sessions import W, ack, data, fin, frames, go_away, ping, pong, rst, syn
 
 
 class ConversationTests(SynchronousTestCase):

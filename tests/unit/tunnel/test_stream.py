@@ -15,8 +15,8 @@ from pico.tunnel.errors import StreamOverflowed, StreamRefused, StreamReset, Str
 from pico.tunnel.session import TunnelSettings
 from pico.tunnel.stream import TunnelStream
 from pico.wire.yamux.stream import ACK, SYN, YamuxLimits
-from tests.unit.tunnel.support import HalfCloser, LoneSession, Recorder, SessionPair, StreamTestCase
-from tests.unit.wire.yamux.support import W, ack, data, fin, rst, syn, window
+from tests.unit.tunnel.sessions import HalfCloser, LoneSession, Recorder, SessionPair, StreamTestCase
+from tests.unit.wire.yamux.sessions import W, ack, data, fin, rst, syn, window
 
 #: Windows do not grow.
 SMALL_WINDOW = TunnelSettings(limits=YamuxLimits(max_window=W))

@@ -10,16 +10,15 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.base.names import DEFAULT_TENANT, EndpointKey
 from pico.errors import TunnelBusy, TunnelError
-from pico.net.deadlines import Deadlines
 from pico.net.http.client import FRESH, FailureKind, HTTPClientProtocol
 from pico.tunnel.stream import TunnelStream
-from pico.tunnel.stream_pool import StreamPool, StreamPoolSettings
-from pico.wire.http1.headers import Header, HeaderCache
+from pico.wire.http1.headers import Header
 from pico.wire.link_streams import Preamble
 from tests.unit.net.http.requester import QuietRequester
-from tests.unit.node.upstream.support import Waiter
-from tests.unit.tunnel.support import HalfCloser, LoneSession
-from tests.unit.wire.yamux.support import ack, data
+from tests.unit.node.upstream.tunnels import Waiter
+from tests.unit.tunnel.fake_pool import FakePool
+from tests.unit.tunnel.sessions import HalfCloser
+from tests.unit.wire.yamux.sessions import ack, data
 
 
 class Consumer:
@@ -47,32 +46,6 @@ class Consumer:
 
     def upstream_leaves(self) -> None:
         self.told += 1
-
-
-class FakePool(StreamPool):
-    """Opens streams of a session whose other end does nothing.
-
-    :ivar error: raised instead.
-    """
-
-    def __init__(self, clock: Clock) -> None:
-        super().__init__(
-            EndpointKey(DEFAULT_TENANT, "e"),
-            "192.0.2.1:1",
-            cache=HeaderCache(),
-            deadlines=Deadlines(clock),
-            settings=StreamPoolSettings(idle_streams=3, idle_timeout=10, max_waiting=2),
-        )
-        self.alone = LoneSession()
-        self.error: TunnelError | None = None
-
-    def open_stream(self) -> TunnelStream:
-        if self.error is not None:
-            raise self.error
-        return self.alone.session.open_stream()
-
-    def refusal(self) -> FailureKind:
-        return FailureKind.CONNECT_TIMEOUT
 
 
 class Receiver(QuietRequester):

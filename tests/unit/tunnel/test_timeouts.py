@@ -9,8 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.tunnel.errors import StreamTimedOut
 from pico.tunnel.session import STALL, TunnelSettings
-from tests.unit.tunnel.support import LoneSession, Recorder
-from tests.unit.wire.yamux.support import W, ack, data, fin, ping, pong, rst
+from tests.unit.tunnel.sessions import LoneSession, Recorder
+from tests.unit.wire.yamux.sessions import W, ack, data, fin, ping, pong, rst
 
 
 class KeepAliveTests(SynchronousTestCase):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pico.access.authenticators.approval_requests import WAIT
 from pico.access.sessions import MAX_COOKIE_AGE, SESSION_TIME
 from pico.config.access import AccessRule
-from tests.unit.access.support import BROWSER, START, GateCase, cookie_in, status
+from tests.unit.access.gates import BROWSER, START, GateCase, cookie_in, status
 
 
 class RingTests(GateCase):

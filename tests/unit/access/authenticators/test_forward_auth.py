@@ -6,8 +6,8 @@ from pico.access.authenticators.forward_auth import MAX_ANSWER, MAX_ASKED, TIMEO
 from pico.config.access import AccessRule
 from pico.config.listener import ListenerConfig
 from tests.log_events import keep_log_events
-from tests.unit.agent.access.test_rules import NEW_NODE, OLD_NODE
-from tests.unit.agent.support import OK, SERVICE_PORT, AgentNetwork, request
+from tests.unit.agent.agent_network import OK, SERVICE_PORT, AgentNetwork, request
+from tests.unit.dialing.memory_node import NEW_NODE, OLD_NODE
 
 AUTH_PORT = 9091
 RULE = AccessRule(check=f"http://service:{AUTH_PORT}/api/authz?key=s3cret", origin="a.yaml:1")

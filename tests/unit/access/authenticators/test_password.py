@@ -10,7 +10,7 @@ from pico.access.authenticators.password_check import LIMIT
 from pico.access.gate import VERIFY_TIMEOUT
 from pico.access.gate_responses import MAX_FORM
 from pico.config.access import AccessRule
-from tests.unit.access.support import BROWSER, FORM, GateCase, basic, cookie_in, status
+from tests.unit.access.gates import BROWSER, FORM, GateCase, basic, cookie_in, status
 
 
 class FormTests(GateCase):

@@ -9,8 +9,8 @@ from pico.access.authenticators.webhook import MAX_BODY, Webhooks
 from pico.access.authenticators.webhook_schemes import MAX_AGE, SCHEMES, Delivery
 from pico.access.rules import make_rule
 from pico.config.access import AccessRule
-from tests.unit.access.support import FORM, START, Door, GateCase, status
-from tests.unit.net.http2.support import HTTP2Intermediary
+from tests.unit.access.gates import FORM, START, Door, GateCase, status
+from tests.unit.net.http2.clients import HTTP2Intermediary
 
 RULES = [
     AccessRule(webhook=name, secret=("c2VjcmV0", "bmV3"), path=(f"/{name}",), origin=f"a.yaml:{line}")

@@ -13,11 +13,9 @@ from pico.config.access import AccessRule
 from pico.config.listener import ListenerConfig
 from pico.errors import ConfigError
 from pico.wire.link_streams import Kind, Preamble, encode_preamble
-from tests.unit.agent.support import OK, SERVICE_PORT, AgentNetwork, request
+from tests.unit.agent.agent_network import OK, SERVICE_PORT, AgentNetwork, request
+from tests.unit.dialing.memory_node import NEW_NODE, OLD_NODE
 
-#: Header lines of nodes' 101.
-NEW_NODE = [b"x-pico-capabilities: go-away, access, tcp"]
-OLD_NODE = [b"x-pico-capabilities: go-away, tcp"]
 PIKO: list[bytes] = []
 
 #: How a node says that its clients use plain HTTP, and where.

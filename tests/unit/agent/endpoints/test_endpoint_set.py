@@ -10,8 +10,8 @@ from pico.config.access import AccessRule
 from pico.config.listener import ListenerConfig
 from pico.errors import ConfigError
 from pico.wire.link_streams import Kind, Preamble, encode_preamble
-from tests.unit.agent.access.test_rules import NEW_NODE
-from tests.unit.agent.support import SERVICE_PORT, AgentNetwork, request
+from tests.unit.agent.agent_network import SERVICE_PORT, AgentNetwork, request
+from tests.unit.dialing.memory_node import NEW_NODE
 
 ENDLESS = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n"
 GRACE = 5.0

@@ -9,7 +9,7 @@ from pico.agent.files.folder import Folder
 from pico.agent.files.private import agent_files, words_in
 from pico.config.agent import AgentConfig
 from pico.runtime.sources import gather
-from tests.unit.agent.files.support import make_link
+from tests.unit.agent.files.folders import make_link
 
 CONFIGURATION = """
 connect: {token_file: overridden, tls: {cert: node.pem, key: node.key, root_cas: ca.pem}}

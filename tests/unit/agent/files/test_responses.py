@@ -16,7 +16,7 @@ from pico.agent.files.responses import MAX_ENTRIES, FileResponse, Listing, Site
 from pico.config.access import AccessRule
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import HeaderCache
-from tests.unit.agent.files.support import make_link
+from tests.unit.agent.files.folders import make_link
 
 FILES = (
     "index.html",

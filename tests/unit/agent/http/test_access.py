@@ -17,7 +17,7 @@ from pico.net.http.headers import REQUEST_ID_LINE
 from pico.tunnel.stream import TunnelStream
 from pico.wire.http1.headers import HeaderCache
 from tests.log_events import keep_log_events
-from tests.unit.net.http.support import MemoryIntermediary, Peer
+from tests.unit.net.http.intermediary import MemoryIntermediary, Peer
 
 
 class Stream:

@@ -21,9 +21,9 @@ from pico.testing import MemoryNetwork, MemoryPipe
 from pico.wire.http1.events import HTTP1Limits, RequestHead
 from pico.wire.http1.headers import Header, HeaderCache
 from tests.heads import request_head
-from tests.unit.agent.support import OK, SERVICE_PORT, Service
+from tests.unit.agent.agent_network import OK, SERVICE_PORT, Service
+from tests.unit.net.http.intermediary import Peer
 from tests.unit.net.http.requester import PLAIN, QuietRequester
-from tests.unit.net.http.support import Peer
 
 UPGRADE = request_head(b"GET / HTTP/1.1\r\nHost: e\r\nConnection: Upgrade\r\nUpgrade: x\r\n\r\n")
 

@@ -19,9 +19,9 @@ from pico.config.access import AccessRule
 from pico.config.listener import HeaderChanges, Headers, ListenerConfig, RouteConfig
 from pico.errors import ConfigError
 from pico.net.deadlines import Deadlines
-from tests.unit.agent.access.test_rules import NEW_NODE
-from tests.unit.agent.inspector.test_service import InspectorCase
-from tests.unit.agent.support import AgentNetwork, request
+from tests.unit.agent.agent_network import AgentNetwork, request
+from tests.unit.agent.inspector.inspector_case import InspectorCase
+from tests.unit.dialing.memory_node import NEW_NODE
 
 BODY = b"console.log('hello');\n" * 200
 GZIP = b"Accept-Encoding: gzip, br"

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from pathlib import Path
-from ssl import PEM_cert_to_DER_cert
 from tempfile import TemporaryDirectory
 
 import msgspec
 from OpenSSL import SSL
-from OpenSSL.crypto import FILETYPE_ASN1, load_certificate
 from twisted.internet.interfaces import IOpenSSLContextFactory
 from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.trial.unittest import SynchronousTestCase
@@ -20,8 +18,8 @@ from pico.config.listener import HTTPClient, ListenerConfig, ServiceTLS
 from pico.errors import ConfigError
 from pico.net.http.client import FRESH
 from tests.log_events import keep_log_events
-from tests.unit.agent.support import OK, AgentNetwork, Service, request
-from tests.unit.net.tls import Authority
+from tests.unit.agent.agent_network import OK, AgentNetwork, Service, request
+from tests.unit.net.tls import Authority, with_malformed_certificate
 
 GET = request(b"GET /")
 LAST = b"HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -171,12 +169,6 @@ class RedirectTests(DeviceCase):
 class _Context:
     def __init__(self, context):
         self.getContext = lambda: context
-
-
-def with_malformed_certificate(context: SSL.Context, path: str) -> None:
-    """Give a context the certificate in a file, with a version that only OpenSSL accepts."""
-    encoded = PEM_cert_to_DER_cert(Path(path).read_text()).replace(b"\xa0\x03\x02\x01\x02", b"\xa0\x03\x02\x01\x03", 1)
-    context.use_certificate(load_certificate(FILETYPE_ASN1, encoded))
 
 
 class OldTLSTests(DeviceCase):

@@ -7,8 +7,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.config.access import AccessRule
 from pico.config.listener import HeaderChanges, Headers, ListenerConfig, Redirect, RequestLimit
 from pico.errors import ConfigError
-from tests.unit.agent.access.test_rules import NEW_NODE, OLD_NODE
-from tests.unit.agent.support import OK, SERVICE_PORT, AgentNetwork, request
+from tests.unit.agent.agent_network import OK, SERVICE_PORT, AgentNetwork, request
+from tests.unit.dialing.memory_node import NEW_NODE, OLD_NODE
 
 ADDRESS = f"service:{SERVICE_PORT}"
 APP = b"Origin: https://app.example.com"

@@ -10,8 +10,8 @@ from pico.config.listener import HTTPClient, ListenerConfig, ServiceTLS
 from pico.testing import HalfCloseRecordingProtocol
 from pico.wire.http2.events import ErrorCode
 from tests.log_events import keep_log_events
+from tests.unit.agent.agent_network import SERVICE_PORT, AgentNetwork, request
 from tests.unit.agent.http.http2_service import Call, HTTP2Service
-from tests.unit.agent.support import SERVICE_PORT, AgentNetwork, request
 from tests.unit.net.tls import Authority
 
 GET = request(b"GET /")

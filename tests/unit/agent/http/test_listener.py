@@ -20,8 +20,8 @@ from pico.net.tls_endpoint import TLSEndpoint
 from pico.testing import HalfCloseRecordingProtocol, MemoryNetwork, MemoryPipe
 from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http1.headers import HeaderCache
-from tests.unit.agent.support import OK, SERVICE_PORT, AgentNetwork, Service, request
-from tests.unit.net.http.support import Peer
+from tests.unit.agent.agent_network import OK, SERVICE_PORT, AgentNetwork, Service, request
+from tests.unit.net.http.intermediary import Peer
 from tests.unit.net.tls import Authority
 
 GET = request(b"GET /")

@@ -15,7 +15,7 @@ from pico.dialing.dialer import LocalNode
 from pico.errors import ConfigError
 from pico.node.ssh.arguments import parse_arguments
 from pico.testing import MemoryNetwork
-from tests.unit.agent.support import LISTENER, OK, AgentNetwork, request
+from tests.unit.agent.agent_network import LISTENER, OK, AgentNetwork, request
 
 API = RouteConfig(path="/api/*", addr="service:8080")
 STRIPPED = replace(API, strip_prefix=True)

@@ -11,7 +11,7 @@ from pico.agent.inspector.bodies import compress
 from pico.agent.inspector.exports import FORMS, export
 from pico.agent.inspector.masking import MASK
 from tests.executables import tool
-from tests.unit.agent.inspector.support import add_entry, make_store
+from tests.unit.agent.inspector.entries import add_entry, make_store
 
 SERVICE = "http://localhost:3000"
 

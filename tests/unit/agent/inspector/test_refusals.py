@@ -5,7 +5,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.access.rules import Rules, make_rule
 from pico.agent.inspector.refusals import explain_refusal
 from pico.config.access import AccessRule
-from tests.unit.agent.inspector.support import add_entry, make_store
+from tests.unit.agent.inspector.entries import add_entry, make_store
 
 DENY = AccessRule(deny=("everyone",), path=("/admin/*",), origin="agent.yaml:10")
 LOGIN = AccessRule(login=("ada@example.com", "*@example.org"), origin="agent.yaml:13")

@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.inspector.search import Search, no_filter_in
 from pico.agent.inspector.store import Entry
-from tests.unit.agent.inspector.support import add_entry, make_store
+from tests.unit.agent.inspector.entries import add_entry, make_store
 
 STRIPE = (b"POST /hooks/stripe?x=1", b"Content-Type: application/json", b"X-Pico-Client: 203.0.113.9")
 

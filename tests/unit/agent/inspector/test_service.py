@@ -3,9 +3,6 @@ from __future__ import annotations
 import gzip
 import hmac
 import json
-from typing import Any
-
-from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.inspector.bodies import MAX_DECOMPRESSED
 from pico.agent.inspector.masking import MASK
@@ -13,54 +10,14 @@ from pico.agent.inspector.messages import FrameReader
 from pico.config.access import AccessRule
 from pico.config.agent import Inspect
 from pico.config.listener import ListenerConfig, RouteConfig
-from pico.net.connecting import make_client_endpoint
-from pico.net.waiters import SingleProtocolFactory
 from pico.testing import RecordingProtocol
 from pico.wire.websocket.connection import FIN, TEXT, make_header
-from tests.unit.agent.support import LISTENER, OK, SERVICE_PORT, AgentNetwork, Service, request
+from tests.unit.agent.agent_network import OK, SERVICE_PORT, AgentNetwork, request
+from tests.unit.agent.inspector.inspector_case import InspectorCase
 
 JSON = b"Content-Type: application/json"
 
 WITH_SECRETS = request(b"POST /a?token=abc", JSON, b"Cookie: a=1", b"Content-Length: 15", body=b'{"token":"abc"}')
-
-
-class InspectorCase(SynchronousTestCase):
-    """An agent with its inspector, whose page is asked as a browser does."""
-
-    def start(self, listener: ListenerConfig = LISTENER, answer: bytes = b"", **settings: int) -> None:
-        self.net = AgentNetwork(listener, inspect=Inspect(**settings))
-        self.service: Service = self.net.service(answer=answer)
-        self.net.start()
-        assert self.net.inspector is not None
-        self.key = self.net.inspector.link.split("/")[3]
-
-    def connect(self) -> RecordingProtocol:
-        """Open a connection to the port of the page."""
-        client = RecordingProtocol()
-        make_client_endpoint(self.net.agent_host, "localhost", 4040).connect(SingleProtocolFactory(client))
-        self.net.pump()
-        return client
-
-    def send(
-        self, line: bytes, *lines: bytes, body: bytes = b"", host: bytes = b"localhost:4040"
-    ) -> tuple[int, bytes, bytes]:
-        """Send a request to the page's port; return status, head and body of the response."""
-        client = self.connect()
-        length = (b"Content-Length: %d" % len(body),) if body else ()
-        client.transport.write(request(line, *lines, *length, body=body, host=host))
-        self.net.pump()
-        head, _, content = client.received.partition(b"\r\n\r\n")
-        client.transport.loseConnection()
-        self.net.pump()
-        return int(head.split()[1]), head, content
-
-    def ask(self, path: str, body: object = None) -> Any:
-        """Ask the API, and return its answer."""
-        if body is None:
-            _, _, content = self.send(f"GET /{self.key}/{path}".encode())
-        else:
-            _, _, content = self.send(f"POST /{self.key}/{path}".encode(), body=json.dumps(body).encode())
-        return json.loads(content)
 
 
 class CaptureTests(InspectorCase):

@@ -6,7 +6,7 @@ from pico.agent.inspector.messages import FrameReader
 from pico.agent.inspector.store import MAX_ENTRIES, Store
 from pico.wire.websocket.connection import FIN, TEXT, make_header
 from tests.heads import request_head
-from tests.unit.agent.inspector.support import add_entry, make_store
+from tests.unit.agent.inspector.entries import add_entry, make_store
 
 HEAD = request_head(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 

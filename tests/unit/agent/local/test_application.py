@@ -19,7 +19,7 @@ from pico.net.http1.client import HTTP1ClientProtocol
 from pico.net.waiters import SingleProtocolFactory
 from pico.testing import MemoryPipe
 from pico.wire.http1.headers import HeaderCache
-from tests.unit.net.http.support import Peer
+from tests.unit.net.http.intermediary import Peer
 
 
 class _Reactor:

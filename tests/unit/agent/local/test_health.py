@@ -14,8 +14,8 @@ from pico.config.listener import HeaderChanges, Headers, HealthConfig, ListenerC
 from pico.errors import ConfigError
 from pico.net.deadlines import Deadlines
 from pico.testing import MemoryNetwork
-from tests.unit.agent.support import AgentNetwork
-from tests.unit.dialing.support import PICO
+from tests.unit.agent.agent_network import AgentNetwork
+from tests.unit.dialing.memory_node import PICO
 
 
 class HealthTests(SynchronousTestCase):

@@ -7,7 +7,7 @@ from pico.agent.local.loop_check import LoopCheck
 from pico.config.agent import AgentConfig
 from pico.config.listener import ListenerConfig
 from pico.tunnel.handshake import ProxyAddress
-from tests.unit.node.server.support import Network, Service
+from tests.unit.node.server.network import Network, Service
 
 
 class LoopCheckTests(SynchronousTestCase):

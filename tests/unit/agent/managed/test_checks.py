@@ -5,7 +5,7 @@ import re
 import msgspec
 
 from pico.wire.check_in import CheckRequest
-from tests.unit.agent.managed.support import DAY, Echoes, ManagedTestCase, Service, service
+from tests.unit.agent.managed.played_node import DAY, Echoes, ManagedTestCase, Service, service
 from tests.unit.net.tls import Authority
 
 

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.agent.managed.owner import APPROVALS_FILE, OWNER_STATUS_FILE, PROGRESS_FILE, OwnerLink, OwnerStatus
 from pico.agent.managed.timed import Approval, Moment, advance
 from pico.wire.check_in import MAX_TARGET_DURATION
-from tests.unit.agent.managed.support import START, ManagedTestCase, service
+from tests.unit.agent.managed.played_node import START, ManagedTestCase, service
 from tests.unit.base.faulty_disk import FaultyDisk
 
 DB = service("db", "tcp://10.0.0.3:5432")

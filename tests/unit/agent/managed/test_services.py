@@ -16,8 +16,8 @@ from pico.errors import ConfigError
 from pico.net.http.headers import header_value
 from pico.testing import RecordingProtocol
 from pico.wire.link_streams import Kind
-from tests.unit.agent.managed.support import START, ManagedTestCase, Service, service
-from tests.unit.dialing.support import refusal
+from tests.unit.agent.managed.played_node import START, ManagedTestCase, Service, service
+from tests.unit.dialing.memory_node import refusal
 from tests.unit.net.tls import Authority
 
 DB = service("db", "tcp://10.0.0.3:5432", by="ada")

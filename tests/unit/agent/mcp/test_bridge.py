@@ -20,8 +20,8 @@ from pico.net.http1.server import HTTP1ServerProtocol
 from pico.testing import MemoryPipe
 from pico.wire.http1.headers import HeaderCache
 from tests.log_events import keep_log_events
-from tests.unit.agent.mcp.test_calls import message
-from tests.unit.net.http.support import Peer
+from tests.unit.agent.mcp.messages import message
+from tests.unit.net.http.intermediary import Peer
 
 
 class _Reactor:

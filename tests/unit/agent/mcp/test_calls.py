@@ -10,24 +10,13 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.agent.mcp import calls as mcp_calls
 from pico.agent.mcp.calls import MAX_CALLS, MAX_MESSAGE, Calls, Message, NoMessage, Received, encode, parse
+from tests.unit.agent.mcp.messages import message, notification, response
 
 SUBSCRIPTION = "io.modelcontextprotocol/subscriptionId"
 
 
-def message(**members: object) -> Message:
-    return parse(json.dumps({"jsonrpc": "2.0", **members}, separators=(",", ":")).encode())
-
-
 def request(number: object, method: str = "tools/call", **metadata: object) -> Message:
     return message(id=number, method=method, params={"_meta": metadata})
-
-
-def notification(method: str, **params: object) -> Message:
-    return message(method=method, params=params)
-
-
-def response(number: object) -> Message:
-    return message(id=number, result={})
 
 
 class SharedTests(SynchronousTestCase):

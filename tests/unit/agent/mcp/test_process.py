@@ -18,8 +18,8 @@ from pico.testing import MemoryPipe
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import HeaderCache
 from tests.log_events import keep_log_events
-from tests.unit.agent.mcp.test_calls import message, notification, response
-from tests.unit.net.http.support import Peer
+from tests.unit.agent.mcp.messages import message, notification, response
+from tests.unit.net.http.intermediary import Peer
 
 #: More than a message may have, in pieces.
 PIECES, PIECE = 18, "x" * (MAX_MESSAGE // 16)

@@ -14,7 +14,7 @@ from pico.net.addresses import format_address
 from pico.testing import HalfCloseRecordingProtocol, MemoryTransport
 from pico.wire.link_streams import Answer, Kind, Preamble, Verdict, encode_answer, encode_preamble
 from tests.log_events import keep_log_events
-from tests.unit.agent.support import SERVICE_PORT, AgentNetwork, Service, request
+from tests.unit.agent.agent_network import SERVICE_PORT, AgentNetwork, Service, request
 
 #: Agrees with an agent for TCP that streams begin with a preamble.
 PICO = [b"x-pico-capabilities: go-away, tcp"]

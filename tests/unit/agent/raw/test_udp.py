@@ -12,7 +12,7 @@ from pico.config.listener import ListenerConfig
 from pico.testing import HalfCloseRecordingProtocol
 from pico.wire.link_streams import Answer, Kind, Preamble, Verdict, encode_answer, encode_datagram, encode_preamble
 from tests.log_events import keep_log_events
-from tests.unit.agent.support import AgentNetwork
+from tests.unit.agent.agent_network import AgentNetwork
 
 #: Agrees with an agent for UDP that streams begin with a preamble.
 PICO = [b"x-pico-capabilities: go-away, udp"]

@@ -13,7 +13,7 @@ import pico
 from pico.agent.update.folders import unpack, version_in
 from pico.base.standalone import PACKAGES
 from pico.wire.releases import BadRelease
-from tests.unit.agent.update.support import tar
+from tests.unit.agent.update.archives import tar
 
 
 class UnpackTests(SynchronousTestCase):

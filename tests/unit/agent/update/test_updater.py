@@ -25,9 +25,9 @@ from pico.wire.check_in import UpdateRequest
 from pico.wire.link_streams import Kind
 from pico.wire.releases import MANIFEST, ReleaseKey, archive_name
 from tests.signing import Signer
-from tests.unit.agent.managed.support import ManagedTestCase, PlayedNode, service
-from tests.unit.agent.update.support import tar
-from tests.unit.dialing.support import refusal
+from tests.unit.agent.managed.played_node import ManagedTestCase, PlayedNode, service
+from tests.unit.agent.update.archives import tar
+from tests.unit.dialing.memory_node import refusal
 
 INSTALLED, PREVIOUS, RUNNING, NEW = "1.0.0", "1.1.0", "1.2.0", "1.3.0"
 ARCHIVE = archive_name(system_name())

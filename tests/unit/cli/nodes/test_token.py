@@ -10,10 +10,11 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from pico.cli.nodes import token as token_commands
 from pico.node.tokens.keys import ALGORITHMS
 from tests.unit.cli.invoking import Outcome
 from tests.unit.cli.invoking import invoke as run_pico
-from tests.unit.node.tokens.support import CLAIMS, jwk_of, pem_of, sign
+from tests.unit.node.tokens.signed_tokens import CLAIMS, jwk_of, pem_of, sign
 
 
 def invoke(*arguments: str) -> Outcome:
@@ -25,6 +26,7 @@ class TokenTests(SynchronousTestCase):
         self.folder = Path(self.mktemp())
         self.folder.mkdir()
         self.name = str(self.folder / "token")
+        self.patch(token_commands, "SYSTEM_STATE", str(self.folder / "installed"))
 
     def issue(self, *arguments: str, key: str = "token.key") -> str:
         result = invoke("issue", f"--key={self.folder / key}", *arguments)

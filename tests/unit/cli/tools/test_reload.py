@@ -13,8 +13,8 @@ from pico.config.server import ServerConfig
 from pico.runtime.node_reload import make_reload
 from pico.runtime.sources import gather
 from tests.unit.cli.invoking import invoke
-from tests.unit.node.server.support import Network
-from tests.unit.node.ssh.support import make_key
+from tests.unit.node.server.network import Network
+from tests.unit.node.ssh.clients import make_key
 
 
 class OutcomeTests(SynchronousTestCase):

@@ -11,7 +11,7 @@ from pico.base.names import EndpointKey, TenantId
 from pico.config.sections import AccessLog, HeaderLists, Log
 from pico.net.http.access_log import MAX_HEADERS, MAX_PATH, MAX_VALUE, AccessLogger, HeaderFilter, LoggedRoute
 from tests.log_events import LogEvents
-from tests.unit.net.http.support import MemoryIntermediary, request
+from tests.unit.net.http.intermediary import MemoryIntermediary, request
 
 #: Settings, and the levels of the lines for a 200 and a 502.
 LEVELS = [

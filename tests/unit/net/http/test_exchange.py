@@ -6,7 +6,7 @@ from twisted.internet.error import ConnectionDone, ConnectionLost
 
 from pico.net.http.client import FailureKind
 from pico.testing.pipe import pump
-from tests.unit.net.http.support import GET, OK, SENT_GET, ExchangeTestCase, Peer, request
+from tests.unit.net.http.intermediary import GET, OK, SENT_GET, ExchangeTestCase, Peer, request
 
 
 class PlainTests(ExchangeTestCase):

@@ -11,8 +11,8 @@ from pico.net.http.server import ServerSettings
 from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http2.events import ErrorCode, HTTP2Settings
 from pico.wire.http2.frames import CONTINUATION, HEADERS
-from tests.unit.net.http.support import OK, Peer
-from tests.unit.net.http2.support import HTTP2Intermediary, frame
+from tests.unit.net.http.intermediary import OK, Peer
+from tests.unit.net.http2.clients import HTTP2Intermediary, frame
 
 LARGEST, LIMIT = 50_000, 200_000
 

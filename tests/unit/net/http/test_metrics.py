@@ -10,7 +10,7 @@ from pico.net.http.access_log import RequestMetricFamilies, RequestMetrics
 from pico.net.http.client import FailureKind
 from pico.net.http.exchange import Exchange
 from tests.heads import request_head
-from tests.unit.net.http.support import MemoryIntermediary
+from tests.unit.net.http.intermediary import MemoryIntermediary
 
 
 class RequestMetricsTests(SynchronousTestCase):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pico.net.http.client import FailureKind
 from pico.net.http.server import ServerSettings
-from tests.unit.net.http.support import GET, OK, ExchangeTestCase, Peer, request
+from tests.unit.net.http.intermediary import GET, OK, ExchangeTestCase, Peer, request
 
 
 class GoneTests(ExchangeTestCase):

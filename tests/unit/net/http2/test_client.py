@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.unit.net.http.support import Peer
-from tests.unit.net.http2.support import HTTP2Intermediary, Request, frame
+from tests.unit.net.http.intermediary import Peer
+from tests.unit.net.http2.clients import HTTP2Intermediary, Request, frame
 
 
 class LossTests(SynchronousTestCase):

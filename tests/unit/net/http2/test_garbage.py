@@ -6,8 +6,8 @@ import gc
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.unit.net.http.support import Peer
-from tests.unit.net.http2.support import HEAD, HTTP2Intermediary, Request, frame
+from tests.unit.net.http.intermediary import Peer
+from tests.unit.net.http2.clients import HEAD, HTTP2Intermediary, Request, frame
 
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4)
 

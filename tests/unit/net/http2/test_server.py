@@ -2,42 +2,12 @@
 
 from __future__ import annotations
 
-from twisted.trial.unittest import SynchronousTestCase
-
 from pico.net.http.client import FailureKind
 from pico.net.http.exchange import Exchange
 from pico.net.http.server import ServerSettings
 from pico.net.http2.connection import HTTP2Settings
 from pico.net.http2.server import LINGER, MAX_HEAD_BYTES, UnreadBodies
-from tests.unit.net.http.support import Peer
-from tests.unit.net.http2.support import HEAD, HTTP2Client, HTTP2Intermediary, frame
-
-
-class HTTP2TestCase(SynchronousTestCase):
-    settings: ServerSettings | None = None
-    http2: HTTP2Settings | None = None
-
-    def setUp(self) -> None:
-        self.intermediary = HTTP2Intermediary(1, self.settings, self.http2)
-        self.client = self.intermediary.http2_client()
-
-    def tearDown(self) -> None:
-        """Disconnect all clients, after which no connection or timer may be left."""
-        for connection in list(self.intermediary.open):
-            connection.abort()
-        self.intermediary.pump()
-        self.assertEqual(self.intermediary.open, set())
-        for service in self.intermediary.services:
-            self.assertEqual(service.acquired, service.released)
-            service.pool.stop()
-        self.intermediary.pump()
-        self.assertEqual(self.intermediary.clock.getDelayedCalls(), [])
-
-    def peer(self, connection: int = -1) -> Peer:
-        return self.intermediary.services[0].peers[connection]
-
-    def respond(self, data: bytes, connection: int = -1) -> None:
-        self.intermediary.say(self.peer(connection), data)
+from tests.unit.net.http2.clients import HEAD, HTTP2Client, HTTP2TestCase, frame
 
 
 class RequestTests(HTTP2TestCase):

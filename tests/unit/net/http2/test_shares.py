@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from pico.net.http2.shares import REVIEW, ClientShares
 from pico.wire.http2.events import ErrorCode
-from tests.unit.net.http2.support import Answer, HTTP2Client
-from tests.unit.net.http2.test_server import HTTP2TestCase
+from tests.unit.net.http2.clients import Answer, HTTP2Client, HTTP2TestCase
 
 OK = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok"
 LARGE = b"HTTP/1.1 200 OK\r\nContent-Length: 200000\r\n\r\n" + bytes(100_000)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import struct
 from collections.abc import Sequence
 from typing import cast
 
@@ -20,16 +19,12 @@ from pico.net.listening import listen_tcp
 from pico.node.acme.dns import ChallengeServer, listen
 from pico.testing import MemoryNetwork
 from tests.log_events import keep_log_events
+from tests.unit.node.acme.dns_queries import query
 
 CHALLENGE = "_acme-challenge.example.com"
 
 #: The SHA-256 digest of "one" in base64url.
 DIGEST = b"dpLDrTVAu4A8Ags67mbNiIcSMjTqDG5xQ8Ct1z_0Me0"
-
-
-def query(name: str, kind: int = dns.TXT, flags: int = 0x0100, cls: int = dns.IN, count: int = 1) -> bytes:
-    labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split(".") if label)
-    return struct.pack("!6H", 7, flags, count, 0, 0, 0) + labels + struct.pack("!BHH", 0, kind, cls)
 
 
 def read(data: bytes) -> dns.Message:

@@ -1,5 +1,5 @@
 """Tests for :mod:`pico.node.acme.peers`. Questions between nodes are tested in
-:mod:`tests.unit.node.server.test_certificates`.
+:mod:`tests.slow.node.server.test_certificates`.
 """
 
 from __future__ import annotations

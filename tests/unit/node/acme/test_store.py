@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import trustme
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -12,14 +11,9 @@ from pico.base.state_files import Saver
 from pico.errors import PicoError
 from pico.node.acme.limits import Orders
 from pico.node.acme.messages import CertificateFiles
-from pico.node.acme.store import CertificateStore, Issued, read_issued
+from pico.node.acme.store import CertificateStore, read_issued
 from tests.log_events import keep_log_events
-
-
-def issue(name: str) -> Issued:
-    issued = trustme.CA().issue_cert(name)
-    chain = b"".join(each.bytes() for each in issued.cert_chain_pems)
-    return read_issued(name, CertificateFiles(chain, issued.private_key_pem.bytes()))
+from tests.unit.node.acme.certificates import issue
 
 
 class StoreTests(SynchronousTestCase):

@@ -16,7 +16,7 @@ from pico.node.interfaces import Identity, NodeStatus
 from pico.node.server.verifiers import AllowAll
 from pico.testing import MemoryNetwork
 from tests.log_events import keep_log_events
-from tests.unit.node.admin.support import FakeNode, Response, fetch, serve
+from tests.unit.node.admin.fake_node import FakeNode, Response, fetch, serve
 
 
 class TokenHolders(AllowAll):

@@ -16,7 +16,7 @@ from pico.node.admin.port import AdminAccess, make_admin_site
 from pico.node.admin.sessions import DashboardSessions
 from pico.node.interfaces import Identity, NodeStatus
 from pico.testing import MemoryNetwork
-from tests.unit.node.admin.support import FakeNode, Request, Response, fetch, serve
+from tests.unit.node.admin.fake_node import FakeNode, Request, Response, fetch, serve
 
 
 class DashboardTests(SynchronousTestCase):

@@ -21,9 +21,9 @@ from pico.node.cluster.handshake import LinkError
 from pico.node.interfaces import NodeStatus
 from pico.testing import MemoryNetwork
 from pico.wire.link_handshake import HandshakeFailure
-from tests.unit.agent.support import Service as RawService
-from tests.unit.node.admin.support import FakeNode, Request, Response, fetch, serve
-from tests.unit.node.server.support import Service
+from tests.unit.agent.agent_network import Service as RawService
+from tests.unit.node.admin.fake_node import FakeNode, Request, Response, fetch, serve
+from tests.unit.node.server.network import Service
 
 
 @implementer(IStreamClientEndpoint)

@@ -10,7 +10,7 @@ from pico.base.names import EndpointKey, TenantId
 from pico.node.admin.port import DEFAULT_TUNNELS, MAX_KEYS, MAX_TUNNELS, make_admin_site
 from pico.node.interfaces import IGossipView, INodeView, ITunnels
 from pico.testing import MemoryNetwork
-from tests.unit.node.admin.support import FakeNode, Response, fetch, serve, tunnel
+from tests.unit.node.admin.fake_node import FakeNode, Response, fetch, serve, tunnel
 
 ROUTES = (
     "/health",

@@ -8,7 +8,7 @@ from pico.base.names import DEFAULT_TENANT, EndpointKey, NodeId, TenantId
 from pico.node.cluster.metrics import GossipView
 from pico.node.cluster.published import NodeProperty, Served
 from pico.node.interfaces import IGossipView
-from tests.unit.node.cluster.test_membership import MembershipTestCase
+from tests.unit.node.cluster.membership_case import MembershipTestCase
 
 
 class GossipViewTests(MembershipTestCase):

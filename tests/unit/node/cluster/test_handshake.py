@@ -11,7 +11,7 @@ from pico.net.waiters import SingleProtocolFactory
 from pico.node.cluster.handshake import Credentials, LinkError, NodeDialer
 from pico.testing import RecordingProtocol
 from pico.wire.link_handshake import Handshake, HandshakeFailure, NodeInstance, Purpose, Role
-from tests.unit.node.cluster.support import PORT, SECRET, LinkFixtureTestCase, Raw
+from tests.unit.node.cluster.links import PORT, SECRET, LinkFixtureTestCase, Raw
 
 
 class DialTests(LinkFixtureTestCase):

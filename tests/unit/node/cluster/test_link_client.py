@@ -20,8 +20,8 @@ from pico.tunnel.stream import TunnelStream
 from pico.wire.link_handshake import NodeInstance
 from pico.wire.link_streams import Preamble, encode_preamble
 from pico.wire.yamux.stream import YamuxLimits
-from tests.unit.node.cluster.support import PORT, SECRET, ByHand, E, LinkFixture, LinkFixtureTestCase
-from tests.unit.tunnel.support import HalfCloser
+from tests.unit.node.cluster.links import PORT, SECRET, ByHand, E, LinkFixture, LinkFixtureTestCase
+from tests.unit.tunnel.sessions import HalfCloser
 
 
 class User:

@@ -13,7 +13,7 @@ from pico.tunnel.session import TunnelSettings
 from pico.wire.link_handshake import Handshake, HandshakeFailure, NodeInstance, Purpose, Role
 from pico.wire.link_streams import Answer, Preamble, Verdict, encode_preamble
 from pico.wire.yamux.stream import YamuxLimits
-from tests.unit.node.cluster.support import SECRET, E, LinkFixture, LinkFixtureTestCase
+from tests.unit.node.cluster.links import SECRET, E, LinkFixture, LinkFixtureTestCase
 
 
 class PortTests(LinkFixtureTestCase):

@@ -1,67 +1,15 @@
-"""Tests for :mod:`pico.node.cluster.membership`. ``tests/unit/node/server/test_cluster.py`` tests joining with complete
+"""Tests for :mod:`pico.node.cluster.membership`. ``tests/slow/node/server/test_cluster.py`` tests joining with complete
 nodes.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from random import Random
-
-from twisted.internet.address import IPv4Address
-from twisted.logger import capturedLogs, formatEvent
-from twisted.trial.unittest import SynchronousTestCase
-
 from pico.base.names import DEFAULT_TENANT, EndpointKey, NodeId
-from pico.config.cluster import Cluster, Gossip
 from pico.errors import ConfigError
-from pico.node.cluster.handshake import Credentials, NodeDialer
 from pico.node.cluster.local_state import LOAD_SAMPLE_INTERVAL
-from pico.node.cluster.member_table import MemberTable
-from pico.node.cluster.membership import Membership
 from pico.node.cluster.published import NodeProperty, Served
-from pico.testing import MemoryNetwork
 from pico.wire.link_handshake import HandshakeFailure, NodeInstance
-
-PORT = 8003
-
-
-class MembershipTestCase(SynchronousTestCase):
-    def setUp(self) -> None:
-        self.network = MemoryNetwork()
-        self.over: list[tuple[str, int]] = []
-        self.silent: list[tuple[str, int]] = []
-        self.loads: dict[EndpointKey, int] = {}
-
-    def make(
-        self,
-        name: str = "a",
-        *,
-        seeds: Sequence[str] = (),
-        advertise: str = "",
-        generation: int = 1,
-    ) -> Membership:
-        host = self.network.host(name)
-        credentials = Credentials(NodeInstance(NodeId(name), generation))
-        return Membership(
-            Cluster(join=tuple(seeds), gossip=Gossip(advertise_addr=advertise)),
-            NodeDialer(credentials, reactor=host, clock=host, timeout=3),
-            table=MemberTable(),
-            loads=lambda: self.loads,
-            reactor=host,
-            random=Random(f"{name} {generation}"),
-            remotes=self,
-        )
-
-    def forget(self, node: NodeId, before: int) -> None:
-        self.over.append((node, before))
-
-    def probe(self, node: NodeId, generation: int) -> None:
-        self.silent.append((node, generation))
-
-    def open(self, membership: Membership, host: str = "", found: str = "") -> list[str]:
-        with capturedLogs() as events:
-            membership.open(host, IPv4Address("TCP", host or "0.0.0.0", PORT), lambda bound: found)
-        return [formatEvent(event) for event in events if event["log_level"].name == "warn"]
+from tests.unit.node.cluster.membership_case import PORT, MembershipTestCase
 
 
 class AddressTests(MembershipTestCase):

@@ -12,9 +12,9 @@ from pico.node.gossip.messages import TOKEN_SIZE, Intro
 from pico.node.gossip.udp import Gossip
 from pico.testing import MemoryNetwork
 from tests.scrape import value_of
-from tests.unit.node.gossip.test_udp import Running
+from tests.unit.node.gossip.running_member import Running
 from tests.unit.node.server.clusters import GossipCluster
-from tests.unit.node.server.support import Service
+from tests.unit.node.server.network import Service
 
 
 class GossipMetricsTests(SynchronousTestCase):

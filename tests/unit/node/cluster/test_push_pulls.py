@@ -1,4 +1,4 @@
-"""Tests for :mod:`pico.node.cluster.push_pulls`. ``tests/unit/node/server/test_cluster.py`` uses complete nodes."""
+"""Tests for :mod:`pico.node.cluster.push_pulls`. ``tests/slow/node/server/test_cluster.py`` uses complete nodes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pico.node.gossip.config import GossipLimits
 from pico.node.gossip.push_pull import PushPullProtocol
 from pico.testing import RecordingProtocol
 from pico.wire.link_handshake import HandshakeFailure, NodeInstance
-from tests.unit.node.cluster.test_membership import PORT, MembershipTestCase
+from tests.unit.node.cluster.membership_case import PORT, MembershipTestCase
 
 
 class _PushPullFactory(ServerFactory):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pico.tunnel.session import TunnelSettings
 from pico.wire.link_streams import Answer, Kind, Notice, NoticeReader, NoticeType, Preamble, Verdict, encode_preamble
 from pico.wire.yamux.stream import YamuxLimits
-from tests.unit.node.cluster.support import Dialler, E, LinkFixture, LinkFixtureTestCase
+from tests.unit.node.cluster.links import Dialler, E, LinkFixture, LinkFixtureTestCase
 
 
 class RelayTests(LinkFixtureTestCase):

@@ -29,8 +29,8 @@ from pico.wire.link_streams import (
     encode_answer,
     encode_notice,
 )
-from tests.unit.node.cluster.support import PORT, SECRET, ByHand, E, LinkFixtureTestCase
-from tests.unit.node.upstream.support import Waiter
+from tests.unit.node.cluster.links import PORT, SECRET, ByHand, E, LinkFixtureTestCase
+from tests.unit.node.upstream.tunnels import Waiter
 
 F = EndpointKey(DEFAULT_TENANT, "f")
 

@@ -15,7 +15,7 @@ from pico.net.tls_server import TLSPortFactory
 from pico.node.server.cluster import load_node_tls
 from tests.log_events import keep_log_events
 from tests.unit.net.tls import Authority
-from tests.unit.node.cluster.support import PORT, LinkFixtureTestCase
+from tests.unit.node.cluster.links import PORT, LinkFixtureTestCase
 
 
 class NodeTLSTests(LinkFixtureTestCase):

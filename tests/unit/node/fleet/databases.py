@@ -19,6 +19,15 @@ from pico.node.fleet.database import runner
 from tests.unit.node.server import machines
 from tests.unit.node.server.machines import Process
 
+#: The marked test cases of all imported modules.
+ON_BOTH_DATABASES = []
+
+
+def on_both_databases(case):
+    """Mark a test case that ``tests/system/test_fleet_postgresql.py`` repeats with a real PostgreSQL server."""
+    ON_BOTH_DATABASES.append(case)
+    return case
+
 
 class SQLiteFile:
     """A file that each node reaches through a link of its own, which can lead nowhere.

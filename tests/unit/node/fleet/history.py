@@ -14,10 +14,10 @@ from pico.config import notify
 from pico.config.agent import AgentConfig
 from pico.config.connect import Connect
 from pico.config.listener import ListenerConfig
-from tests.unit.node.fleet.support import Fleet, FleetTestCase, admin_token, json_of
+from tests.unit.node.fleet.memory_fleet import Fleet, FleetTestCase, admin_token, json_of
 from tests.unit.node.server.clusters import KEY
 from tests.unit.node.server.machines import Process
-from tests.unit.node.server.support import UPSTREAM, Service
+from tests.unit.node.server.network import UPSTREAM, Service
 
 OFFLINE, ONLINE, JOINED = "agent.offline", "agent.online", "agent.joined"
 

@@ -6,8 +6,8 @@ import shutil
 
 from pico.node.fleet.database.backup import copy_database
 from pico.node.fleet.membership.joining import UNKNOWN_KEY_GRACE
-from tests.unit.node.fleet.support import DAY, Device, FleetTestCase, admin_token, json_of
-from tests.unit.node.tokens.support import NOW
+from tests.unit.node.fleet.memory_fleet import DAY, Device, FleetTestCase, admin_token, json_of
+from tests.unit.node.tokens.signed_tokens import NOW
 
 
 class AdoptionTests(FleetTestCase):

@@ -11,14 +11,16 @@ from pico.config.proxy import Proxy
 from pico.config.server import Admin, Upstream
 from pico.node.fleet.membership.tokens import key_file, read_or_create
 from pico.node.fleet.operator_key import OPERATOR_KEY, operator_token
-from tests.unit.node.fleet.support import Device, FleetTestCase, admin_token, json_of
-from tests.unit.node.server.support import ADMIN
-from tests.unit.node.tokens.support import NOW, SECRET, sign
+from tests.unit.node.fleet.databases import on_both_databases
+from tests.unit.node.fleet.memory_fleet import Device, FleetTestCase, admin_token, json_of
+from tests.unit.node.server.network import ADMIN
+from tests.unit.node.tokens.signed_tokens import NOW, SECRET, sign
 
 INVITATIONS = "/fleet/invitations"
 ALL = {"endpoints": ["*"]}
 
 
+@on_both_databases
 class CallerTests(FleetTestCase):
     def test_change_needs_the_right_fleet(self):
         fleet = self.make_fleet()
@@ -99,6 +101,7 @@ class CallerTests(FleetTestCase):
         self.assertEqual(fleet.api("DELETE", f"{INVITATIONS}/{foreign['id']}", token=token).status, 404)
 
 
+@on_both_databases
 class InputTests(FleetTestCase):
     def test_whole_numbers_are_integers_however_they_are_written(self):
         fleet = self.make_fleet()

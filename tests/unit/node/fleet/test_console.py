@@ -14,11 +14,11 @@ from pico.config.server import Admin
 from pico.node.fleet.membership.tokens import key_file, read_or_create
 from pico.node.fleet.operator_key import OPERATOR_KEY, operator_token
 from pico.node.server.own_keys import cluster_keys
-from tests.unit.node.fleet.support import OPERATOR, FleetTestCase, admin_token, json_of
-from tests.unit.node.fleet.test_several_tenants import token_for
+from tests.unit.node.fleet.memory_fleet import OPERATOR, FleetTestCase, admin_token, json_of
+from tests.unit.node.fleet.tokens import token_for
 from tests.unit.node.server.clusters import KEY
-from tests.unit.node.server.support import ADMIN
-from tests.unit.node.tokens.support import NOW
+from tests.unit.node.server.network import ADMIN
+from tests.unit.node.tokens.signed_tokens import NOW
 
 OWN = ("Origin: https://admin.test", "Sec-Fetch-Site: same-origin")
 WITH_KEY = "x-pico-console: k"

@@ -12,9 +12,9 @@ from pico.config.fleet import FleetSettings
 from pico.node.fleet.releases.downloads import MIN_SHARE, STALL_TIMEOUT
 from pico.node.fleet.releases.store import CHUNK_BYTES
 from pico.wire.releases import download_path
+from tests.unit.node.fleet.memory_fleet import OPERATOR, Device, FleetTestCase, json_of
 from tests.unit.node.fleet.releases import ARCHIVE, publish
-from tests.unit.node.fleet.support import OPERATOR, Device, FleetTestCase, json_of
-from tests.unit.node.server.support import UPSTREAM, request_bytes
+from tests.unit.node.server.network import UPSTREAM, request_bytes
 
 CONTENT = random.Random(0).randbytes(3 * CHUNK_BYTES + 5)
 

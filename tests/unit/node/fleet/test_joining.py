@@ -11,11 +11,13 @@ from pico.config.proxy import Proxy
 from pico.node.fleet.membership.joining import MAX_GUESSES, MAX_REQUESTS
 from pico.node.fleet.membership.tokens import CHALLENGE_LIFETIME
 from pico.wire.fleet import CHALLENGE_PATH, JOIN_PATH, MAX_SIZE, TOKEN_PATH, encode
-from tests.unit.node.fleet.support import DAY, Device, FleetTestCase, json_of
-from tests.unit.node.server.support import UPSTREAM, Service, request_bytes
-from tests.unit.node.tokens.support import SECRET, sign
+from tests.unit.node.fleet.databases import on_both_databases
+from tests.unit.node.fleet.memory_fleet import DAY, Device, FleetTestCase, json_of
+from tests.unit.node.server.network import UPSTREAM, Service, request_bytes
+from tests.unit.node.tokens.signed_tokens import SECRET, sign
 
 
+@on_both_databases
 class InvitationTests(FleetTestCase):
     def setUp(self):
         self.fleet = self.make_fleet()
@@ -102,6 +104,7 @@ class InvitationTests(FleetTestCase):
             self.assertNotIn(secret.encode(), seen)
 
 
+@on_both_databases
 class GuardTests(FleetTestCase):
     def setUp(self):
         self.fleet = self.make_fleet()
@@ -206,3 +209,7 @@ class TokenTests(FleetTestCase):
             fleet.pump()
             fleet.skip(DAY / 2)
         self.assertEqual((client.body, bool(client.lost)), (b"x" * 60, False))
+
+
+class InterleavedInvitationTests(InvitationTests):
+    interleaves = True

@@ -15,9 +15,9 @@ from pico.node.fleet.releases.publishing import CheckedRelease
 from pico.wire.releases import MANIFEST, SIGNATURE, ReleaseKey, download_path, signers
 from tests.signing import Signer
 from tests.unit.base.faulty_disk import FaultyDisk, Killed
+from tests.unit.node.fleet.memory_fleet import FleetTestCase, admin_token, json_of
 from tests.unit.node.fleet.releases import ARCHIVE, publish
-from tests.unit.node.fleet.support import FleetTestCase, admin_token, json_of
-from tests.unit.node.server.support import UPSTREAM, request_bytes
+from tests.unit.node.server.network import UPSTREAM, request_bytes
 
 OTHER_BUILD = {ARCHIVE: b"another program", "install.sh": b"script"}
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from pico.node.fleet.membership.ledger import TIDY_INTERVAL
 from pico.node.fleet.membership.records import RETENTION
-from tests.unit.node.fleet.support import Device, FleetTestCase, admin_token, json_of
-from tests.unit.node.fleet.test_several_tenants import token_for
+from tests.unit.node.fleet.databases import on_both_databases
+from tests.unit.node.fleet.memory_fleet import Device, FleetTestCase, admin_token, json_of
+from tests.unit.node.fleet.tokens import token_for
 
 ROUTER = {"endpoint": "router", "address": "http://192.168.1.1"}
 
@@ -41,6 +42,7 @@ class NameTestCase(FleetTestCase):
         return found
 
 
+@on_both_databases
 class ServiceTests(NameTestCase):
     def setUp(self):
         super().setUp()
@@ -178,6 +180,7 @@ class OwnListenerTests(NameTestCase):
         self.assert_refused(self.invite(replica=True), 409, "nothing to mark")
 
 
+@on_both_databases
 class InvitationTests(NameTestCase):
     def test_shared_name_is_a_warning_and_keeps_no_agent_from_joining(self):
         created = [json_of(self.invite(name, services=[ROUTER])) for name in ("hq", "plant")]

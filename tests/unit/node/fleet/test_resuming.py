@@ -11,10 +11,10 @@ from pico.config.connect import Connect
 from pico.dialing.dialer import make_agent_token
 from pico.tunnel.handshake import DialError
 from pico.wire.releases import BadRelease
-from tests.unit.agent.support import Service
-from tests.unit.node.fleet.support import FleetTestCase
-from tests.unit.node.fleet.test_store import chunked, ranged, response
-from tests.unit.node.server.support import UPSTREAM
+from tests.unit.agent.agent_network import Service
+from tests.unit.node.fleet.download_responses import chunked, ranged, response
+from tests.unit.node.fleet.memory_fleet import FleetTestCase
+from tests.unit.node.server.network import UPSTREAM
 
 CONTENT = random.Random(0).randbytes(2 * PIECE_BYTES + 5)
 SIZE = len(CONTENT)

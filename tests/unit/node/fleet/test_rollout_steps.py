@@ -14,7 +14,7 @@ from pico.node.fleet.releases import rollouts
 from pico.node.fleet.releases.progress import MAX_ABSENCE, NOT_BACK, SECOND_LOOK, UPDATE_TIMEOUT
 from pico.node.fleet.remote.instructions import check_before, instruct, read_instructions
 from pico.wire.check_in import CHECK_LIFETIME, CheckRequest
-from tests.unit.node.fleet.test_update_histories import BREAKS_TRAFFIC, FAILS_TRIAL, GOOD, INSTALLED, SETTLE, World
+from tests.unit.node.fleet.update_model import BREAKS_TRAFFIC, FAILS_TRIAL, GOOD, INSTALLED, SETTLE, World
 
 NEW, NEWER, _ = GOOD
 

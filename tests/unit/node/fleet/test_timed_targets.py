@@ -5,7 +5,7 @@ import msgspec
 from pico.node.fleet.history.absences import DAMPING_INTERVAL
 from pico.node.fleet.remote.timed_targets import MAX_EVENTS
 from pico.wire.check_in import Report, TimedTarget
-from tests.unit.node.fleet.support import FleetTestCase, json_of
+from tests.unit.node.fleet.memory_fleet import FleetTestCase, json_of
 
 
 class TimedTargetTests(FleetTestCase):

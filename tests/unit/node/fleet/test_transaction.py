@@ -14,7 +14,7 @@ from pico.errors import LocalProtocolError
 from pico.node.fleet.database.connection import make_connection
 from pico.node.fleet.database.schema import MIGRATIONS, TABLES, columns_of
 from pico.node.fleet.database.transaction import DamagedRecord, DatabaseUnavailable, Mode
-from tests.source import SOURCE
+from tests.repository.source import SOURCE
 from tests.unit.base.faulty_disk import FaultyDisk
 
 COLUMNS = "agent, joined, tenant, name"

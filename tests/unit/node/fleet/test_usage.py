@@ -6,13 +6,15 @@ from pico.config.access import AccessRule
 from pico.config.listener import ListenerConfig
 from pico.config.proxy import ClientPort, Proxy, ProxyHTTP
 from pico.node.fleet.history.usage import INTERVAL, SPOOL
+from tests.unit.node.fleet.databases import on_both_databases
 from tests.unit.node.fleet.history import HistoryTestCase
-from tests.unit.node.server.support import DOWNLOAD, UPGRADE, request_bytes
-from tests.unit.node.tokens.support import NOW
+from tests.unit.node.server.network import DOWNLOAD, UPGRADE, request_bytes
+from tests.unit.node.tokens.signed_tokens import NOW
 
 SWITCHED = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\n"
 
 
+@on_both_databases
 class UsageTests(HistoryTestCase):
     def usage(self, query="", **options):
         """Return the requests, connections, bytes in and bytes out of each row, once all nodes have written them."""

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.node.gossip.config import DEFAULT_TIMING
 from pico.node.gossip.failure_detector import Probes
-from tests.unit.node.gossip.support import token
+from tests.unit.node.gossip.peers import token
 
 
 class ProbeOrderTests(SynchronousTestCase):

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.node.gossip.config import DEFAULT_LIMITS
 from pico.node.gossip.messages import Address
 from pico.testing import MemoryGroup, MemoryMember
-from tests.unit.node.gossip.support import OLD, SHORT_EXPIRY, all_agree, all_alive
+from tests.unit.node.gossip.peers import OLD, SHORT_EXPIRY, all_agree, all_alive
 
 NEW = b"a new secret of the group"
 

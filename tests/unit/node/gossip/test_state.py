@@ -7,7 +7,7 @@ from itertools import pairwise
 from pico.node.gossip.config import GossipLimits
 from pico.node.gossip.messages import DIGEST_SIZE, ENTRY_SIZE, Intro, read_entries
 from pico.node.gossip.state import MAX_DIGESTS, TOMBSTONE_EXPIRY, PeerStatus
-from tests.unit.node.gossip.support import ADDRESS, EXPIRY, PeersTestCase, token
+from tests.unit.node.gossip.peers import ADDRESS, EXPIRY, PeersTestCase, token
 
 
 class MemberListTests(PeersTestCase):

@@ -7,7 +7,7 @@ from pico.node.gossip.failure_detector import INCARNATION, LEFT, SUSPECTED, Susp
 from pico.node.gossip.messages import MAX_INCARNATION
 from pico.node.gossip.state import Peer, PeerStatus
 from pico.node.gossip.versioned_map import Change
-from tests.unit.node.gossip.support import PeersTestCase, token
+from tests.unit.node.gossip.peers import PeersTestCase, token
 
 
 def suspects(peer: Peer, incarnation: int = 0) -> Change:

@@ -18,7 +18,7 @@ from pico.node.gossip.messages import (
 )
 from pico.node.gossip.state import Peer, PeerStatus
 from pico.node.gossip.sync import Difference, PendingDelta, add_deltas, add_requests, compare, requested_deltas
-from tests.unit.node.gossip.support import PeersTestCase, token
+from tests.unit.node.gossip.peers import PeersTestCase, token
 
 
 class SyncTestCase(PeersTestCase):

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from random import Random
 
 from twisted.internet.address import IPv4Address, IPv6Address
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IAddress, IUDPTransport
+from twisted.internet.interfaces import IUDPTransport
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import implementer
@@ -18,41 +17,10 @@ from pico.node.gossip.member import Member
 from pico.node.gossip.messages import Address
 from pico.node.gossip.push_pull import PushPullFailed
 from pico.node.gossip.sessions import Keyring
-from pico.node.gossip.state import BecameUnreachable, Changed, Event, IdTaken, Joined, Left, Unresponsive
+from pico.node.gossip.state import BecameUnreachable, Changed, IdTaken, Joined, Left, Unresponsive
 from pico.node.gossip.udp import Gossip
-from pico.testing import MemoryDatagramPort, MemoryHost, MemoryNetwork, MemoryPipe
-
-
-class Running:
-    def __init__(self, host: MemoryHost, *seeds: str, generation: int = 1, port: int = 8003) -> None:
-        def make(bound: IAddress) -> Member:
-            return Member(
-                id=host.name,
-                generation=generation,
-                address=(host.address, port_of(bound)),
-                keyring=Keyring([b"the secret of this group"]),
-                random=Random(f"{host.name} {generation}"),
-                now=host.seconds(),
-            )
-
-        self.events: list[Event] = []
-        self.batches: list[int] = []
-        self.is_broken = False
-        self.gossip = Gossip(host, host.nameResolver, make, on_events=self._take, seeds=seeds)
-        self.port: MemoryDatagramPort = host.listenUDP(port, self.gossip, maxPacketSize=65535)
-
-    def _take(self, events: Sequence[Event]) -> None:
-        self.events += events
-        self.batches.append(len(events))
-        if self.is_broken:
-            raise RuntimeError("no")
-
-    def view(self, of: str) -> dict[bytes, bytes]:
-        peer = self.gossip.member.peers.find(of)
-        return {} if peer is None else dict(peer.keys.items())
-
-    def kinds(self) -> list[type]:
-        return [type(event) for event in self.events]
+from pico.testing import MemoryNetwork, MemoryPipe
+from tests.unit.node.gossip.running_member import Running
 
 
 class GossipTests(SynchronousTestCase):

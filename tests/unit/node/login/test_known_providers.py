@@ -11,10 +11,10 @@ from pico.net.web_client import Document, WebClient
 from pico.node.login.flow import PendingLogin
 from pico.node.login.github import GitHub
 from pico.node.login.provider import IdentityProvider, OpenIDProvider
-from tests.unit.node.login import test_provider
+from tests.unit.node.login.memory_provider import ISSUER, parameters
+from tests.unit.node.login.provider_case import CALLBACK, LOGIN, ProviderTestCase
 from tests.unit.node.login.providers import ADDRESS, PROVIDERS, KnownProvider
-from tests.unit.node.login.support import ISSUER, parameters
-from tests.unit.node.tokens.support import NOW
+from tests.unit.node.tokens.signed_tokens import NOW
 
 _TENANT = "11111111-2222-3333-4444-555555555555"
 
@@ -28,7 +28,7 @@ class _RedirectingClient(WebClient):
         return await super().request(method, url.replace(self.issuer.rstrip("/"), ISSUER), *arguments)
 
 
-class KnownProviderTests(test_provider.ProviderTestCase):
+class KnownProviderTests(ProviderTestCase):
     def make(self, known: KnownProvider, **settings: object) -> IdentityProvider:
         """Let the provider in memory act as a known one, and return Pico's client for it."""
         self.setUp()
@@ -38,18 +38,18 @@ class KnownProviderTests(test_provider.ProviderTestCase):
         config = Login(issuer=issuer, client_id="pico", client_secret="s", **settings)
         if known.api:
             self.provider.others = {"/login/oauth/access_token": {"access_token": "a"}, **known.api}
-            return GitHub(config, test_provider.CALLBACK, client, host, api=issuer)
+            return GitHub(config, CALLBACK, client, host, api=issuer)
         paths = {"authorization_endpoint": "authorize", "token_endpoint": "token", "jwks_uri": "jwks"}
         paths["userinfo_endpoint"] = "userinfo"
         self.provider.metadata = {"issuer": issuer, **{key: f"{issuer.rstrip('/')}/{paths[key]}" for key in paths}}
         self.provider.claims = {"iss": issuer, "aud": "pico", "sub": "1", "exp": NOW + 300, "iat": NOW}
         self.provider.claims.update(known.id_token)
         self.provider.userinfo = {"sub": "1", **known.userinfo}
-        return OpenIDProvider(config, test_provider.CALLBACK, client, clock=host, time_of_day=lambda: NOW)
+        return OpenIDProvider(config, CALLBACK, client, clock=host, time_of_day=lambda: NOW)
 
     def begin(self, known: KnownProvider, accounts: IdentityProvider, *groups: str) -> PendingLogin:
         """Begin a login. The provider sends the groups only if Pico requests their scope."""
-        login = replace(test_provider.LOGIN, note=replace(test_provider.LOGIN.note, groups=groups))
+        login = replace(LOGIN, note=replace(LOGIN.note, groups=groups))
         scopes = parameters(self.result(accounts.login_url(login, "state")))["scope"].split()
         self.provider.expect(login)
         if known.groups is not None and known.groups.scope in ("", *scopes):

@@ -7,38 +7,14 @@ from base64 import b64encode
 from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
-from twisted.trial.unittest import SynchronousTestCase
 
 from pico.access.authenticators.login_accounts import Person
 from pico.config.login import Login
-from pico.errors import PicoError
-from pico.net.web_client import WebClient
-from pico.node.login.flow import LoginState, PendingLogin
 from pico.node.login.github import MAX_PAGES, GitHub
 from pico.node.login.provider import MAX_AGE, RETRY, OpenIDProvider
-from pico.testing import MemoryNetwork
-from tests.unit.node.login.support import ISSUER, Provider, parameters
-from tests.unit.node.tokens.support import NOW
-
-CALLBACK = "https://example.com/_pico/callback"
-LOGIN = PendingLogin("v" * 43, LoginState("", "shop", "https://shop.example.com/", "b", NOW, ("shop",)))
-
-
-class ProviderTestCase(SynchronousTestCase):
-    def setUp(self) -> None:
-        self.network = MemoryNetwork()
-        self.provider = Provider(self.network)
-        self.client = WebClient(self.network.host("node"), connect_timeout=3, max_body=100_000, environment={})
-
-    def result(self, coroutine: object) -> object:
-        found = Deferred.fromCoroutine(coroutine)
-        self.network.pump()
-        return self.successResultOf(found)
-
-    def failure(self, coroutine: object) -> str:
-        found = Deferred.fromCoroutine(coroutine)
-        self.network.pump()
-        return str(self.failureResultOf(found, PicoError).value)
+from tests.unit.node.login.memory_provider import ISSUER, parameters
+from tests.unit.node.login.provider_case import CALLBACK, LOGIN, ProviderTestCase
+from tests.unit.node.tokens.signed_tokens import NOW
 
 
 class ProviderTests(ProviderTestCase):

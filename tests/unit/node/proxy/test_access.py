@@ -15,8 +15,8 @@ from pico.net.http.client import FailureKind
 from pico.node.interfaces import ISelector
 from pico.node.proxy.port import ProxyPort
 from tests.log_events import keep_log_events
-from tests.unit.net.http.support import Peer, Service
-from tests.unit.node.proxy.support import ProxyIntermediary, make_proxy_port
+from tests.unit.net.http.intermediary import Peer, Service
+from tests.unit.node.proxy.intermediary import ProxyIntermediary, make_proxy_port
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 

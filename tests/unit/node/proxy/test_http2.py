@@ -16,9 +16,8 @@ from pico.node.proxy.headers import TrustedProxies
 from pico.node.proxy.port import ProxySettings
 from pico.node.server.client_listeners import HTTP2Clients
 from tests.log_events import keep_log_events
-from tests.unit.net.http2.support import HTTP2Client
-from tests.unit.node.proxy.support import OneUpstream, ProxyIntermediary, make_proxy_port
-from tests.unit.node.proxy.test_port import Serving
+from tests.unit.net.http2.clients import HTTP2Client
+from tests.unit.node.proxy.intermediary import OneUpstream, ProxyIntermediary, Serving, make_proxy_port
 
 NO_CONTENT = b"HTTP/1.1 204 No Content\r\n\r\n"
 

@@ -15,8 +15,8 @@ from pico.node.proxy.oauth import ProtectedResource
 from pico.node.proxy.port import ProxyPort
 from pico.wire.http1.events import RequestHead
 from pico.wire.http1.headers import Fields
-from tests.unit.net.http.support import MemoryIntermediary, Peer, Service
-from tests.unit.node.proxy.support import ProxyIntermediary, make_policy, make_proxy_port
+from tests.unit.net.http.intermediary import MemoryIntermediary, Peer, Service
+from tests.unit.node.proxy.intermediary import ProxyIntermediary, make_policy, make_proxy_port
 
 ACME = TenantId("acme")
 

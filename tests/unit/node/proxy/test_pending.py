@@ -19,8 +19,8 @@ from pico.node.proxy.metrics import WAITS, ProxyMetrics
 from pico.node.proxy.pending import REFUSAL_COOLDOWN, LostEndpoints, PendingRequests
 from tests.log_events import keep_log_events
 from tests.scrape import value_of
-from tests.unit.net.http.support import Peer, Service
-from tests.unit.node.proxy.support import ProxyIntermediary, make_proxy_port
+from tests.unit.net.http.intermediary import Peer, Service
+from tests.unit.node.proxy.intermediary import ProxyIntermediary, make_proxy_port
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 

@@ -13,8 +13,8 @@ from pico.errors import RemoteProtocolError
 from pico.node.interfaces import Identity, ISelector, IVerifier
 from pico.node.proxy.domains import Domains
 from tests.log_events import keep_log_events
-from tests.unit.net.http.support import Peer, Service
-from tests.unit.node.proxy.support import OneUpstream, ProxyIntermediary, make_policy, make_proxy_port
+from tests.unit.net.http.intermediary import Peer, Service
+from tests.unit.node.proxy.intermediary import OneUpstream, ProxyIntermediary, Serving, make_policy, make_proxy_port
 
 
 @implementer(IVerifier)
@@ -50,18 +50,6 @@ class ServingTenant:
 
     def choose(self, key: EndpointKey, tried: Sequence[object]) -> Service | None:
         return self._upstream if key.tenant == "acme" else None
-
-
-@implementer(ISelector)
-class Serving:
-    """Selects an upstream for one endpoint."""
-
-    def __init__(self, upstream: Service, endpoint: str) -> None:
-        self._endpoint = endpoint
-        self._upstream = upstream
-
-    def choose(self, key: EndpointKey, tried: Sequence[object]) -> Service | None:
-        return self._upstream if key.endpoint == self._endpoint else None
 
 
 def read_error(client: Peer) -> tuple[int, str]:

@@ -10,7 +10,7 @@ from twisted.internet.protocol import ServerFactory
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.node.server.client_listeners import make_redirect_site
-from tests.unit.node.server.support import Client, Network
+from tests.unit.node.server.network import Client, Network
 
 
 async def find(name: str) -> Sequence[tuple[str, str]]:

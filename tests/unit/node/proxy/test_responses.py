@@ -6,8 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.server import ServerConfig
 from pico.node.server.node import make_server
-from tests.unit.node.server.support import PROXY, Network
-from tests.unit.node.tokens.support import sign
+from tests.unit.node.server.network import PROXY, Network
+from tests.unit.node.tokens.signed_tokens import sign
 
 
 class OfflineEndpointTests(SynchronousTestCase):

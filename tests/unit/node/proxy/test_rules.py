@@ -11,7 +11,7 @@ from pico.net.http.responses import Response
 from pico.node.proxy.domains import HostRoute
 from pico.node.proxy.middleware import HSTS, Middleware
 from pico.wire.http1.events import ResponseHead
-from tests.unit.node.proxy.support import OneUpstream, ProxyIntermediary, make_proxy_port
+from tests.unit.node.proxy.intermediary import OneUpstream, ProxyIntermediary, make_proxy_port
 
 
 class Greeting(Middleware):

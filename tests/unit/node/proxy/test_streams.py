@@ -29,9 +29,9 @@ from pico.testing import HalfCloseRecordingProtocol, MemoryPipe, pump
 from pico.wire.link_streams import Answer, Kind, Preamble, PreambleReader, Verdict, encode_answer
 from tests.log_events import keep_log_events
 from tests.scrape import value_of
-from tests.unit.node.proxy.support import make_authorizer
-from tests.unit.node.upstream.support import make_upstream
-from tests.unit.tunnel.support import HalfCloser, SessionPair
+from tests.unit.node.proxy.intermediary import make_authorizer
+from tests.unit.node.upstream.tunnels import make_upstream
+from tests.unit.tunnel.sessions import HalfCloser, SessionPair
 
 TENANT = TenantId("t")
 KEY = EndpointKey(TENANT, "e")

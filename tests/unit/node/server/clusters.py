@@ -25,7 +25,7 @@ from pico.node.server.node import make_server
 from pico.node.server.service import NodeService
 from pico.testing import MemoryHost, StaticMembers
 from pico.wire.link_handshake import NodeInstance
-from tests.unit.node.server.support import ADMIN, GOSSIP, PROXY, Client, Network, Service, request_bytes
+from tests.unit.node.server.network import ADMIN, GOSSIP, PROXY, Client, Network, Service, request_bytes
 
 KEY = b"the cluster's secret, long and random"
 

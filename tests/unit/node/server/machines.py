@@ -19,8 +19,8 @@ from pico.node.parent.messages import Briefing
 from pico.node.server.node import make_server
 from pico.node.server.service import NodeService
 from pico.testing import MemoryHost, MemoryPipe
-from tests.unit.node.server.support import GOSSIP, Network
-from tests.unit.node.tokens.support import NOW
+from tests.unit.node.server.network import GOSSIP, Network
+from tests.unit.node.tokens.signed_tokens import NOW
 
 
 class Process(MemoryHost):

@@ -23,10 +23,10 @@ from pico.errors import ListenError
 from pico.node.interfaces import ITunnels
 from pico.node.server.service import NodeService
 from pico.node.upstream.open_tunnels import OpenTunnels
-from tests.unit.node.admin.support import Response, fetch
+from tests.unit.node.admin.fake_node import Response, fetch
 from tests.unit.node.server.clusters import KEY, GossipCluster
-from tests.unit.node.server.support import ADMIN, UPSTREAM, Network, Service
-from tests.unit.node.tokens.support import SECRET, sign
+from tests.unit.node.server.network import ADMIN, UPSTREAM, Network, Service
+from tests.unit.node.tokens.signed_tokens import SECRET, sign
 
 _PIKO_UPGRADE = (
     b"GET /piko/v1/upstream/e HTTP/1.1\r\nHost: node\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"

@@ -12,8 +12,8 @@ from pico.config.server import Admin, ServerConfig, Upstream
 from pico.config.tenants import Tenant
 from pico.node.server.node import make_server
 from tests.log_events import keep_log_events
-from tests.unit.node.server.support import ADMIN, PROXY, UPSTREAM, Network, Service
-from tests.unit.node.tokens.support import NOW, SECRET, sign
+from tests.unit.node.server.network import ADMIN, PROXY, UPSTREAM, Network, Service
+from tests.unit.node.tokens.signed_tokens import NOW, SECRET, sign
 
 OWNER = {"sub": "customer1", "jti": "7f3a"}
 

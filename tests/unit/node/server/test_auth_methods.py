@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hmac
 import re
-from base64 import b64encode
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -13,12 +12,8 @@ from pico.access.open_exchanges import CHECK_INTERVAL
 from pico.access.page import MARK
 from pico.node.tokens.keys import sign_token
 from tests.log_events import keep_log_events
-from tests.unit.node.server.support import DOWNLOAD, OK, Client, Network, Service, load_node, request_bytes
-
-
-def basic(password: str) -> str:
-    return f"Authorization: Basic {b64encode(f'any:{password}'.encode()).decode()}"
-
+from tests.unit.node.server.credentials import KEY, basic, token
+from tests.unit.node.server.network import DOWNLOAD, OK, Client, Network, Service, load_node, request_bytes
 
 PASSWORDS = """
 access:
@@ -29,12 +24,6 @@ access:
 """
 
 OPERATOR = basic("otter")
-
-KEY = "0123456789abcdef" * 2
-
-
-def token(*endpoints: str, tenant: str = "") -> str:
-    return sign_token({"pico": {"endpoints": endpoints, "tenant": tenant}}, KEY)
 
 
 class AskingTests(SynchronousTestCase):

@@ -12,8 +12,8 @@ from pico.config.auth import ClientAuth, KeySet
 from pico.config.listener import ListenerConfig
 from pico.config.proxy import ClientPort, ProtectedEndpoint
 from pico.config.tenants import Tenant
-from tests.unit.node.server.support import DOWNLOAD, OK, Service, request_bytes
-from tests.unit.node.server.test_private import (
+from tests.unit.node.server.network import DOWNLOAD, OK, Service, request_bytes
+from tests.unit.node.server.private_case import (
     LISTENERS,
     PASSTHROUGH,
     PROXY,
@@ -23,9 +23,9 @@ from tests.unit.node.server.test_private import (
     bearer,
     get,
 )
-from tests.unit.node.server.test_udp import UPGRADE
-from tests.unit.node.tokens.support import NOW, SECRET, jwk_of, sign
-from tests.unit.wire.test_client_hello import openssl_hello
+from tests.unit.node.server.udp_echo import UPGRADE
+from tests.unit.node.tokens.signed_tokens import NOW, SECRET, jwk_of, sign
+from tests.unit.wire.client_hellos import openssl_hello
 
 HOST = "web.acme.example.com"
 PREVIEW = "main.previews.acme.example.com"

@@ -20,7 +20,7 @@ from pico.config.proxy import Proxy
 from pico.node.server.access import VisitorSecrets
 from tests.log_events import keep_log_events
 from tests.unit.node.server.clusters import GossipCluster
-from tests.unit.node.server.support import UPSTREAM, Client, Network, Service, load_node
+from tests.unit.node.server.network import UPSTREAM, Client, Network, Service, load_node
 
 HOST = "e.localhost"
 

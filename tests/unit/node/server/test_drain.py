@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.agent.events import AgentConnected, AgentLost
 from pico.node.proxy.client_connections import DRAIN_IDLE
 from pico.node.server.service import pluralize
-from tests.unit.node.server.support import ADMIN, GET, GOSSIP, OK, PROXY, UPGRADE, UPSTREAM, NodeTestCase, Service
+from tests.unit.node.server.network import ADMIN, GET, GOSSIP, OK, PROXY, UPGRADE, UPSTREAM, NodeTestCase, Service
 
 
 class DrainTests(NodeTestCase):

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.config.listener import HealthConfig, ListenerConfig
 from tests.unit.node.server.clusters import GossipCluster
-from tests.unit.node.server.support import Network, Service
+from tests.unit.node.server.network import Network, Service
 
 LISTENER = ListenerConfig(endpoint_id="e", addr="4000", health=HealthConfig(path="/ready", interval=1.0))
 

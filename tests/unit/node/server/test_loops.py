@@ -7,7 +7,7 @@ from pico.config.listener import ListenerConfig
 from pico.config.proxy import ClientPort, Proxy
 from pico.config.server import ServerConfig
 from tests.log_events import keep_log_events
-from tests.unit.node.server.support import NodeTestCase, Service
+from tests.unit.node.server.network import NodeTestCase, Service
 
 
 class LoopTests(NodeTestCase):

@@ -18,7 +18,7 @@ from pico.errors import ConfigError, ListenError
 from pico.node.server.node import make_server
 from pico.wire.yamux.stream import YamuxLimits
 from tests.log_events import keep_log_events
-from tests.unit.node.server.support import (
+from tests.unit.node.server.network import (
     ADMIN,
     GET,
     GOSSIP,

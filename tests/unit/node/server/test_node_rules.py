@@ -11,7 +11,7 @@ from pico.config.listener import ListenerConfig
 from pico.errors import ConfigError
 from pico.node.proxy.access import find_rules, make_tables
 from tests.log_events import keep_log_events
-from tests.unit.node.server.support import DOWNLOAD, Network, Service, load_node, request_bytes
+from tests.unit.node.server.network import DOWNLOAD, Network, Service, load_node, request_bytes
 
 NODE = """
 access:

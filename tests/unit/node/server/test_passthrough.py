@@ -25,11 +25,11 @@ from pico.testing import RecordingProtocol
 from pico.tunnel.handshake import ProxyAddress
 from pico.wire.proxy_protocol import ProxyHeader, ProxyHeaderReader
 from tests.log_events import keep_log_events
-from tests.unit.net.test_tls_server import EchoFactory
+from tests.unit.net.fakes import EchoFactory
 from tests.unit.net.tls import Authority
-from tests.unit.node.server.support import PROXY, Network, NodeTestCase, Service, request_bytes
-from tests.unit.node.tokens.support import SECRET, sign
-from tests.unit.wire.test_client_hello import openssl_hello
+from tests.unit.node.server.network import PROXY, Network, NodeTestCase, Service, request_bytes
+from tests.unit.node.tokens.signed_tokens import SECRET, sign
+from tests.unit.wire.client_hellos import openssl_hello
 
 PASSTHROUGH = 8443
 

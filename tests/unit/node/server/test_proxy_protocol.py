@@ -8,7 +8,7 @@ from pico.config.server import Admin, ServerConfig
 from pico.errors import ConfigError
 from pico.wire.proxy_protocol import ProxyHeader, encode_header
 from tests.log_events import keep_log_events
-from tests.unit.node.server.support import ADMIN, GET, UPGRADE, UPSTREAM, Network, NodeTestCase, Service, request_bytes
+from tests.unit.node.server.network import ADMIN, GET, UPGRADE, UPSTREAM, Network, NodeTestCase, Service, request_bytes
 
 CLIENT = "203.0.113.7"
 HEADER = encode_header(2, ProxyHeader((CLIENT, 5000), ("198.51.100.1", 443)))

@@ -27,8 +27,8 @@ from pico.wire.fleet import CHALLENGE_PATH
 from tests.log_events import keep_log_events
 from tests.unit.cli.invoking import Outcome, invoke
 from tests.unit.net.tls import Authority
-from tests.unit.node.server.support import UPGRADE, Client, Network, Service
-from tests.unit.node.tokens.support import NOW, SECRET
+from tests.unit.node.server.network import UPGRADE, Client, Network, Service
+from tests.unit.node.tokens.signed_tokens import NOW, SECRET
 
 _BROWSER = "Accept: text/html,*/*;q=0.8"
 

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.config.listener import ListenerConfig
 from pico.config.server import Rebalance, Upstream
 from tests.unit.node.server.clusters import GossipCluster
-from tests.unit.node.server.support import OK, Client, Service
+from tests.unit.node.server.network import OK, Client, Service
 
 #: Move everything above the average within a second.
 AT_ONCE = Upstream(rebalance=Rebalance(threshold=0.1, shed_rate=1, min_conns=2))

@@ -24,8 +24,8 @@ from pico.node.server.node import make_server
 from pico.node.server.reload import Reloaded, Reloader, fixed_changes
 from tests.log_events import keep_log_events
 from tests.unit.net.tls import Authority
-from tests.unit.node.server.support import ADMIN, GET, PROXY, Client, NodeTestCase, Service, request_bytes
-from tests.unit.node.tokens.support import jwk_of, sign
+from tests.unit.node.server.network import ADMIN, GET, PROXY, Client, NodeTestCase, Service, request_bytes
+from tests.unit.node.tokens.signed_tokens import jwk_of, sign
 
 _KEY = "0123456789abcdef0123456789abcdef"
 

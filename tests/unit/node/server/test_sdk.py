@@ -19,7 +19,7 @@ from pico.testing.network import MemoryHost
 from pico.tunnel.handshake import DialError
 from pico.tunnel.stream import TunnelStream
 from tests.unit.node.server.clusters import GossipCluster
-from tests.unit.node.server.support import PROXY, UPSTREAM, request_bytes
+from tests.unit.node.server.network import PROXY, UPSTREAM, request_bytes
 
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 

@@ -17,8 +17,8 @@ from pico.node.server.cluster import StaticCluster
 from pico.node.server.node import make_server
 from pico.node.server.service import NodeService
 from pico.testing import MemoryPipe, StaticMembers
-from tests.unit.net.support import FakeNotifier
-from tests.unit.node.server.support import OK, PROXY, UPGRADE, Client, NodeTestCase, Service
+from tests.unit.net.fakes import FakeNotifier
+from tests.unit.node.server.network import OK, PROXY, UPGRADE, Client, NodeTestCase, Service
 
 
 class ReadinessTests(NodeTestCase):

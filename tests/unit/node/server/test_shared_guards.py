@@ -11,10 +11,10 @@ from pico.net.websocket import WebSocketTransport
 from pico.tunnel.session import TunnelSession, TunnelSettings
 from pico.wire.websocket.connection import ByteStream, Side
 from pico.wire.yamux.session import Role
-from tests.unit.node.server.support import UPGRADE, UPSTREAM, Client
-from tests.unit.node.server.test_private import PROXY
-from tests.unit.node.server.test_shared_tunnels import SharedTestCase
-from tests.unit.node.tokens.support import sign
+from tests.unit.node.server.network import UPGRADE, UPSTREAM, Client
+from tests.unit.node.server.private_case import PROXY
+from tests.unit.node.server.shared_case import SharedTestCase
+from tests.unit.node.tokens.signed_tokens import sign
 
 
 class GuardTests(SharedTestCase):

@@ -16,9 +16,9 @@ from pico.errors import ConfigError
 from pico.node.server.node import make_server
 from pico.wire.proxy_protocol import ProxyHeader, encode_header
 from tests.log_events import keep_log_events
-from tests.unit.node.server.support import Network
-from tests.unit.node.ssh.test_authorized_keys import ED25519
-from tests.unit.node.tokens.support import NOW
+from tests.unit.node.server.network import Network
+from tests.unit.node.ssh.keys import ED25519
+from tests.unit.node.tokens.signed_tokens import NOW
 
 _CLUSTER = Cluster(secret_keys=("0123456789abcdef",))
 

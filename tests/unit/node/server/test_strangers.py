@@ -11,11 +11,11 @@ from pico.config.access import AccessRule
 from pico.config.listener import ListenerConfig
 from pico.node.upstream.protection import HOLD
 from tests.log_events import keep_log_events
-from tests.unit.node.server.support import UPGRADE as TUNNEL
-from tests.unit.node.server.support import UPSTREAM, Network, Service, load_node
-from tests.unit.node.server.test_private import bearer, get
-from tests.unit.node.server.test_udp import UPGRADE
-from tests.unit.node.tokens.support import SECRET, sign
+from tests.unit.node.server.network import UPGRADE as TUNNEL
+from tests.unit.node.server.network import UPSTREAM, Network, Service, load_node
+from tests.unit.node.server.private_case import bearer, get
+from tests.unit.node.server.udp_echo import UPGRADE
+from tests.unit.node.tokens.signed_tokens import SECRET, sign
 
 KEYS = f"upstream: {{auth: {{hmac_secret_key: '{SECRET}'}}}}\n"
 DB = ListenerConfig(endpoint_id="db", addr="4000", protocol="tcp")

@@ -25,9 +25,9 @@ from pico.forwarder.ports import ForwardedPort, Forwarder, LocalPort
 from pico.testing import HalfCloseRecordingProtocol, MemoryTransport
 from pico.tunnel.handshake import DialError
 from tests.log_events import keep_log_events
-from tests.unit.node.server.support import PROXY, Client, HalfClosingClient, Network, request_bytes
-from tests.unit.node.tokens.support import SECRET, sign
-from tests.unit.wire.test_captures import connections
+from tests.unit.node.server.network import PROXY, Client, HalfClosingClient, Network, request_bytes
+from tests.unit.node.tokens.signed_tokens import SECRET, sign
+from tests.unit.wire.captures import connections
 
 LISTENER = ListenerConfig(endpoint_id="e", addr="4000", protocol="tcp")
 

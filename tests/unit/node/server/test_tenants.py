@@ -2,34 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from twisted.trial.unittest import SynchronousTestCase
-from zope.interface import implementer
 from zope.interface.verify import verifyObject
 
 from pico.agent.events import AgentConnected, AgentRefused
 from pico.agent.service import AgentService
 from pico.base.names import DEFAULT_TENANT, EndpointKey, TenantId
 from pico.config.server import ServerConfig, Upstream
-from pico.errors import RemoteProtocolError
 from pico.node.interfaces import Identity, IVerifier
 from pico.node.server.verifiers import AllowAll
 from pico.node.tokens.verify import Endpoints
-from tests.unit.node.server.support import Client, Network, Service, request_bytes
-
-
-@implementer(IVerifier)
-class ByHeader:
-    """A verifier that trusts a header with the tenant, and allows the endpoints "e" and "f"."""
-
-    def verify(self, header: Callable[[bytes], bytes]) -> Identity:
-        tenant = header(b"x-piko-tenant-id").decode()
-        if not tenant:
-            raise RemoteProtocolError(401, "missing authorization")
-        if tenant not in ("ours", "theirs", "others"):
-            raise RemoteProtocolError(403, "unknown tenant")
-        return Identity(TenantId(tenant), frozenset({"e", "f"}))
+from tests.unit.node.server.header_verifier import ByHeader
+from tests.unit.node.server.network import Client, Network, Service, request_bytes
 
 
 class SeamTests(SynchronousTestCase):

@@ -8,8 +8,8 @@ from pico.config.auth import ClientAuth
 from pico.config.proxy import Proxy
 from pico.config.server import Admin
 from tests.unit.node.server.clusters import ClusterTestCase
-from tests.unit.node.server.support import ADMIN, Service, request_bytes
-from tests.unit.node.tokens.support import NOW, SECRET, sign
+from tests.unit.node.server.network import ADMIN, Service, request_bytes
+from tests.unit.node.tokens.signed_tokens import NOW, SECRET, sign
 
 
 def token(subject="bob", issued=NOW, tenant="", **claims):

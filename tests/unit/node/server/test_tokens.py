@@ -20,8 +20,8 @@ from pico.node.server.node import make_server
 from pico.node.tokens.keys import sign_token
 from tests.log_events import keep_log_events
 from tests.scrape import value_of
-from tests.unit.node.server.support import ADMIN, Client, Network, Service, request_bytes
-from tests.unit.node.tokens.support import CLAIMS, NOW, SECRET, jwk_of, pem_of, sign
+from tests.unit.node.server.network import ADMIN, Client, Network, Service, request_bytes
+from tests.unit.node.tokens.signed_tokens import CLAIMS, NOW, SECRET, jwk_of, pem_of, sign
 
 TOKEN = sign({"pico": {"endpoints": ["e", "f-*"]}}).decode()
 

@@ -20,40 +20,14 @@ from pico.dialing.node_client import DialSettings, NodeClient
 from pico.forwarder.ports import ForwardedUDPPort, Forwarder
 from pico.net.datagrams import DatagramStream
 from pico.net.websocket import WebSocketTransport
-from pico.testing import MemoryHost
 from pico.wire.websocket.connection import ByteStream, Side
 from tests.log_events import keep_log_events
 from tests.unit.node.server.clusters import GossipCluster, LinksTestCase
-from tests.unit.node.server.support import PROXY, Client, request_bytes
-
-UPGRADE = (
-    "Connection: Upgrade",
-    "Upgrade: websocket",
-    "Sec-WebSocket-Version: 13",
-    "Sec-WebSocket-Key: MDEyMzQ1Njc4OWFiY2RlZg==",
-)
+from tests.unit.node.server.network import PROXY, Client, request_bytes
+from tests.unit.node.server.udp_echo import UPGRADE, Echo
 
 #: For clients of the endpoint "u".
 PORT = 5353
-
-
-class Echo(DatagramProtocol):
-    """A service that sends each datagram back.
-
-    :ivar clients: the addresses that it has seen.
-    """
-
-    noisy = False
-
-    def __init__(self, host: MemoryHost) -> None:
-        self.clients: list[tuple[str, int]] = []
-        host.listenUDP(5300, self, "", 65_536)
-
-    def datagramReceived(self, datagram: bytes, addr: tuple[str, int]) -> None:
-        if addr not in self.clients:
-            self.clients.append(addr)
-        if self.transport is not None:
-            self.transport.write(datagram.upper(), addr)
 
 
 class UDPTests(LinksTestCase):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pico.config.listener import ListenerConfig
 from pico.testing import MemoryTransport
 from tests.unit.agent.http.http2_service import HTTP2Service
-from tests.unit.node.server.support import OK, Client, NodeTestCase, Service, request_bytes
+from tests.unit.node.server.network import OK, Client, NodeTestCase, Service, request_bytes
 
 BODY = bytes(700_000)
 

@@ -11,7 +11,7 @@ from pico.net.http.client import FRESH
 from pico.node.server.upstream import upstream_settings
 from pico.tunnel.session import MIN_STREAM_IDS
 from pico.wire.yamux.stream import YamuxLimits
-from tests.unit.node.server.support import OK, Network, Service, request_bytes
+from tests.unit.node.server.network import OK, Network, Service, request_bytes
 
 
 class UsedUpTests(SynchronousTestCase):

@@ -9,9 +9,9 @@ from pico.config.access import AccessRule
 from pico.config.listener import ListenerConfig
 from pico.node.server.node import make_server
 from pico.node.tokens.keys import sign_token
-from tests.unit.node.server.support import DOWNLOAD, Client, Network, Service, load_node
-from tests.unit.node.server.test_auth_methods import KEY, basic, token
-from tests.unit.node.tokens.support import NOW
+from tests.unit.node.server.credentials import KEY, basic, token
+from tests.unit.node.server.network import DOWNLOAD, Client, Network, Service, load_node
+from tests.unit.node.tokens.signed_tokens import NOW
 
 AUTH = f"auth: {{hmac_secret_key: {KEY}}}"
 HTTPS = "proxy: {public_url: 'https://*.example.com'}"

@@ -9,12 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.node.ssh.authorized_keys import AuthorizedKey, find_doubts, parse_keys
 from pico.node.ssh.login import read_keys
+from tests.unit.node.ssh.keys import ECDSA, ED25519
 
-ED25519 = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIDa9TaOXb8A0l7j1kPs4pCa3p6oXxzIXqkPGmwEJkCXn"
-ECDSA = (
-    "ecdsa-sha2-nistp256 AAAAE2VjZHNhLXNoYTItbmlzdHAyNTYAAAAIbmlzdHAyNTYAAABBBLXo0QUCDvhsPGXbVvbUmLFSrMRAG0KRLdEn6Jgv"
-    "BLUOIhv1vZl+LJYaOU0qPPRyOMLSWsE0mYxvbbpxhGTSAuk="
-)
 NEW_YEAR = datetime(2027, 1, 1, tzinfo=UTC).timestamp()
 
 

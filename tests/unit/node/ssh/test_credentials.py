@@ -21,8 +21,8 @@ from pico.node.tokens.key_set import FixedKeys
 from pico.node.tokens.keys import secret_key
 from pico.node.tokens.verifier import TenantVerifier, TokenVerifier
 from pico.node.tokens.verify import Right, TokenPolicy
-from tests.unit.node.ssh.test_authorized_keys import ECDSA, ED25519
-from tests.unit.node.tokens.support import NOW, SECRET, sign
+from tests.unit.node.ssh.keys import ECDSA, ED25519
+from tests.unit.node.tokens.signed_tokens import NOW, SECRET, sign
 
 CLIENT = "203.0.113.9"
 ACME = TenantId("acme")

@@ -11,8 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.access.page import MARK
 from pico.node.ssh.interfaces import SSHLimits, SSHUser
-from tests.unit.dialing.support import refusal
-from tests.unit.node.ssh.support import OK, Client, Login, Session, SSHNetwork, allow_all
+from tests.unit.dialing.memory_node import refusal
+from tests.unit.node.ssh.clients import OK, Client, Login, Session, SSHNetwork, allow_all
 
 
 class _Refused(SSHChannel):

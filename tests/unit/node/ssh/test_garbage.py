@@ -9,7 +9,7 @@ from twisted.internet.address import IPv4Address
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.testing import MemoryPipe, RecordingProtocol
-from tests.unit.node.ssh.support import OK, Client, Login, Session, SSHNetwork
+from tests.unit.node.ssh.clients import OK, Client, Login, Session, SSHNetwork
 
 #: The packages whose objects must not be part of a cycle.
 PACKAGES = ("pico.node.ssh", "pico.tunnel", "pico.wire", "pico.agent", "pico.client", "pico.auth", "pico.access")

@@ -14,7 +14,7 @@ from pico.errors import RemoteProtocolError
 from pico.node.ssh.connection import WindowBudget
 from pico.node.ssh.messages import Message, number, string
 from pico.testing import HalfCloseRecordingProtocol, RecordingProducer, RecordingProtocol
-from tests.unit.node.ssh.support import Wire
+from tests.unit.node.ssh.clients import Wire
 
 
 class StreamTests(SynchronousTestCase):

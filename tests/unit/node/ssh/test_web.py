@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from pico.config.ssh import SSH
-from tests.unit.forwarder.support import ForwarderTestCase, token_of
-from tests.unit.node.ssh import support as ssh
+from tests.unit.forwarder.forwarder_case import ForwarderTestCase, token_of
+from tests.unit.node.ssh import clients as ssh
 
 
 class WebChannelTests(ForwarderTestCase):

@@ -11,50 +11,20 @@ from pico.config.auth import TunnelAuth
 from pico.config.fleet import FleetSettings
 from pico.config.listener import ListenerConfig
 from pico.config.server import Upstream
-from pico.config.tenants import Tenant
 from pico.errors import ConfigError
 from pico.node.staff.api_site import MAX_PENDING
 from pico.node.staff.sign_in import CODE_LIFETIME
 from pico.wire.jwt import read_token
 from pico.wire.staff import SIGNED_OUT, challenge_of, confirmation_code
-from tests.unit.node.fleet.support import OPERATOR, json_of
-from tests.unit.node.login.support import Provider, parameters
-from tests.unit.node.server.support import PROXY as PROXY_PORT
-from tests.unit.node.server.support import Service, request_bytes
-from tests.unit.node.server.test_logins import LOGIN, PAGE, PROXY, location_of
-from tests.unit.node.server.test_private import PrivateTestCase
-from tests.unit.node.staff.support import CONSOLE, HOST, LINK, URL, VERIFIER, Desk, links_of, login_with, rule
+from tests.unit.node.fleet.memory_fleet import OPERATOR, json_of
+from tests.unit.node.login.memory_provider import Provider, parameters
+from tests.unit.node.server.login_browser import LOGIN, PAGE, PROXY, location_of
+from tests.unit.node.server.network import PROXY as PROXY_PORT
+from tests.unit.node.server.network import request_bytes
+from tests.unit.node.staff.desk import CONSOLE, HOST, LINK, URL, VERIFIER, links_of, login_with, rule
+from tests.unit.node.staff.staff_case import RULES, StaffTestCase
 
-EVERYTHING = "connect status fleet expose update"
-RULES = (
-    rule("group:support", "all", "admin"),
-    rule("group:support", ("globex",), "db", "connect expose"),
-    rule("group:admins", "all", "*", EVERYTHING),
-    rule("bob@example.com", ("globex",), "*", EVERYTHING),
-    rule("carol@example.com", (), "*"),
-)
 NAMES = ("acme/admin", "acme/db", "globex/admin", "globex/db", "admin", "db")
-
-
-class StaffTestCase(PrivateTestCase):
-    def start(self, *rules, **settings):
-        tenants = (Tenant(id="acme", domains=("*.acme.example.com",)),)
-        self.net = self.make_fleet("ab", proxy=PROXY, tenants=tenants, login=login_with(*rules, **settings))
-        self.provider, self.service = Provider(self.net), Service()
-
-    def start_customers(self):
-        self.start(*RULES)
-        listeners = tuple(ListenerConfig(endpoint_id=name, addr="4000") for name in ("admin", "db"))
-        for tenant in ("acme", "globex", ""):
-            self.start_agent(f"at-{tenant or 'home'}", self.service, listeners, tenant=tenant, private=True)
-
-    def desk(self, email="ada@example.com", groups=("support", "chess")):
-        return Desk(self.net, self.provider, email, groups)
-
-    def reload(self, **settings):
-        for machine in self.net.machines.values():
-            machine.reload(**settings)
-        self.net.advance(1)
 
 
 class FormerDomainTests(StaffTestCase):

@@ -8,8 +8,8 @@ from pico.dialing.core import TokenPlan
 from pico.node.admin.problems import problems_in
 from pico.node.interfaces import SeenToken
 from pico.node.tokens.expiring import MAX_PER_TENANT, find_expiring
-from tests.unit.node.fleet.support import DAY, FleetTestCase, json_of
-from tests.unit.node.tokens.support import NOW, sign
+from tests.unit.node.fleet.memory_fleet import DAY, FleetTestCase, json_of
+from tests.unit.node.tokens.signed_tokens import NOW, sign
 
 
 def token(lifetime, left, idle=0, subject="backend", tenant=""):

@@ -14,8 +14,8 @@ from pico.net.web_client import WebClient
 from pico.node.tokens.key_set import MAX_KEY_SET, MIN_INTERVAL, PublishedKeys, fetch_key_set, read_key_set
 from pico.testing import MemoryNetwork
 from tests.log_events import keep_log_events
-from tests.unit.node.server.support import Service
-from tests.unit.node.tokens.support import jwk_of
+from tests.unit.node.server.network import Service
+from tests.unit.node.tokens.signed_tokens import jwk_of
 
 
 def key_set(*ids: str) -> bytes:

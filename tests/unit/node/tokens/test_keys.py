@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from twisted.trial.unittest import SynchronousTestCase
 
 from pico.node.tokens.keys import MAX_KEYS, Key, parse_key_set, public_key, public_keys, secret_key
-from tests.unit.node.tokens.support import SECRET, jwk_of, pem_of
+from tests.unit.node.tokens.signed_tokens import SECRET, jwk_of, pem_of
 
 
 def key_set(*entries: object) -> bytes:

@@ -13,7 +13,7 @@ from pico.node.tokens.key_set import FixedKeys, KeySource
 from pico.node.tokens.keys import secret_key
 from pico.node.tokens.verifier import TenantVerifier, TokenVerifier
 from pico.node.tokens.verify import Right, TokenPolicy
-from tests.unit.node.tokens.support import NOW, SECRET, sign
+from tests.unit.node.tokens.signed_tokens import NOW, SECRET, sign
 
 OURS, THEIRS, NODE = "ours" * 10, "theirs" * 10, SECRET
 

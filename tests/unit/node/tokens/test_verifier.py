@@ -19,7 +19,7 @@ from pico.node.tokens.key_set import FixedKeys, KeySource
 from pico.node.tokens.keys import Key, parse_key_set, secret_key
 from pico.node.tokens.verifier import TokenVerifier
 from pico.node.tokens.verify import Right, TokenPolicy
-from tests.unit.node.tokens.support import CLAIMS, NOW, SECRET, jwk_of, sign
+from tests.unit.node.tokens.signed_tokens import CLAIMS, NOW, SECRET, jwk_of, sign
 
 
 class Issuer(KeySource):

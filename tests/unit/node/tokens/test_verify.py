@@ -27,7 +27,7 @@ from pico.node.tokens.verify import (
     UnknownKey,
     verify_token,
 )
-from tests.unit.node.tokens.support import CLAIMS, NOW, PRIVATE, SECRET, jwk_of, pem_of, segment, sign
+from tests.unit.node.tokens.signed_tokens import CLAIMS, NOW, PRIVATE, SECRET, jwk_of, pem_of, segment, sign
 
 KEYS = [secret_key(SECRET), public_key(pem_of("RS"))]
 ANY = TokenPolicy()

@@ -34,7 +34,7 @@ from pico.tunnel.stream_pool import StreamPoolSettings
 from pico.wire.http1.events import HTTP1Limits
 from pico.wire.http1.headers import HeaderCache
 from tests.scrape import value_of
-from tests.unit.dialing.support import RecordingUser, make_dialer
+from tests.unit.dialing.memory_node import RecordingUser, make_dialer
 
 PORT = 8001
 

@@ -7,9 +7,9 @@ from twisted.internet.error import ConnectionDone
 
 from pico.testing import RecordingProtocol
 from pico.tunnel.handshake import DialError
-from tests.unit.dialing.support import RecordingUser, make_dialer
+from tests.unit.dialing.memory_node import RecordingUser, make_dialer
 from tests.unit.node.upstream.port import DEFAULTS, PICO, RECONNECT, REQUEST, PortTestCase
-from tests.unit.node.upstream.support import load
+from tests.unit.node.upstream.tunnels import load
 
 
 class DrainTests(PortTestCase):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.internet.protocol import Factory
 
 from pico.net.listening import listen_tcp
-from tests.unit.dialing.support import RecordingUser
+from tests.unit.dialing.memory_node import RecordingUser
 from tests.unit.node.upstream.port import PORT, REQUEST, PortTestCase
 
 

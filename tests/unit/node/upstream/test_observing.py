@@ -10,7 +10,7 @@ from pico.testing import RecordingProtocol
 from pico.tunnel.session import TunnelSettings
 from tests.log_events import keep_log_events
 from tests.unit.node.upstream.port import DEFAULTS, PortTestCase
-from tests.unit.node.upstream.support import load
+from tests.unit.node.upstream.tunnels import load
 
 
 class LogTests(PortTestCase):

@@ -10,9 +10,9 @@ from pico.base.names import DEFAULT_TENANT, EndpointKey, TenantId
 from pico.testing import MemoryPipe, RecordingProtocol
 from pico.tunnel.handshake import ProxyAddress
 from pico.tunnel.session import TunnelSettings
-from tests.unit.dialing.support import RecordingUser
+from tests.unit.dialing.memory_node import RecordingUser
 from tests.unit.node.upstream.port import DEFAULTS, PICO, RECONNECT, REQUEST, OneToken, PortTestCase, request
-from tests.unit.node.upstream.support import load
+from tests.unit.node.upstream.tunnels import load
 
 #: A ping of yamux in a masked message, and its answer.
 PING = bytes.fromhex("828c 00000000 0002 0001 00000000 00000007")

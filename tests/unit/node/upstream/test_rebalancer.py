@@ -13,10 +13,10 @@ from pico.config.server import Rebalance
 from pico.node.interfaces import IVerifier
 from pico.node.upstream.port import UpstreamPort, UpstreamPortSettings
 from pico.node.upstream.rebalancer import ATTEMPTS, MOVE_TIMEOUT, PERIOD, SETTLED, RebalancePolicy, Rebalancer, State
-from tests.unit.dialing.support import RecordingUser
+from tests.unit.dialing.memory_node import RecordingUser
 from tests.unit.node.upstream.port import DEFAULTS, RECONNECT, PortTestCase
 from tests.unit.node.upstream.simulation import SimulatedCluster
-from tests.unit.node.upstream.support import load
+from tests.unit.node.upstream.tunnels import load
 
 #: Agents in memory do not answer pings.
 PORT_SETTINGS = attrs.evolve(DEFAULTS, max_tunnels=100, max_connections=200)

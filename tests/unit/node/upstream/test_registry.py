@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.base.names import ACCESS, DEFAULT_TENANT, EndpointKey, TenantId
 from pico.node.upstream.registry import Registry
 from pico.node.upstream.tunnel import TunnelUpstream
-from tests.unit.node.upstream.support import load, make_upstream
+from tests.unit.node.upstream.tunnels import load, make_upstream
 
 KEY = EndpointKey(DEFAULT_TENANT, "e")
 OURS, THEIRS = TenantId("ours"), TenantId("theirs")

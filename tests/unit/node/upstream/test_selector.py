@@ -25,7 +25,7 @@ from pico.testing import MemoryNetwork, StaticMembers
 from pico.tunnel.stream_pool import StreamPoolSettings
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.link_handshake import NodeInstance
-from tests.unit.node.upstream.support import Waiter, load, make_upstream
+from tests.unit.node.upstream.tunnels import Waiter, load, make_upstream
 
 KEY = EndpointKey(DEFAULT_TENANT, "e")
 

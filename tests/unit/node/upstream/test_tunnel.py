@@ -7,8 +7,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.net.http.client import FailureKind
 from pico.tunnel.session import TunnelSettings
 from pico.wire.yamux.stream import YamuxLimits
-from tests.unit.node.upstream.support import Waiter, make_upstream
-from tests.unit.tunnel.support import SessionPair
+from tests.unit.node.upstream.tunnels import Waiter, make_upstream
+from tests.unit.tunnel.sessions import SessionPair
 
 
 class TunnelUpstreamTests(SynchronousTestCase):

@@ -8,9 +8,9 @@ from pico.wire.http1.client import ClientConnection
 from pico.wire.http1.events import HTTP1Limits, ResponseHead
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.http1.server import ServerConnection
+from tests.unit.wire.http1.messages import FORGIVEN, REQUEST_DIFFERENCES, REQUESTS_REFUSED, RESPONSES
 from tests.unit.wire.http1.oracles import fetch, serve
-from tests.unit.wire.http1.test_oracles import FORGIVEN, REQUEST_DIFFERENCES, REQUESTS_REFUSED, RESPONSES
-from tests.unit.wire.http1.test_parsing import plain
+from tests.unit.wire.http1.plain_events import plain
 from tests.unit.wire.splits import every_split
 
 LENIENT = HTTP1Limits(lenient=True)

@@ -1,41 +1,19 @@
 from __future__ import annotations
 
 import tracemalloc
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from pico.wire.events import Failed
 from pico.wire.http1.client import ClientConnection
-from pico.wire.http1.events import Data, EndOfMessage, Event, Framing, HTTP1Limits, RequestHead, ResponseHead
+from pico.wire.http1.events import Framing, HTTP1Limits, RequestHead
 from pico.wire.http1.headers import HeaderCache
 from pico.wire.http1.server import ServerConnection
 from tests.unit.wire.http1.oracles import fetch, serve
+from tests.unit.wire.http1.plain_events import Plain, plain
 from tests.unit.wire.splits import every_split
-
-Plain = tuple[object, ...]
-
-
-def plain(events: Iterable[Event]) -> list[Plain]:
-    """Turn events into values, joining consecutive data."""
-    out: list[Plain] = []
-    for event in events:
-        if isinstance(event, RequestHead):
-            out.append(("request", event.method, event.path, event.framing, event.keep_alive))
-        elif isinstance(event, ResponseHead):
-            out.append(("response", event.status, event.framing, event.keep_alive))
-        elif isinstance(event, Data):
-            if out and out[-1][0] == "data":
-                out[-1] = ("data", out[-1][1] + event.data)
-            else:
-                out.append(("data", event.data))
-        elif isinstance(event, EndOfMessage):
-            out.append(("end", *(header.line for header in event.trailers)))
-        elif isinstance(event, Failed):
-            out.append(("failed", event.error.code, event.error.reason))
-    return out
 
 
 def server(limits: HTTP1Limits) -> ServerConnection:

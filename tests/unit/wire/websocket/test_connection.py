@@ -13,7 +13,7 @@ from pico.errors import LocalProtocolError
 from pico.wire.events import Failed
 from pico.wire.websocket.connection import MASKED_FRAME, Bytes, ByteStream, Side, no_masks
 from tests.unit.wire.splits import every_split
-from tests.unit.wire.websocket.support import (
+from tests.unit.wire.websocket.frames import (
     BINARY,
     CLOSE,
     CONT,

@@ -11,7 +11,7 @@ from wsproto.connection import Connection, ConnectionType
 from wsproto.events import BytesMessage, CloseConnection, Ping, Pong, TextMessage
 
 from pico.wire.websocket.connection import MASKED_FRAME, ByteStream, Side
-from tests.unit.wire.websocket.support import feed, plain
+from tests.unit.wire.websocket.frames import feed, plain
 
 
 def joined(side: Side) -> tuple[ByteStream, Connection]:

@@ -23,7 +23,7 @@ from pico.wire.yamux.stream import (
     YamuxLimits,
 )
 from tests.unit.wire.yamux.recordings import BIG, NAMES, TO_AGENT, TO_NODE, recording
-from tests.unit.wire.yamux.support import Plain, W, drain, frames, pieces, plain
+from tests.unit.wire.yamux.sessions import Plain, W, drain, frames, pieces, plain
 
 #: Cuts what the peer sent at once into what arrives at once.
 Cut = Callable[[bytes], Iterator[bytes]]

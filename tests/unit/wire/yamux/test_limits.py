@@ -13,7 +13,7 @@ from pico.errors import LocalProtocolError, TunnelBusy, TunnelError
 from pico.wire.yamux.session import Role, YamuxSession
 from pico.wire.yamux.stream import ACK, DATA, FIN, GO_AWAY, HEADER, PING, RST, SYN, WINDOW, State, Stream, YamuxLimits
 from tests.unit.wire.splits import every_split
-from tests.unit.wire.yamux.support import (
+from tests.unit.wire.yamux.sessions import (
     Plain,
     accepted,
     ack,

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.errors import TunnelError
 from pico.wire.yamux.stream import Opening, State, Stream, YamuxLimits
-from tests.unit.wire.yamux.support import End, Pair, W
+from tests.unit.wire.yamux.sessions import End, Pair, W
 
 
 def small_pieces(source: random.Random) -> int:

@@ -11,7 +11,7 @@ from pico.errors import TunnelError
 from pico.wire.yamux.session import Role, YamuxSession
 from pico.wire.yamux.stream import ACK, DATA, FIN, HEADER, RST, SYN, State, YamuxLimits
 from tests.unit.wire.splits import every_split
-from tests.unit.wire.yamux.support import (
+from tests.unit.wire.yamux.sessions import (
     DUPLICATE,
     WRONG_SIDE,
     Plain,

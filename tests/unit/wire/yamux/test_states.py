@@ -11,7 +11,7 @@ from pico.errors import LocalProtocolError
 from pico.wire.yamux.session import YamuxSession
 from pico.wire.yamux.stream import FIN, State, Stream
 from tests.unit.wire.splits import every_split
-from tests.unit.wire.yamux.support import (
+from tests.unit.wire.yamux.sessions import (
     DUPLICATE,
     OVER,
     TWICE,

@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from pico.wire.yamux.session import Role, YamuxSession
 from pico.wire.yamux.stream import TRANSITIONS, Opening, State, Step, Stream, YamuxLimits
-from tests.unit.wire.yamux.support import Plain, W, data, drain, fin, frames, plain, rst, syn, window
+from tests.unit.wire.yamux.sessions import Plain, W, data, drain, fin, frames, plain, rst, syn, window
 
 
 class TransitionTests(SynchronousTestCase):

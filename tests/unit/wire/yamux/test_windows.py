@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from pico.errors import LocalProtocolError
 from pico.wire.yamux.session import YamuxSession
 from pico.wire.yamux.stream import DATA, FIN, HEADER, PING, SYN, WINDOW, State, Stream, YamuxLimits
-from tests.unit.wire.yamux.support import (
+from tests.unit.wire.yamux.sessions import (
     OVER,
     W,
     accepted,

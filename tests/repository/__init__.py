@@ -1,0 +1,1 @@
+"""Checks of the source tree as a whole, and tests of the maintainers' tools: ``make test-slow``."""
