@@ -463,9 +463,12 @@ def _texts(response: dns.Message) -> Sequence[str]:
     return [b"".join(record.data).decode("utf-8", "replace") for record in records]
 
 
-def name_servers() -> Sequence[tuple[str, int]]:
-    """Return the name servers of this machine."""
-    text = Path("/etc/resolv.conf").read_text("utf-8", "replace")
+def name_servers(path: str = "/etc/resolv.conf") -> Sequence[tuple[str, int]]:
+    """Return the name servers of this machine. Like the C library, assume a local one if the file names none."""
+    try:
+        text = Path(path).read_text("utf-8", "replace")
+    except OSError:
+        text = ""
     return [(address, 53) for address in re.findall(r"^nameserver\s+(\S+)", text, re.MULTILINE)] or [("127.0.0.1", 53)]
 
 

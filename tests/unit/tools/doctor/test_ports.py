@@ -19,6 +19,7 @@ from pico.tools.doctor.ports import (
     explain_bind_error,
     find_listener,
     find_owner,
+    name_servers,
     parse_node_name,
 )
 
@@ -159,3 +160,11 @@ class FindListenerTests(SynchronousTestCase):
         (self.proc / "7" / "fd").mkdir(parents=True)
         (self.proc / "7" / "fd" / "0").symlink_to("socket:[4711]")
         self.assertEqual(find_listener(8000, self.proc), Process(7, "?"))
+
+
+class NameServerTests(SynchronousTestCase):
+    def test_local_name_server_is_asked_unless_the_file_names_another(self):
+        path = self.mktemp()
+        self.assertEqual(name_servers(path), [("127.0.0.1", 53)])
+        Path(path).write_text("# nameserver 192.0.2.1\nnameserver 192.0.2.2\n")
+        self.assertEqual(name_servers(path), [("192.0.2.2", 53)])
