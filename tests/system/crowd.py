@@ -1,7 +1,7 @@
 """Many clients that never retry, and compare every byte: short requests, event streams and WebSockets.
 
-One process can send a thousand requests per second. The service has to echo the body of ``POST /echo``, and to answer
-a GET with ``NAME: GET TARGET`` or ``GET TARGET``. Event streams and WebSockets need :mod:`tests.system.lean_service`.
+The service has to echo the body of ``POST /echo``, and to answer a GET with ``NAME: GET TARGET`` or ``GET TARGET``.
+Event streams and WebSockets need :mod:`tests.system.lean_service`.
 """
 
 from __future__ import annotations
@@ -12,11 +12,13 @@ import ssl
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, cast
+from typing import Any
 
 import attrs
 from websockets.asyncio.client import connect
 from websockets.exceptions import WebSocketException
+
+from tests.system.http_client import AsyncClient, Broken, Malformed, Response
 
 #: Minimum number of requests in tests of rolling upgrades. ``make compat`` sends 100,000.
 REQUESTS = int(os.environ.get("ROLLING_REQUESTS", "1000"))
@@ -56,85 +58,17 @@ class Failure:
     ended: float
 
 
-class _Connection(asyncio.Protocol):
-    """A client connection, which sends one request at a time.
+async def _ask(connection: AsyncClient, request: bytes) -> Response:
+    """Send a request, and return its response.
 
-    :ivar closing: whether it cannot be used for another request.
+    :raises Failed: the status is not 200, or further bytes follow the response.
     """
-
-    def __init__(self, is_strict: bool) -> None:
-        self._is_strict = is_strict
-        self._buffer = bytearray()
-        self._answer: asyncio.Future[bytes] | None = None
-        self._transport: asyncio.Transport
-        self.closing = False
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        if self._is_strict and (self._answer is None or self._answer.done()):
-            return  # The next request fails.
-        self._fail(f"the connection ended: {exc!r}, {len(self._buffer)} bytes of an answer")
-
-    def data_received(self, data: bytes) -> None:
-        self._buffer += data
-        end = self._buffer.find(b"\r\n\r\n")
-        if end < 0:
-            return
-        head = self._buffer[:end].decode("latin-1").lower()
-        at = head.find("\r\ncontent-length: ")
-        if at >= 0:
-            size = int(head[at + 18 :].split("\r\n", 1)[0])
-            if len(self._buffer) < end + 4 + size:
-                return
-            body = bytes(self._buffer[end + 4 : end + 4 + size])
-            rest = len(self._buffer) - (end + 4 + size)
-        elif "transfer-encoding: chunked" in head:
-            if not self._buffer.endswith(b"\r\n0\r\n\r\n"):
-                return
-            body, rest = _unchunked(bytes(self._buffer[end + 4 :])), 0
-        else:
-            self._fail(f"no length: {head[:200]!r}")
-            return
-        self._buffer.clear()
-        self.closing = self.closing or "\r\nconnection: close" in head
-        status = head[9:12]
-        if status != "200" or rest:
-            self._fail(f"status {status}, {rest} bytes too many: {body[:200]!r}")
-        elif self._answer is not None and not self._answer.done():
-            self._answer.set_result(body)
-
-    async def ask(self, request: bytes) -> bytes:
-        """Send a request, and return the body of the response.
-
-        :raises Failed: if there is no response with status 200.
-        """
-        if self._transport.is_closing():
-            raise Failed("the connection ended before the request, although no response had announced that")
-        self._answer = asyncio.get_running_loop().create_future()
-        self._transport.write(request)
-        return await self._answer
-
-    def close(self) -> None:
-        self.closing = True
-        self._transport.close()
-
-    def _fail(self, why: str) -> None:
-        self.closing = True
-        if self._answer is not None and not self._answer.done():
-            self._answer.set_exception(Failed(why))
-
-
-def _unchunked(data: bytes) -> bytes:
-    pieces: list[bytes] = []
-    while True:
-        line, _, data = data.partition(b"\r\n")
-        size = int(line, 16)
-        if not size:
-            return b"".join(pieces)
-        pieces.append(data[:size])
-        data = data[size + 2 :]
+    await connection.send(request)
+    response = await connection.response()
+    surplus = len(connection.incoming.buffer)
+    if response.status != 200 or surplus:
+        raise Failed(f"status {response.status}, {surplus} bytes too many: {response.body[:200]!r}")
+    return response
 
 
 class Crowd:
@@ -262,7 +196,7 @@ class Crowd:
         try:
             async with asyncio.timeout(_TIMEOUT):
                 await call()
-        except (Failed, OSError, TimeoutError, WebSocketException) as error:
+        except (Failed, Broken, Malformed, OSError, TimeoutError, WebSocketException) as error:
             self.failures.append(Failure(f"{what}: {error!r}", began, time.monotonic()))
             # Limits the rate of failures if no connection can be made.
             await asyncio.sleep(0.02)
@@ -275,11 +209,8 @@ class Crowd:
             self._last_success = now
         return True
 
-    async def _connect(self) -> _Connection:
-        _, connection = await asyncio.get_running_loop().create_connection(
-            lambda: _Connection(self._is_strict), self._host, self._port, ssl=self._tls
-        )
-        return connection
+    async def _connect(self) -> AsyncClient:
+        return AsyncClient(*await asyncio.open_connection(self._host, self._port, ssl=self._tls))
 
     def _headers(self, endpoint: str) -> dict[str, str]:
         authorization = {"Authorization": self._authorization()} if self._authorization is not None else {}
@@ -291,7 +222,14 @@ class Crowd:
         return f"{target} HTTP/1.1\r\nHost: h\r\n{lines}"
 
     async def _client(self, number: int) -> None:
-        connection: _Connection | None = None
+        connection: AsyncClient | None = None
+
+        def disconnect() -> None:
+            nonlocal connection
+            if connection is not None:
+                connection.close()
+            connection = None
+
         count = 0
         # The clients take turns, so that requests are in flight at all times.
         began = time.monotonic() + self._interval * number / self._sizes[0]
@@ -316,28 +254,28 @@ class Crowd:
 
             async def once(request: bytes = request, expected: bytes = expected, kind: str = kind) -> None:
                 nonlocal connection
-                if connection is None or connection.closing:
+                if connection is not None and connection.has_ended and not self._is_strict:
+                    disconnect()
+                if connection is None:
                     connection = await self._connect()
-                body = await connection.ask(request)
-                if kind == "get":
-                    body = body.split(b": ", 1)[-1]
+                response = await _ask(connection, request)
+                body = response.body.split(b": ", 1)[-1] if kind == "get" else response.body
                 if body != expected:
                     raise Failed("unexpected body")
+                if not (response.keep_alive and self._keep_alive):
+                    disconnect()
 
-            if not await self._try(kind, f"{method} {name} of {endpoint}", once) and connection is not None:
-                connection.close()
-            if not self._keep_alive and connection is not None:
-                connection.close()
-        if connection is not None:
-            connection.close()
+            if not await self._try(kind, f"{method} {name} of {endpoint}", once):
+                disconnect()
+        disconnect()
 
     async def _stream(self, endpoint: str) -> None:
         connection = await self._connect()
         try:
             target = f"/ticks?n={TICKS}&every={round(EVERY * 1000)}"
-            body = await connection.ask(f"GET {self._head(target, endpoint)}\r\n".encode())
-            if body != b"".join(b"data: %d\n\n" % number for number in range(TICKS)):
-                raise Failed(f"events are missing: {body!r}")
+            response = await _ask(connection, f"GET {self._head(target, endpoint)}\r\n".encode())
+            if response.body != b"".join(b"data: %d\n\n" % number for number in range(TICKS)):
+                raise Failed(f"events are missing: {response.body!r}")
         finally:
             connection.close()
 

@@ -409,6 +409,11 @@ class AsyncClient:
     async def connect(cls, port: int, host: str = "127.0.0.1") -> AsyncClient:
         return cls(*await asyncio.open_connection(host, port))
 
+    @property
+    def has_ended(self) -> bool:
+        """Whether the server has reset the connection, or has closed it and left no bytes unread."""
+        return self._reader.at_eof() or self._reader.exception() is not None
+
     def close(self) -> None:
         self._writer.close()
 
