@@ -13,7 +13,7 @@ help:
 	@printf "  make %-12s%s\n" standalone "build the programs that need no Python in dist (needs micromamba)"
 	@printf "\nChange Pico:\n"
 	@printf "  make %-12s%s\n" test "run the quick tests"
-	@printf "  make %-12s%s\n" test-slow "run the large tables, the simulations and the checks of the repository"
+	@printf "  make %-12s%s\n" test-slow "run the slow tests in memory, and the checks of the repository"
 	@printf "  make %-12s%s\n" system "run the tests with real processes (needs root); system-test_NAME runs one module"
 	@printf "  make %-12s%s\n" lint "check style and formatting"
 	@printf "  make %-12s%s\n" format "format the Python code"
@@ -28,7 +28,7 @@ demo: $(RUN_STAMP)
 
 # The link makes bin/pico work from any directory, because Pico is installed in the virtual environment.
 pico: $(RUN_STAMP)
-	@test -x $(BIN)/pico || $(BIN)/pip install -q --disable-pip-version-check --no-deps --config-settings editable_mode=compat -e . \
+	@test -x $(BIN)/pico || $(BIN)/pip install -q --disable-pip-version-check --no-deps -e . \
 	  >$(VENV)/install.log 2>&1 || { cat $(VENV)/install.log; exit 1; }
 	@mkdir -p bin && ln -sf ../$(BIN)/pico bin/pico
 	@echo "created bin/pico"

@@ -16,7 +16,7 @@ import time
 from collections.abc import Mapping, Sequence
 
 #: Default time limit of a job, in seconds.
-LIMIT = 1800.0
+LIMIT = 3600.0
 
 #: How long an interrupted job may take to clean up, in seconds.
 GRACE = 30.0

@@ -43,7 +43,7 @@ $(BIN)/pip:
 	@$(BIN)/pip install -q --disable-pip-version-check --upgrade pip  # that of Python 3.11 takes twice as long
 
 # Installs Pico with the extras $(1) into the environment $(2).
-INSTALL = dev/install-packages $(or $(2),$(VENV)) --config-settings editable_mode=compat -e '.[$(1)]'
+INSTALL = dev/install-packages $(or $(2),$(VENV)) -e '.[$(1)]'
 
 $(STAMPS): $(VENV)/.%-installed: setup.cfg pyproject.toml | $(BIN)/pip
 	@echo "installing Pico and the packages for 'make $*' ..."

@@ -7,7 +7,7 @@ HELM ?= helm
 # The builds of former releases never change, so all clones share them.
 export FORMER_BUILDS ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/pico-builds
 
-# "make compat" lets these system tests send 100,000 requests each.
+# "make compat" lets these system tests send up to 100,000 requests each.
 LARGE_TESTS := former_release replace fleet_api rolling scaling former_launchers security_rolling sdk agent_upgrade agent_ready sharing
 # "make compat" runs these with the standalone program. Together they use each command and each bundled library.
 STANDALONE_TESTS := $(LARGE_TESTS) every_command daemon demo server_years fleet fleet_databases join publish staff \
@@ -15,6 +15,7 @@ STANDALONE_TESTS := $(LARGE_TESTS) every_command daemon demo server_years fleet 
 # It runs the other system tests that CI leaves out with the source, which starts faster.
 LATE_TESTS := $(filter-out $(MAIN_JOB_TESTS) $(GUARD_TESTS) $(COMPILED_TESTS) $(STANDALONE_TESTS),$(SYSTEM_TESTS))
 STANDALONE_JOBS := $(addprefix standalone-test_,$(SYSTEM_TESTS))
+CHOSEN_STANDALONE_JOBS := $(or $(addprefix standalone-,$(ONLY)),$(STANDALONE_JOBS))
 # The longest jobs come first, so that none of them runs alone at the end.
 RELEASE_JOBS := test-windows test-standalone test-pythons test-systemd test-containers test-years test-readme test-updates \
   test-package test-install test-source test-arm test-kubernetes
@@ -24,9 +25,10 @@ BUILDS := $(addprefix build-,source wheels package standalone image)
 
 .PHONY: compat release record wheels deb image lock helm-rendered test-standalone-system $(RELEASE_JOBS) $(BUILDS)
 
+compat: PARALLEL += NO_SKIPS=1 LARGE_REQUESTS=100000 MINUTES= TEST_IMAGE=compiled
 compat: $(SYSTEM_STAMP)
-	@export LARGE_REQUESTS=100000 CI_LIMIT=5400; \
-	  $(call RUN_JOBS,$(patsubst test-standalone-system,$(STANDALONE_JOBS),$(COMPAT_JOBS)))
+	$(if $(COMPAT_JOBS),,$(error COMPAT_JOBS is empty; dev/releases.md lists the jobs))
+	@$(call RUN_JOBS,$(patsubst test-standalone-system,$(CHOSEN_STANDALONE_JOBS),$(COMPAT_JOBS)))
 
 ifdef LARGE_REQUESTS
 $(foreach kind,system standalone,$(LARGE_TESTS:%=$(kind)-test_%)): export ROLLING_REQUESTS := $(LARGE_REQUESTS)
@@ -83,11 +85,13 @@ $(patsubst %,.clean-root/%.tar,bookworm systemd no-python server arm64 wine):
 .clean-root/old-glibc: CONDA := sysroot_linux-64=2.28 libgcc
 .clean-root/powershell: CONDA := powershell
 .clean-root/old-glibc .clean-root/powershell:
-	@micromamba create --yes --quiet --override-channels --channel=conda-forge --prefix=$(abspath $@) $(CONDA)
+	@micromamba create --yes --quiet --override-channels --channel=conda-forge --prefix=$(abspath $@) $(CONDA) \
+	  || { rm -rf $@; exit 1; }
 
 .clean-root/windows-packages: setup.cfg | $(SYSTEM_STAMP)
-	@rm -rf $@ && UV_SYSTEM_CERTS=1 $(BIN)/uv pip install --quiet --python-platform=windows --python-version=3.13 \
-	  --link-mode=copy --target=$@ --constraint=etc/docker/requirements.txt --requirement=setup.cfg --extra=test
+	@rm -rf $@ $@.part && UV_SYSTEM_CERTS=1 $(BIN)/uv pip install --quiet --python-platform=windows --python-version=3.13 \
+	  --link-mode=copy --target=$@.part --constraint=etc/docker/requirements.txt --requirement=setup.cfg --extra=test
+	@mv $@.part $@
 
 # The files of this version
 
@@ -120,35 +124,18 @@ SHARED_LINE := .clean-root/ebf4ce0d/standalone
 # The last release whose node crashed when its process was replaced.
 FORMER_PARENT := .clean-root/35d4b511/standalone
 
-# Runs the command $(2) in the source of the commit $*, unless the build $(1) is kept. The command writes to ../built.
-define BUILD_FORMER
-@set -e; kept=$(abspath $(FORMER_BUILDS))/$*/$(1); mkdir -p $(dir $@) $$(dirname $$kept); \
-  if ! test -d $$kept; then \
-    echo "building $$kept ..."; scratch=$$(mktemp -d $$kept.XXXXXX); trap 'rm -rf $$scratch' EXIT; \
-    git archive --prefix=source/ --output=$$scratch/source.tar $*; tar -xf $$scratch/source.tar -C $$scratch; \
-    (cd $$scratch/source && $(2)); mv -T $$scratch/built $$kept; \
-  fi; ln -sfn $$kept $@
-endef
-
-# These builds are neither compiled nor strongly compressed, which would take minutes.
-$(FORMER) $(REPLACEABLE): .clean-root/%/package:
-	$(call BUILD_FORMER,package-$$($(PYTHON) -c 'import sys; print(sys.implementation.cache_tag)'),\
-	  PICO_COMPILE=0 DPKG_DEB_COMPRESSOR_TYPE=gzip DPKG_DEB_COMPRESSOR_LEVEL=1 etc/debian/build ../built $(PYTHON))
-
-$(SHARED_LINE) $(FORMER_PARENT): .clean-root/%/standalone: | $(SYSTEM_STAMP)
-	$(call BUILD_FORMER,standalone,$(abspath $(BIN))/python -m dev.release.standalone --plain ../built linux-amd64)
+FORMER_FILES := $(FORMER) $(REPLACEABLE) $(SHARED_LINE) $(FORMER_PARENT)
+.PHONY: $(FORMER_FILES)
+$(FORMER_FILES): .clean-root/%: $(SYSTEM_STAMP)
+	@$(BIN)/python -m dev.release.former --python=$(PYTHON) $(*D) $(*F)
 
 # Tests
 
 test-pythons: build-wheels
 	@$(JOB) $(BIN)/python -m dev.release.pythons $(if $(NO_SKIPS),--no-skips) $(PYTHONS)
 
-# Runs tests as a packager does: in the unpacked source archive, and without root's privileges.
-test-source: build-source
-	@folder=$$(mktemp -d); trap 'rm -rf $$folder' EXIT; \
-	  tar -xf $(BUILT)/source/*.tar.gz --strip-components=1 --no-same-owner -C $$folder && \
-	  $(JOB) env --chdir=$$folder PYTHONPATH=$$folder unshare --user --map-user=1000 --map-group=1000 \
-	    $(abspath $(BIN))/trial --jobs=auto --reporter=text tests.unit $$($(BIN)/python -m tests.tiers repository)
+test-source: build-source $(CLEAN_ROOT)
+	@PLATFORM_TESTS=1 $(JOB) $(BIN)/python $(TRIAL) --reporter=timing tests.platforms.test_source
 
 test-install: $(STAMP) $(CLEAN_ROOT)
 	@CLEAN_ROOT=$(abspath $(CLEAN_ROOT)) $(JOB) $(BIN)/python $(TRIAL) --reporter=timing tests.install
@@ -185,7 +172,7 @@ test-standalone test-updates test-arm test-windows test-readme test-years: test-
 
 # All system tests, with the standalone program in place of the source. ONLY="test_x test_y" chooses the modules.
 test-standalone-system: $(SYSTEM_STAMP)
-	@$(call RUN_JOBS,$(or $(addprefix standalone-,$(ONLY)),$(STANDALONE_JOBS)))
+	@$(call RUN_JOBS,$(CHOSEN_STANDALONE_JOBS))
 
 $(STANDALONE_JOBS): standalone-%: build-standalone $(PEBBLE) $(H2SPEC)
 	@$(SYSTEM_JOB) $(BIN)/python -m tests.platforms.system_tests $* $(if $(NO_SKIPS),--no-skips) --reporter=$(REPORTER)

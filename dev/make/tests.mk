@@ -21,12 +21,13 @@ JOBS ?= $(if $(NAMESPACE),$(shell expr $$(nproc) + 1),1)
 PARALLEL = $(MAKE) --no-print-directory --keep-going --output-sync --jobs=$(JOBS)
 # dev.job limits the time of a job and records its result.
 JOB = $(BIN)/python -m dev.job $@
-RESULTS := $(abspath $(VENV))/.results
 # Runs the jobs $(1), and then lists their durations, with failures last. The stamp keeps an empty list from meaning "help".
-RUN_JOBS = export CI_RESULTS=$(RESULTS); : >$(RESULTS); status=0; \
+RUN_JOBS = export CI_RESULTS=$$(mktemp $(abspath $(VENV))/.results-XXXXXX); status=0; \
   $(PARALLEL) --silent $(SYSTEM_STAMP) $(filter-out $(ALONE),$(1)) || status=1; \
   $(PARALLEL) --silent --jobs=1 $(SYSTEM_STAMP) $(filter $(ALONE),$(1)) || status=1; \
-  grep -v FAILED $(RESULTS) | sort -rn; grep FAILED $(RESULTS); exit $$status
+  grep -v FAILED $$CI_RESULTS | sort -rn; grep FAILED $$CI_RESULTS; \
+  test $$status = 0 || for job in $(1); do grep -q ": $$job " $$CI_RESULTS || echo "NOT RUN: $$job"; done; \
+  rm $$CI_RESULTS; exit $$status
 
 # NO_SKIPS=1 makes skipped tests fail, for machines on which every program that tests need is installed.
 NO_SKIPS ?=

@@ -18,6 +18,7 @@ from dev.release import build, checks, install
 from dev.release.bill_of_materials import write_bill_of_materials
 from dev.release.checksums import write_checksums
 from dev.release.contents import require_support, summarize
+from dev.release.kept import fingerprint
 from dev.release.standalone import PLATFORMS, RELEASED, read_versions
 from dev.release.steps import Interpreter, ReleaseError, announce, find_interpreters, run
 from pico import __version__
@@ -33,6 +34,7 @@ def release(
 
     :return: for each file that bundles libraries, by its name, the versions of those libraries.
     """
+    sources = fingerprint(ROOT, ["."])
     nodes_chart, agents_chart = _package_charts(helm)
     install.try_python_package(_ship(build.source_archive()), interpreters[0], compiled=False)
     install.try_python_package(_ship(build.wheel(interpreters[0], compiled=False)), interpreters[-1], compiled=False)
@@ -59,7 +61,8 @@ def release(
     announce(f"trying {nodes_chart.name} and {agents_chart.name} in Kubernetes")
     install.try_charts(nodes_chart, agents_chart, image)
 
-    checks.require_clean_tree(ROOT)
+    if fingerprint(ROOT, ["."]) != sources:
+        raise ReleaseError("the sources have changed during the release; commit the change, and run make release again")
     write_checksums(DIST)
     # The image installs the same locked packages as the Debian package.
     return {**contents, image.name: contents[package.name]}

@@ -149,7 +149,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m dev.release.build", description=__doc__)
     parser.add_argument("--pull", action="store_true", help="pull the real base image")
     parser.add_argument("kind", choices=builders)
-    parser.add_argument("pythons", nargs="*", metavar="PYTHON", help="a command or a path")
+    parser.add_argument("pythons", nargs="+", metavar="PYTHON", help="a command or a path")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:

@@ -9,7 +9,7 @@ import shutil
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from dev.release.steps import run
+from dev.release.steps import ReleaseError, run
 
 
 def list_sources(tree: Path, paths: Sequence[str] = ()) -> list[str]:
@@ -44,7 +44,9 @@ def fingerprint(tree: Path, paths: Sequence[str]) -> str:
 def keep(folder: Path, describe_inputs: Callable[[], str], build: Callable[[Path], object]) -> None:
     """Let ``build`` fill an empty folder, unless the folder has a complete build from the same inputs.
 
-    A process that needs the same folder waits. A build whose inputs change while it runs is not used again.
+    A process that needs the same folder waits.
+
+    :raises ReleaseError: the inputs have changed during the build.
     """
     folder.parent.mkdir(parents=True, exist_ok=True)
     with open(f"{folder}.inputs", "a+", encoding="utf-8") as record:
@@ -58,8 +60,9 @@ def keep(folder: Path, describe_inputs: Callable[[], str], build: Callable[[Path
             shutil.rmtree(folder)
         folder.mkdir()
         build(folder)
-        if describe_inputs() == inputs:
-            record.write(f"{inputs}\n{_describe_files(folder)}")
+        if describe_inputs() != inputs:
+            raise ReleaseError(f"the sources have changed while {folder} was built; repeat the command")
+        record.write(f"{inputs}\n{_describe_files(folder)}")
 
 
 def _describe_files(folder: Path) -> str:

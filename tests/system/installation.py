@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import atexit
 import functools
-import os
 import shutil
 import subprocess
 import sys
@@ -13,7 +12,8 @@ import tempfile
 import venv
 from pathlib import Path
 
-from dev.release.kept import copy_sources, keep
+from dev.release.former import former_build
+from dev.release.kept import copy_sources
 from dev.release.steps import run
 from tests.system.processes import ROOT
 
@@ -28,28 +28,16 @@ _PIP = (sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check")
 
 @functools.cache
 def wheel_of(version: str) -> Path:
-    """Return the wheel of a commit, or of :data:`CURRENT`. Building needs the package index.
-
-    The wheels of commits are kept in the folder that the Makefile names in ``FORMER_BUILDS``.
-    """
-    builds = os.environ.get("FORMER_BUILDS")
-    if version == CURRENT or not builds:
-        builds = tempfile.mkdtemp(prefix="pico-wheel-")
-        atexit.register(shutil.rmtree, builds, ignore_errors=True)
-    folder = ROOT / builds / version / "wheel"
-    keep(folder, lambda: version, functools.partial(_build_wheel, version))
+    """Return the wheel of a commit, or of :data:`CURRENT`. Building needs the package index."""
+    if version == CURRENT:
+        folder = Path(tempfile.mkdtemp(prefix="pico-wheel-"))
+        atexit.register(shutil.rmtree, folder, ignore_errors=True)
+        copy_sources(ROOT, folder / "source")
+        run(*_PIP, "wheel", "--no-deps", "--wheel-dir", folder, folder / "source")
+    else:
+        folder = former_build(version, "wheel")
     (wheel,) = folder.glob("*.whl")
     return wheel
-
-
-def _build_wheel(version: str, folder: Path) -> None:
-    with tempfile.TemporaryDirectory(prefix="pico-source-") as source:
-        if version == CURRENT:
-            copy_sources(ROOT, Path(source))
-        else:
-            run("git", "archive", f"--output={source}/source.tar", version, cwd=ROOT)
-            run("tar", "-xf", "source.tar", cwd=Path(source))
-        run(*_PIP, "wheel", "--no-deps", "--wheel-dir", folder, source)
 
 
 class Installation:

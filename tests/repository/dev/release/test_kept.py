@@ -8,7 +8,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from dev.release.kept import copy_sources, fingerprint, keep
-from dev.release.steps import run
+from dev.release.steps import ReleaseError, run
 from tests.executables import tool
 
 
@@ -65,7 +65,7 @@ class KeptTests(SynchronousTestCase):
         self.assertEqual(self.build(), ["2"])
 
     def test_build_is_not_kept_if_its_sources_have_changed_meanwhile(self):
-        self.build(lambda: self.source.write_text("later"))
+        self.assertRaises(ReleaseError, self.build, lambda: self.source.write_text("later"))
         self.source.write_text("first")
         self.assertEqual(self.build(), ["2"])
 
