@@ -54,7 +54,7 @@ lint: $(VENV)/.lint-installed $(ACTIONLINT) $(BIOME)
 	  else echo "hadolint is not available for this platform; skipping the Dockerfile"; test -z "$(NO_SKIPS)"; fi
 	@if test -x $(ACTIONLINT); then $(ACTIONLINT) -shellcheck= -pyflakes= .github/workflows/*.yml; \
 	  else echo "installing actionlint needs Go 1.25; skipping the workflows"; test -z "$(NO_SKIPS)"; fi
-	@if test -x $(BIOME); then $(BIOME) lint --error-on-warnings; \
+	@if test -x $(BIOME); then $(BIOME) lint --error-on-warnings pico docs dev tests; \
 	  else echo "installing Biome needs npm; skipping the JavaScript"; test -z "$(NO_SKIPS)"; fi
 
 format: $(VENV)/.lint-installed

@@ -1,4 +1,4 @@
-# The jobs of .ci/run. To run a single one: make -f .ci/jobs.mk ci/lint
+# The jobs of .ci/run: first `parallel`, then `sequential`. To run a single one: make -f .ci/jobs.mk ci/lint
 include Makefile
 
 # The longest jobs come first, so that none of them runs alone at the end.

@@ -18,7 +18,6 @@ from tests.unit.agent.managed.played_node import ManagedTestCase, endpoint_of, s
 from tests.unit.node.server.network import UPSTREAM
 
 NEW_URL = f"http://10.0.0.1:{UPSTREAM}"
-HOUR = 3600
 
 
 class JoinTests(JoinedAgentTestCase):
