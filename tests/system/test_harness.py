@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import hashlib
 from urllib.parse import quote
 
+from twisted.trial.unittest import SynchronousTestCase
+
 from tests.system.case import SharedTestbedTestCase
+from tests.system.crowd import Crowd
 from tests.system.http_client import Broken, Client, Malformed, NoResponse, fetch, request_bytes
 from tests.system.pattern import PERIOD, PatternCheck, pattern
 from tests.system.processes import eventually
@@ -166,3 +171,27 @@ class ServiceTests(SharedTestbedTestCase):
             visitor.expect(problem)
             self.assertNotIn(problem, "\n".join(visitor.problems))
         visitor.expect("WebSocket connection")
+
+
+class CrowdTests(SynchronousTestCase):
+    async def failures(self, response):
+        """Send GETs to a server that fills in the length and the body of ``response``."""
+
+        async def serve(reader, writer):
+            with contextlib.closing(writer), contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
+                while True:
+                    head = await reader.readuntil(b"\r\n\r\n")
+                    body = head.decode().partition(" HTTP/")[0] + "\n"
+                    writer.write(response.format(length=len(body), body=body).encode())
+
+        async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+            crowd = Crowd.of_requests(server.sockets[0].getsockname()[1], 1, methods=["GET"], max_failures=1)
+            await crowd.run(lambda: crowd.until(3), at_least=0)
+        return crowd.wrong
+
+    def test_doubled_ambiguous_and_malformed_responses_are_failures(self):
+        right = "HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n{body}"
+        self.assertEqual(asyncio.run(self.failures(right)), [])
+        lines = ("Transfer-Encoding: chunked", "Content-Length: 1", "no colon")
+        for wrong in (right + right, *(right.replace("\r\n\r\n", f"\r\n{line}\r\n\r\n") for line in lines)):
+            self.assertEqual(len(asyncio.run(self.failures(wrong))), 1, wrong)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import shutil
 from pathlib import Path
 
@@ -21,7 +22,7 @@ class KeptTests(SynchronousTestCase):
         (self.tree / ".gitignore").write_text("*.pyc\n")
         run(tool("git"), "init", cwd=self.tree)
         run(tool("git"), "add", ".", cwd=self.tree)
-        self.folder = self.tree.with_name("built")
+        self.folder = self.tree.parent / "release/built"
         self.builds = 0
 
     def build(self, meanwhile=lambda: None):
@@ -59,6 +60,13 @@ class KeptTests(SynchronousTestCase):
             change()
             self.build()
             self.assertEqual(self.build(), [str(number)])
+
+    def test_no_other_build_can_begin_meanwhile(self):
+        def try_to_lock():
+            with open(f"{self.folder}.inputs") as record:
+                self.assertRaises(BlockingIOError, fcntl.flock, record, fcntl.LOCK_SH | fcntl.LOCK_NB)
+
+        self.assertEqual(self.build(try_to_lock), ["1"])
 
     def test_failed_build_is_not_kept(self):
         self.assertRaises(ZeroDivisionError, self.build, lambda: 1 / 0)
