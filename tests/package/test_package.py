@@ -74,7 +74,7 @@ class PackageTests(SystemTestCase):
     def test_installation_brings_a_working_command_and_starts_nothing(self) -> None:
         self.dpkg("--install", "/tmp/pico.deb")
         self.assertEqual(self.asked(), ["daemon-reload"])
-        self.assertRegex(self.root.run(["pico", "version"]), r"^pico \S+( \(not compiled\))?\npython 3\.\d+")
+        self.assertRegex(self.root.run(["pico", "version"]), r"^pico \S+ \(compiled\)\npython 3\.\d+")
         self.assertIn("pico", self.root.run(["/opt/pico/bin/twistd", "--help"]))
         self.root.run(["pico", "config", "check", "server", "--config.path", "/etc/pico/pico.yaml", "--ssh.enabled"])
         self.assertEqual(self.mode("/etc/pico/pico.yaml"), "root:pico 640")
