@@ -9,7 +9,7 @@ export FORMER_BUILDS ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/pico-builds
 
 # "make compat" lets these system tests send up to 100,000 requests each.
 LARGE_TESTS := former_release replace fleet_api rolling scaling former_launchers security_rolling sdk agent_upgrade agent_ready sharing
-# "make compat" runs these with the standalone program. Together they use each command and each bundled library.
+# "make compat" runs these with the standalone program, because they depend most on its launcher and its libraries.
 STANDALONE_TESTS := $(LARGE_TESTS) every_command daemon demo server_years fleet fleet_databases join publish staff \
   certificates public_node bad_lines security ssh http2 routes doctor inspector mcp completion
 # It runs the other system tests that CI leaves out with the source, which starts faster.
